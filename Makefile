@@ -118,12 +118,12 @@ $(OLDEST): pyproject.toml | $(TOOLS)
 newest: $(TOOLS) ## test with the libraries that pip installs today without the lock file
 	@rm -rf $(NEWEST)
 	@$(BIN)/uv pip install --quiet --python $(BIN)/python $(INDEX) --target $(NEWEST) -r pyproject.toml --extra sql
-	PYTHONPATH="$(CURDIR)/$(NEWEST)" $(BIN)/pytest -n auto tests/sql tests/test_start.py tests/storage tests/admin tests/api
+	PYTHONPATH="$(CURDIR)/$(NEWEST)" $(BIN)/pytest -n auto tests/features/sql tests/test_start.py tests/storage tests/admin tests/server/api
 
 oldest: $(OLDEST) ## test with the oldest libraries that pyproject.toml allows
 	PYTHONPATH="$(CURDIR)/$(OLDEST)" $(BIN)/pytest -n auto tests/protocol/test_compression.py tests/protocol/test_records.py \
-		tests/storage/test_compaction.py tests/storage/test_index_store.py tests/storage/test_log.py tests/storage/test_recovery.py \
-		tests/collectors/test_otel.py tests/schemas tests/security/test_bearer.py tests/wire/test_certificates.py \
+		tests/storage/cleanup/test_compaction.py tests/storage/files/test_index_store.py tests/storage/log/test_log.py tests/storage/log/test_recovery.py \
+		tests/node/collectors/test_otel.py tests/base/schemas tests/base/security/test_bearer.py tests/base/wire/test_certificates.py \
 		tests/admin/test_every_command.py
 
 kafka: $(TOOLS) ## download Apache Kafka for comparisons (needs Java and Maven)

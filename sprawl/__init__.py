@@ -1,7 +1,9 @@
 """Sprawl: a Kafka-compatible broker.
 
-Gossip finds nodes, the ring places partitions, the quorum stores metadata, followers replicate records, and the cloud
-tier keeps old ones. `docs/architecture.md` lists the packages and their permitted imports.
+From the bottom up, the packages are `base`, `storage`, `cluster`, `broker`, `features` and `intelligence`, `node`,
+`admin`, `server` and `testing`. Each imports only those below it. `docs/architecture.md` describes them.
 """
 
 __version__ = "0.6.0"
+
+__path__.append(f"{__path__[0]}/_former_names")  # aliases of moved modules, such as `sprawl.alerts.rule` (decision 70)

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from sprawl.runtime.installation import is_installing
+from sprawl.base.runtime.installation import is_installing
 
 
 def install_advice(extra: str) -> str:

@@ -20,7 +20,7 @@ import pytest
 from hypothesis import HealthCheck, settings
 from hypothesis.internal.conjecture import providers
 
-from sprawl.runtime import collector
+from sprawl.base.runtime import collector
 from tools.harness.sprawl_server import SprawlServer
 
 settings.register_profile(

@@ -59,7 +59,7 @@ def test_the_wheel_has_both_packages_and_the_files_of_services(built: dict[str, 
     modules = {path.relative_to(TOP).as_posix() for path in (TOP / "sprawl").rglob("*.py")}
     tracked = run("git", "ls-files", "sprawl", cwd=TOP).split() if (TOP / ".git").exists() else []
     assert modules & set(tracked) <= set(names)
-    console = {path.relative_to(TOP).as_posix() for path in (TOP / "sprawl/console/static").rglob("*.*")}
+    console = {path.relative_to(TOP).as_posix() for path in (TOP / "sprawl/server/console/static").rglob("*.*")}
     assert console <= set(names)
     assert "sprawl/py.typed" in names
     assert "sprawl/intelligence/forecast/shipped.trees.gz" in names

@@ -1,4 +1,4 @@
-"""Released commands, flags, HTTP fields, settings, metrics, Kafka APIs and names of `sprawl.testing` keep working.
+"""Released commands, flags, HTTP fields, settings, metrics, Kafka APIs, loggers and imports keep working.
 
 Each line of `released_names.txt` has a name, and after a colon what belongs to it. Lines only grow, unless one of them
 has promised a wrong result.
@@ -7,7 +7,9 @@ has promised a wrong result.
 from __future__ import annotations
 
 import inspect
+import re
 from collections.abc import Iterator, Mapping
+from importlib import import_module
 from pathlib import Path
 from typing import Any, cast
 
@@ -16,19 +18,19 @@ import pytest
 import sprawl.testing
 from sprawl import __version__
 from sprawl.admin.application import app as sprawl_admin
-from sprawl.api.document import document
-from sprawl.api.http_logins import HttpLogins
-from sprawl.api.login_routes import LoginRoutes
-from sprawl.collectors.client_metrics import ClientMetrics, count_left_out
-from sprawl.config.broker import BROKER_DEFINITIONS
-from sprawl.config.definitions import Definition, text_of
-from sprawl.config.groups import GROUP_DEFINITIONS
-from sprawl.config.telemetry import CLIENT_METRICS_DEFINITIONS
-from sprawl.config.topics import TOPIC_DEFINITIONS
+from sprawl.base.config.broker import BROKER_DEFINITIONS
+from sprawl.base.config.definitions import Definition, text_of
+from sprawl.base.config.groups import GROUP_DEFINITIONS
+from sprawl.base.config.telemetry import CLIENT_METRICS_DEFINITIONS
+from sprawl.base.config.topics import TOPIC_DEFINITIONS
+from sprawl.node.collectors.client_metrics import ClientMetrics, count_left_out
+from sprawl.server.api.document import document
+from sprawl.server.api.http_logins import HttpLogins
+from sprawl.server.api.login_routes import LoginRoutes
 from sprawl.server.commands import app as sprawl_server
 from sprawl_protocol.api import ApiKey
 from sprawl_protocol.messages import ApiVersionsRequest, ApiVersionsResponse
-from tests.api.asked import asked
+from tests.server.api.asked import asked
 
 Names = dict[str, set[str]]
 
@@ -97,6 +99,31 @@ def members(kind: Any) -> Iterator[str]:
 def test_released_names_for_test_suites_exist() -> None:
     present = {f"sprawl.testing.{name}": set(members(getattr(sprawl.testing, name))) for name in sprawl.testing.__all__}
     assert missing(released("sprawl.testing."), present) == {}
+
+
+def test_imports_that_a_manual_showed_work() -> None:
+    promised = released("import ")
+    present = {name: set(dir(import_module(name.removeprefix("import ")))) for name in promised}
+    assert missing(promised, present) == {}
+
+
+def test_a_former_import_name_is_an_alias_of_the_moved_module() -> None:
+    """A second copy of a module would have its own classes, which fail `isinstance` checks."""
+    for line in released("import "):
+        name = line.removeprefix("import ")
+        module = import_module(name)
+        assert module is import_module(module.__spec__.name)
+        assert "_former_names" not in module.__file__, name
+
+
+def test_loggers_keep_their_names_when_their_modules_move() -> None:
+    sources = [path.read_text("utf-8") for path in Path(sprawl.__file__).parent.rglob("*.py")]
+    assert not any("getLogger(__name__)" in source for source in sources), "write the logger's name as a literal"
+    present: Names = {}
+    for source in sources:
+        for parent, name in re.findall(r'logging\.getLogger\("([\w.]+)\.(\w+)"\)', source):
+            present.setdefault(f"loggers in {parent}", set()).add(name)
+    assert missing(released("loggers in "), present) == {}
 
 
 def fields(schema: Any, components: Any) -> Iterator[str]:

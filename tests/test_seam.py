@@ -1,6 +1,7 @@
 """Nothing but the runtime touches the outside world: time, chance, sockets, files, processes.
 
-`sprawl.admin` and `sprawl.testing` are programs for people and tests, not nodes; they may.
+`sprawl.admin` and `sprawl.testing` are exempt, because they are programs for people and tests.
+`sprawl.admin.operations` is not, because a broker runs it for the HTTP API.
 """
 
 from __future__ import annotations
@@ -12,7 +13,8 @@ from pathlib import Path
 import pytest
 
 ROOT = Path(__file__).parent.parent
-EXEMPT = ("sprawl/runtime/", "sprawl/admin/", "sprawl/testing/")
+EXEMPT = ("sprawl/base/runtime/", "sprawl/admin/", "sprawl/testing/")
+NOT_EXEMPT = "sprawl/admin/operations/"
 
 MODULES = {
     "time": "Runtime.clock",
@@ -37,7 +39,7 @@ MODULES = {
     "concurrent.futures": "Runtime.in_thread",
     "subprocess": "a process that is not a node",
     "multiprocessing": "a process that is not a node",
-    "uvloop": "sprawl.runtime.real.run",
+    "uvloop": "sprawl.base.runtime.real.run",
     "os.path": "posixpath",
     "pathlib.Path": "Runtime.files, or for pure path functions posixpath and pathlib.PurePosixPath",
     "datetime.datetime.now": "Runtime.clock",
@@ -50,7 +52,7 @@ MODULES = {
     "asyncio.start_server": "Runtime.network.listen",
     "asyncio.create_subprocess_exec": "a process that is not a node",
     "asyncio.create_subprocess_shell": "a process that is not a node",
-    "asyncio.run": "sprawl.runtime.real.run",
+    "asyncio.run": "sprawl.base.runtime.real.run",
 }
 BY_USE = {"asyncio", "datetime", "io", "pathlib", "random", "uuid"}
 """Modules that may be imported, since only parts of them are for the runtime alone."""
@@ -65,8 +67,8 @@ SHELL = {
     "sprawl/server/health_check.py",
     "sprawl/server/options.py",
     "sprawl/server/process.py",
-    "sprawl/collectors/cpu_limit.py",
-    "sprawl/collectors/process.py",
+    "sprawl/node/collectors/cpu_limit.py",
+    "sprawl/node/collectors/process.py",
 }
 SHELL |= {
     "sprawl/server/start_command.py",
@@ -75,16 +77,20 @@ SHELL |= {
     "sprawl/server/supervisor.py",
     "sprawl/server/child.py",
     "sprawl/server/node_status.py",
-    "sprawl/config/named_files.py",
+    "sprawl/base/config/named_files.py",
 }
 """The process around a node: command line, environment, signals, its own memory and CPU time; several of them."""
-SHELL |= {"sprawl/sql/locked_database.py", "sprawl/sql/memory_share.py", "sprawl/sql/opened_topic.py"}
+SHELL |= {
+    "sprawl/features/sql/locked_database.py",
+    "sprawl/features/sql/memory_share.py",
+    "sprawl/features/sql/opened_topic.py",
+}
 """The process that answers SQL queries."""
-SHELL |= {"sprawl/objects/azure_blobs.py", "sprawl/objects/gcs.py", "sprawl/objects/urls.py"}
+SHELL |= {"sprawl/base/objects/azure_blobs.py", "sprawl/base/objects/gcs.py", "sprawl/base/objects/urls.py"}
 """Real object stores, with the variables and threads of their libraries. A simulation has a store of its own."""
 SHELL |= {"sprawl/server/demo/invented_past.py", "sprawl/server/demo/nodes.py", "sprawl/server/demo/running.py"}
 """The demo, which starts real nodes and is none itself."""
-SHELL |= {"sprawl/links/client_file.py"}
+SHELL |= {"sprawl/features/links/client_file.py"}
 """Reads the files of a user's Kafka client, before there is a Runtime."""
 
 
@@ -140,10 +146,12 @@ def _dotted(node: ast.expr, names: dict[str, str]) -> str | None:
 
 @pytest.mark.long
 def test_only_the_runtime_touches_the_outside_world() -> None:
+    assert [path for path in (*EXEMPT, NOT_EXEMPT, *SHELL) if not (ROOT / path).exists()] == []
     broken: list[str] = []
     for file in sorted((ROOT / "sprawl").rglob("*.py")):
         path = file.relative_to(ROOT).as_posix()
-        if path not in SHELL and not path.startswith(EXEMPT):
+        is_exempt = path in SHELL or (path.startswith(EXEMPT) and not path.startswith(NOT_EXEMPT))
+        if not is_exempt:
             broken += violations(file.read_text(), path)
     assert not broken, (
         "A node asks its Runtime, so that simulation can answer instead. For pure path functions use posixpath or "

@@ -5,23 +5,23 @@ The product's constructors have no such defaults. A test of a check passes its o
 
 from functools import partial
 
-from sprawl.coordinators.led_partitions import LedPartitions
-from sprawl.coordinators.topic import CoordinatorNode
-from sprawl.handlers.fetch import FetchHandlers
-from sprawl.handlers.produce import ProduceHandlers
-from sprawl.handlers.topics import TopicHandlers
-from sprawl.objects.deletion import without_history
-from sprawl.partitions import append
-from sprawl.partitions.manager import PartitionManager
-from sprawl.partitions.replica import Replica
-from sprawl.routing.old_rights import OldRights
-from sprawl.storage.cleaner import Cleaner
-from sprawl.storage.log_retention import RetentionLimits
-from sprawl.tables.lake_table import LakeTable
-from sprawl.tables.topic_table import Lake
-from sprawl.tiers.archiver import ArchiverDependencies
-from sprawl.tiers.bucket import TierBucket
-from sprawl.tiers.compacting import TierCompaction
+from sprawl.base.objects.deletion import without_history
+from sprawl.broker.coordinators.led_partitions import LedPartitions
+from sprawl.broker.coordinators.topic import CoordinatorNode
+from sprawl.broker.handlers.fetch import FetchHandlers
+from sprawl.broker.handlers.produce import ProduceHandlers
+from sprawl.broker.handlers.topics import TopicHandlers
+from sprawl.broker.partitions import append
+from sprawl.broker.partitions.manager import PartitionManager
+from sprawl.broker.partitions.replica import Replica
+from sprawl.broker.routing.old_rights import OldRights
+from sprawl.broker.tiers.bucket.bucket import TierBucket
+from sprawl.broker.tiers.upload.archiver import ArchiverDependencies
+from sprawl.broker.tiers.upload.compacting import TierCompaction
+from sprawl.features.tables.iceberg.lake_table import LakeTable
+from sprawl.features.tables.iceberg.topic_table import Lake
+from sprawl.storage.cleanup.cleaner import Cleaner
+from sprawl.storage.cleanup.log_retention import RetentionLimits
 
 
 def _nothing(*_):

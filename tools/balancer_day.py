@@ -19,8 +19,10 @@ from uuid import UUID
 
 import numpy as np
 
-from sprawl.controller.elections import Election, ElectionType, Reassignment, elect, reassign
-from sprawl.controller.leadership import LeadershipRules
+from sprawl.cluster.controller.elections import Election, ElectionType, Reassignment, elect, reassign
+from sprawl.cluster.controller.leadership import LeadershipRules
+from sprawl.cluster.metadata.delta import apply
+from sprawl.cluster.metadata.image import BrokerImage, MetadataImage, PartitionImage, TopicImage
 from sprawl.intelligence.balancer.balancer import Balancer
 from sprawl.intelligence.balancer.cluster import FOLLOWER
 from sprawl.intelligence.balancer.move_journal import BalancerMove, MoveJournal
@@ -29,8 +31,6 @@ from sprawl.intelligence.balancer.projection import Expected, Outlook
 from sprawl.intelligence.balancer.survey import NodeFacts, survey
 from sprawl.intelligence.forecast.grid import MAIN_HORIZONS, Array, Grid
 from sprawl.intelligence.forecast.online import Online
-from sprawl.metadata.delta import apply
-from sprawl.metadata.image import BrokerImage, MetadataImage, PartitionImage, TopicImage
 from tools.chart import Point, line_chart
 
 NODES: Final = 3

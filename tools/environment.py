@@ -5,7 +5,7 @@
     .venv/bin/python -m tools.environment --deferred # the extras that `make start` installs in the background
 
 It uses uv, which is several times faster than pip, and falls back to pip. It imports only the standard library and
-`sprawl.runtime.installation`, because the environment may be empty.
+`sprawl.base.runtime.installation`, because the environment may be empty.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ from importlib.util import find_spec
 from pathlib import Path
 from typing import Final
 
-from sprawl.runtime.installation import installation_lock
+from sprawl.base.runtime.installation import installation_lock
 from tools.compiled import SWITCH, obstacle
 
 _TOP: Final = Path(__file__).resolve().parents[1]

@@ -21,9 +21,9 @@ from rich.console import Console
 from rich.progress import BarColumn, Progress, TextColumn, TimeElapsedColumn
 from rich.table import Table
 
-from sprawl.gossip.digest import MOST_PARTITIONS, Digest, HotPartition, encode
-from sprawl.gossip.lifeguard import SwimSettings
-from sprawl.gossip.members import MemberChange
+from sprawl.cluster.gossip.digest import MOST_PARTITIONS, Digest, HotPartition, encode
+from sprawl.cluster.gossip.lifeguard import SwimSettings
+from sprawl.cluster.gossip.members import MemberChange
 from sprawl.node.membership import DIGEST_SECONDS, SETTINGS
 from tools.chart import line_chart
 from tools.gossip_world import GossipWorld

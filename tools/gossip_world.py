@@ -11,11 +11,11 @@ from collections.abc import Callable
 from dataclasses import dataclass, field, replace
 from heapq import heappop, heappush
 
-from sprawl.gossip.envelope import OVERHEAD
-from sprawl.gossip.lifeguard import SwimSettings
-from sprawl.gossip.members import GossipMember, MemberChange, State, life_at
-from sprawl.gossip.packets import FIXED_BYTES, GossipMessage, GossipSnapshot, digest_bytes, rumour_bytes
-from sprawl.gossip.swim import Swim
+from sprawl.cluster.gossip.envelope import OVERHEAD
+from sprawl.cluster.gossip.lifeguard import SwimSettings
+from sprawl.cluster.gossip.members import GossipMember, MemberChange, State, life_at
+from sprawl.cluster.gossip.packets import FIXED_BYTES, GossipMessage, GossipSnapshot, digest_bytes, rumour_bytes
+from sprawl.cluster.gossip.swim import Swim
 
 LATENCY = 0.0005
 PATIENCE = 5.0

@@ -61,7 +61,7 @@ def _build(binary: Path) -> None:
 
 async def make_bucket(name: str) -> None:
     """Makes a bucket in the store that the environment names."""
-    from sprawl.objects.s3_client import new_session
+    from sprawl.base.objects.s3_client import new_session
 
     async with new_session().create_client("s3") as client:
         await client.create_bucket(Bucket=name)

@@ -21,9 +21,9 @@ from rich.console import Console
 from rich.progress import MofNCompleteColumn, Progress, TextColumn, TimeElapsedColumn
 from rich.table import Table
 
-from sprawl.placement.dht import Candidate, Load, ReplicaMove, propose, rebalance
-from sprawl.placement.placements import portion, whole
-from sprawl.placement.ring import SLOTS, ring_of
+from sprawl.cluster.dht.dht import Candidate, Load, ReplicaMove, propose, rebalance
+from sprawl.cluster.dht.placements import portion, whole
+from sprawl.cluster.dht.ring import SLOTS, ring_of
 
 NODES: Final = (3, 5, 10, 30, 100, 1000)
 PARTITIONS: Final = (100, 10_000, 100_000, 1_000_000)

@@ -29,7 +29,7 @@ from tools.harness.sprawl_server import SprawlServer
 _TOP: Final = Path(__file__).parents[1]
 _EXTRAS: Final = "azure,gcs,otel,sql"
 VENDORED: Final = {"preact": ("11.3", "MIT"), "htm": ("3.1", "Apache-2.0"), "uplot": ("1.6.32", "MIT")}
-"""Version and licence of the libraries in `sprawl/console/static/vendor`."""
+"""Version and licence of the libraries in `sprawl/server/console/static/vendor`."""
 
 
 _PERMISSIVE: Final = frozenset(

@@ -17,13 +17,13 @@ from typing import Final, NamedTuple
 
 import psutil
 
+from sprawl.admin.operations.groups.seeking import seek
 from sprawl.admin.session import Target, connected
 from sprawl.admin.tui.app import AdminApp
 from sprawl.admin.tui.command_line import NAMES, offered, view_of
 from sprawl.admin.tui.screen import ViewScreen
 from sprawl.admin.tui.view import ClusterAccess, View, ViewContent
-from sprawl.operations.seeking import seek
-from sprawl.runtime import collector
+from sprawl.base.runtime import collector
 from sprawl_protocol.messages import CreatableTopic, CreateTopicsRequest, CreateTopicsResponse
 from tools.harness.server import cpu_seconds, family
 from tools.harness.sprawl_server import SprawlServer

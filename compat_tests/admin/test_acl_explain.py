@@ -10,14 +10,14 @@ from typing import Final
 
 import pytest
 
+from sprawl.admin.operations.access.acl_reasons import explain, questions
+from sprawl.admin.operations.access.acls import THE_CLUSTER, Rule, What, create_acls, delete_acls, operation_named
+from sprawl.admin.operations.groups.seeking import seek
+from sprawl.admin.operations.topics.topics import create_topic
 from sprawl.admin.session import Session, Target, run
-from sprawl.contract.topics import NewTopic
-from sprawl.operations.acl_reasons import explain, questions
-from sprawl.operations.acls import THE_CLUSTER, Rule, What, create_acls, delete_acls, operation_named
-from sprawl.operations.seeking import seek
-from sprawl.operations.topics import create_topic
-from sprawl.security.access import Operation, ResourceType
-from sprawl.security.acl import Pattern, Permission
+from sprawl.base.contract.topics import NewTopic
+from sprawl.base.security.access import Operation, ResourceType
+from sprawl.base.security.acl import Pattern, Permission
 from sprawl_protocol.errors import ErrorCode
 from sprawl_protocol.messages import (
     DescribeClusterRequest,

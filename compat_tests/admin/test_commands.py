@@ -9,7 +9,7 @@ from click.testing import CliRunner
 from confluent_kafka import Producer
 
 from sprawl.admin import cli
-from sprawl.operations.errors import NOT_FOUND, UNHEALTHY
+from sprawl.admin.operations.errors import NOT_FOUND, UNHEALTHY
 
 
 def ask(bootstrap: str, *words: str) -> Any:

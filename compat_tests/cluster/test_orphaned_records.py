@@ -8,8 +8,8 @@ import pytest
 from compat_tests.cluster.journeys import create_topic
 from compat_tests.cluster.load import Load, in_sync
 from compat_tests.cluster.nodes import SPRAWL, Cluster
+from sprawl.admin.operations.cluster.quorum import describe_quorum
 from sprawl.admin.session import Target, run
-from sprawl.operations.quorum import describe_quorum
 from tools.earlier_version import earlier_version
 from tools.harness.waiting import until
 

@@ -18,10 +18,10 @@ TOP = Path(__file__).resolve().parents[2]
 WRITER = """
 import asyncio, json, sys
 from pathlib import Path
-from sprawl.tables.conversion import KnownSchema
-from tests.tables.readers import by_pyiceberg
-from tests.tables.test_schema_values import framed
-from tests.tables.writing import written
+from sprawl.features.tables.conversion import KnownSchema
+from tests.features.tables.readers import by_pyiceberg
+from tests.features.tables.test_schema_values import framed
+from tests.features.tables.writing import written
 
 lake, schema, *prices = sys.argv[1:]
 values = [framed("AVRO", schema, {"amount": price, "part": {"amount": price}, "all": [price]}) for price in prices]
@@ -42,7 +42,8 @@ SCHEMA = json.dumps({"type": "record", "name": "Order", "fields": FIELDS})
 def rows_by(source: Path, lake: Path, *prices: str) -> list[dict[str, object]]:
     """Brings the table up to date with a topic of these prices, with the code in `source`."""
     paths = os.pathsep.join(map(str, (source, source / "protocol")))
-    command = [sys.executable, "-P", "-c", WRITER, str(lake), SCHEMA, *prices]
+    writer = WRITER if source == TOP else WRITER.replace(".features.tables.", ".tables.")  # the package in 0.2.0
+    command = [sys.executable, "-P", "-c", writer, str(lake), SCHEMA, *prices]
     return json.loads(subprocess.check_output(command, env={**os.environ, "PYTHONPATH": paths}))
 
 

@@ -10,8 +10,8 @@ from compat_tests.cluster.journeys import create_topic
 from compat_tests.cluster.load import Load, Witness, in_sync
 from compat_tests.cluster.nodes import SPRAWL, Cluster
 from sprawl import __version__
+from sprawl.admin.operations.listings import list_broker_versions
 from sprawl.admin.session import Target, run
-from sprawl.operations.listings import list_broker_versions
 from tools.earlier_version import earlier_version
 from tools.harness.waiting import until
 

@@ -12,8 +12,8 @@ from compat_tests.cluster.load import Load, Witness
 from compat_tests.cluster.nodes import SPRAWL, Cluster
 from compat_tests.cluster.proxy import Proxy
 from compat_tests.cluster.test_upgrade import from_each_release
+from sprawl.admin.operations.layout import layout
 from sprawl.admin.session import Target, run
-from sprawl.operations.layout import layout
 from tools.earlier_version import earlier_version
 from tools.harness.waiting import until
 

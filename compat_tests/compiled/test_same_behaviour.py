@@ -33,7 +33,7 @@ SOURCE = TOP / "protocol"
 
 def output_of(program: str, packages: Path) -> list[str]:
     """Runs a program that imports Sprawl from `packages`, and the tools from the checkout."""
-    check = f"from sprawl.runtime.build import IS_COMPILED; assert IS_COMPILED == {packages != SOURCE}"
+    check = f"from sprawl.base.runtime.build import IS_COMPILED; assert IS_COMPILED == {packages != SOURCE}"
     environment = os.environ | {"PYTHONPATH": f"{packages}:{TOP}", "PYTHONHASHSEED": "0"}
     done = subprocess.run(
         [sys.executable, "-P", "-c", f"{check}\n{program}"], env=environment, capture_output=True, text=True

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING
 import pytest
 
 from compat_tests import brokers
-from tests.api.identity_provider import Issuer
+from tests.server.api.identity_provider import Issuer
 from tools.harness.ports import leased_port
 from tools.harness.sprawl_server import SprawlServer
 

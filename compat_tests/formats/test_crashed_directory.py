@@ -6,7 +6,7 @@ import pytest
 
 from compat_tests.cluster.nodes import SPRAWL, Cluster
 from compat_tests.cluster.test_upgrade import RELEASED
-from sprawl.storage.write_ahead import GUARD_FILE
+from sprawl.storage.log.write_ahead import GUARD_FILE
 from tools.earlier_version import earlier_version
 from tools.harness.waiting import until
 

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import pytest
 
-from sprawl.objects.opening import open_store
-from sprawl.objects.store import Policy
-from sprawl.runtime import Runtime
-from tests.objects.contract import PART, judge
-from tests.runtime.conftest import RealPlace
+from sprawl.base.objects.opening import open_store
+from sprawl.base.objects.store import Policy
+from sprawl.base.runtime import Runtime
+from tests.base.objects.contract import PART, judge
+from tests.base.runtime.conftest import RealPlace
 from tools.minio import make_bucket
 
 pytestmark = pytest.mark.needs("minio")

@@ -17,14 +17,14 @@ from confluent_kafka.admin import AdminClient
 from compat_tests import brokers
 from compat_tests.conftest import create_topic
 from sprawl.admin import cli
-from sprawl.objects.errors import AccessDenied, NoSuchBucket, WrongCredentials
-from sprawl.objects.opening import open_store, open_store_here
-from sprawl.objects.probe import probe
-from sprawl.objects.store import Policy
-from sprawl.runtime import Runtime
-from tests.objects.conftest import cloud_environment
-from tests.objects.contract import PART, judge, pattern, pieces
-from tests.runtime.conftest import RealPlace
+from sprawl.base.objects.errors import AccessDenied, NoSuchBucket, WrongCredentials
+from sprawl.base.objects.opening import open_store, open_store_here
+from sprawl.base.objects.probe import probe
+from sprawl.base.objects.store import Policy
+from sprawl.base.runtime import Runtime
+from tests.base.objects.conftest import cloud_environment
+from tests.base.objects.contract import PART, judge, pattern, pieces
+from tests.base.runtime.conftest import RealPlace
 from tools import emulators
 from tools.harness.waiting import until
 

@@ -16,8 +16,8 @@ import pytest
 from aiobotocore.session import get_session
 from crc32c import crc32c
 
-from sprawl.objects.contract import ALWAYS
-from sprawl.objects.errors import (
+from sprawl.base.objects.contract import ALWAYS
+from sprawl.base.objects.errors import (
     AccessDenied,
     ClockSkew,
     ForeignBucket,
@@ -27,13 +27,13 @@ from sprawl.objects.errors import (
     StoreUnavailable,
     WrongCredentials,
 )
-from sprawl.objects.opening import open_store_here
-from sprawl.objects.probe import probe
-from sprawl.objects.s3 import S3
-from sprawl.objects.store import ObjectStore, Policy
-from sprawl.runtime import Runtime
-from tests.objects.contract import PART, keys, pattern, pieces
-from tests.runtime.conftest import RealPlace
+from sprawl.base.objects.opening import open_store_here
+from sprawl.base.objects.probe import probe
+from sprawl.base.objects.s3 import S3
+from sprawl.base.objects.store import ObjectStore, Policy
+from sprawl.base.runtime import Runtime
+from tests.base.objects.contract import PART, keys, pattern, pieces
+from tests.base.runtime.conftest import RealPlace
 from tools.minio import USER, Minio, make_bucket
 
 pytestmark = pytest.mark.needs("minio")

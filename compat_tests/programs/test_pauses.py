@@ -21,7 +21,7 @@ from confluent_kafka import Producer
 from compat_tests import brokers
 from compat_tests.programs.building import go_program, npm_installed, spring_classpath
 from sprawl.admin.cli import app
-from sprawl.operations.errors import NOT_FOUND
+from sprawl.admin.operations.errors import NOT_FOUND
 from tools.bench.kafka_dist import obtain
 from tools.harness.waiting import until
 

@@ -19,7 +19,7 @@ from kafka.structs import OffsetAndMetadata
 from compat_tests import brokers
 from compat_tests.brokers import Server, is_kafka
 from sprawl.admin import cli
-from sprawl.operations.errors import CONFLICT, UNHEALTHY
+from sprawl.admin.operations.errors import CONFLICT, UNHEALTHY
 from tools.harness.waiting import until
 
 pytestmark = [pytest.mark.needs("minio"), pytest.mark.skipif(is_kafka(), reason="Apache Kafka brings no object store")]

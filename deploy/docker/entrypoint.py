@@ -223,7 +223,7 @@ def other_nodes(env: Mapping[str, str]) -> list[str]:
 
 def from_file(path: str) -> dict[str, str]:
     """A file of settings as variables."""
-    from sprawl.config.loading import parse_file
+    from sprawl.base.config.loading import parse_file
     from sprawl.server.options import read
 
     def variable(key: str) -> str:

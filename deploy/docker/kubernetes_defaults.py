@@ -22,9 +22,9 @@ from http.server import BaseHTTPRequestHandler
 from pathlib import Path
 from socketserver import ThreadingTCPServer
 
-from sprawl.config.identity import COPY_FILE, STATE_FILE
-from sprawl.contract.nodes import CHART_DEFAULTS_PAGE
-from sprawl.runtime.real import RealRuntime
+from sprawl.base.config.identity import COPY_FILE, STATE_FILE
+from sprawl.base.contract.nodes import CHART_DEFAULTS_PAGE
+from sprawl.base.runtime.real import RealRuntime
 from sprawl.server.health_check import ask_page
 
 CHOICES = ("0.3", "0.4")

@@ -26,13 +26,13 @@ from entrypoint import settings as image_settings
 from kubernetes_defaults import choice_of_others, store_choice, stored_choice
 
 from sprawl.admin.client_settings import Profiles, save
+from sprawl.admin.operations.errors import USAGE
 from sprawl.admin.target import profiles_path
-from sprawl.config.access import principals_in
-from sprawl.config.definitions import ConfigError
+from sprawl.base.config.access import principals_in
+from sprawl.base.config.definitions import ConfigError
+from sprawl.base.runtime.real import RealRuntime
+from sprawl.base.security.certificate_principals import subject_of
 from sprawl.node.initial_users import read_users
-from sprawl.operations.errors import USAGE
-from sprawl.runtime.real import RealRuntime
-from sprawl.security.certificate_principals import subject_of
 from sprawl.server.data_directory import MOVING
 from sprawl.server.supervisor import nodes_for_cores
 

@@ -1,5 +1,5 @@
 # The broker's built-in alerts as rules for Prometheus: same names, same conditions.
-# `make docs` generates this file from the declarations in sprawl/alerts.
+# `make docs` generates this file from the declarations in sprawl/node/alerts.
 groups:
   - name: sprawl
     rules:

@@ -1,1 +1,5 @@
-"""`sprawl-admin`: what an operator does to a cluster, over the Kafka protocol like any other client."""
+"""`sprawl-admin`: the command line and terminal UI, which manage a cluster through the Kafka protocol and the HTTP API.
+
+`operations` implements what they do with a cluster, and also serves the HTTP API. `commands` and `tui` present the
+results, and `shims` accepts the flags of Kafka's own tools. Start with `commands/user.py`, a short example.
+"""

@@ -16,11 +16,11 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 from sprawl.admin.target import bootstrap_address
-from sprawl.config.librdkafka_settings import java_settings
-from sprawl.config.named_files import read_file
-from sprawl.config.properties import PropertiesError, parse_properties
-from sprawl.config.text_files import EncodingError, decode_text
-from sprawl.wire.sasl import Credentials, credentials_in
+from sprawl.base.config.librdkafka_settings import java_settings
+from sprawl.base.config.named_files import read_file
+from sprawl.base.config.properties import PropertiesError, parse_properties
+from sprawl.base.config.text_files import EncodingError, decode_text
+from sprawl.base.wire.sasl import Credentials, credentials_in
 
 if TYPE_CHECKING:
     import ssl
@@ -85,7 +85,7 @@ def client_settings(given: Mapping[str, str]) -> ClientSettings:
 
 
 def _tls(given: Mapping[str, str]) -> ssl.SSLContext:
-    from sprawl.security.key_stores import client_context
+    from sprawl.base.security.key_stores import client_context
 
     try:
         return client_context(given)

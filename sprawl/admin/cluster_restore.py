@@ -12,31 +12,41 @@ from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from typing import Final
 
-from sprawl.config.identity import LOCK_FILE, STATE_FILE
-from sprawl.contract.restore import RestoredPartitionRow, RestoredStateRow, RestoreReport, SplitTransactions
-from sprawl.metadata import records as metadata_records
-from sprawl.metadata.cluster_state import CLUSTER_STATE, AfterRestore, StateItem
-from sprawl.metadata.features import INITIAL
-from sprawl.metadata.image import TopicIdPartition
-from sprawl.metadata.recoveries import ClusterRecovery, above_lost_producers, above_lost_schemas, new_recovery_id
-from sprawl.objects.errors import Corrupt
-from sprawl.objects.store import ObjectStore
-from sprawl.operations.errors import CONFLICT, UNHEALTHY, ClusterRefusedError
-from sprawl.operations.restored_groups import RestoredGroups, restore_groups
-from sprawl.registry.state import highest_schema_id
-from sprawl.runtime import Runtime
-from sprawl.runtime.durations import moment_text
-from sprawl.storage.directories import partition_directories
-from sprawl.tiers.backup import ClusterBody, FutureBackup
-from sprawl.tiers.backup_pages import Progress, list_backed
-from sprawl.tiers.backup_reading import Backup, owner_of, read_backup
-from sprawl.tiers.manifest import BadSegment
-from sprawl.tiers.restorable import open_damaged_pages, read_manifest, read_restorable
-from sprawl.tiers.restore import Damage, RestoredPartition, RestorePlan, leave_out
-from sprawl.tiers.restore_adoption import adopt, inherit, marker_etag
-from sprawl.tiers.restore_directory import Restored, build_directory, restored_settings
-from sprawl.tiers.restore_moment import RestoreMoment, find_doubtful_transactions, find_moment, topics_without_backup
-from sprawl.tiers.segments import MANIFEST, object_name
+from sprawl.admin.operations.errors import CONFLICT, UNHEALTHY, ClusterRefusedError
+from sprawl.admin.operations.groups.restored_groups import RestoredGroups, restore_groups
+from sprawl.base.config.identity import LOCK_FILE, STATE_FILE
+from sprawl.base.contract.restore import RestoredPartitionRow, RestoredStateRow, RestoreReport, SplitTransactions
+from sprawl.base.objects.errors import Corrupt
+from sprawl.base.objects.store import ObjectStore
+from sprawl.base.runtime import Runtime
+from sprawl.base.runtime.durations import moment_text
+from sprawl.broker.registry.state import highest_schema_id
+from sprawl.broker.tiers.backup.backup import ClusterBody, FutureBackup
+from sprawl.broker.tiers.backup.backup_pages import Progress, list_backed
+from sprawl.broker.tiers.backup.backup_reading import Backup, owner_of, read_backup
+from sprawl.broker.tiers.catalog.manifest import BadSegment
+from sprawl.broker.tiers.catalog.segments import MANIFEST, object_name
+from sprawl.broker.tiers.restore.restorable import open_damaged_pages, read_manifest, read_restorable
+from sprawl.broker.tiers.restore.restore import Damage, RestoredPartition, RestorePlan, leave_out
+from sprawl.broker.tiers.restore.restore_adoption import adopt, inherit, marker_etag
+from sprawl.broker.tiers.restore.restore_directory import Restored, build_directory, restored_settings
+from sprawl.broker.tiers.restore.restore_moment import (
+    RestoreMoment,
+    find_doubtful_transactions,
+    find_moment,
+    topics_without_backup,
+)
+from sprawl.cluster.metadata import records as metadata_records
+from sprawl.cluster.metadata.cluster_state import CLUSTER_STATE, AfterRestore, StateItem
+from sprawl.cluster.metadata.features import INITIAL
+from sprawl.cluster.metadata.image import TopicIdPartition
+from sprawl.cluster.metadata.recoveries import (
+    ClusterRecovery,
+    above_lost_producers,
+    above_lost_schemas,
+    new_recovery_id,
+)
+from sprawl.storage.files.directories import partition_directories
 from sprawl_protocol.identifiers import new_uuid, text_of
 
 _DRAFT: Final = "restoring"

@@ -13,16 +13,16 @@ from typing import TYPE_CHECKING, Final
 import click
 
 from sprawl.admin.errors import CommandExit
+from sprawl.admin.operations.access.users import list_users
+from sprawl.admin.operations.configs import list_subscriptions
+from sprawl.admin.operations.groups.groups import list_share_groups
+from sprawl.admin.operations.groups.transactions import list_transactions
+from sprawl.admin.operations.listings import list_brokers, list_groups, list_topics
 from sprawl.admin.options import target
 from sprawl.admin.output import all_cells
 from sprawl.admin.session import run
 from sprawl.admin.target import Target
 from sprawl.admin.which_cluster import typed_address
-from sprawl.operations.configs import list_subscriptions
-from sprawl.operations.groups import list_share_groups
-from sprawl.operations.listings import list_brokers, list_groups, list_topics
-from sprawl.operations.transactions import list_transactions
-from sprawl.operations.users import list_users
 
 if TYPE_CHECKING:
     from sprawl.admin.session import Session

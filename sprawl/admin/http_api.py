@@ -19,11 +19,11 @@ from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 from msgspec import ValidationError, convert, to_builtins
 
+from sprawl.admin.operations.configs import setting_of
+from sprawl.admin.operations.errors import CONFLICT, DENIED, NOT_FOUND, REFUSED, UNREACHABLE, USAGE, ClusterRefusedError
 from sprawl.admin.target import Target
-from sprawl.config import listeners
-from sprawl.config.listeners import is_loopback
-from sprawl.operations.configs import setting_of
-from sprawl.operations.errors import CONFLICT, DENIED, NOT_FOUND, REFUSED, UNREACHABLE, USAGE, ClusterRefusedError
+from sprawl.base.config import listeners
+from sprawl.base.config.listeners import is_loopback
 
 if TYPE_CHECKING:
     from sprawl.admin.session import Session

@@ -27,13 +27,13 @@ from typing import Final
 
 from crc32c import crc32c
 
-from sprawl.metadata.image import INTERNAL_TOPICS, METADATA_TOPIC
-from sprawl.operations.errors import CONFLICT, NOT_FOUND, ClusterRefusedError
-from sprawl.storage.damage_notes import RECORDS_LOST
-from sprawl.storage.generation import GENERATION_BYTES, GENERATION_PREFIX
-from sprawl.storage.segment import file_name
-from sprawl.storage.write_ahead_frames import LapContents, LapName, StoredEntry, read_laps
-from sprawl.storage.write_ahead_replay import LAPS_DIRECTORY, RECEIPTS_DIRECTORY
+from sprawl.admin.operations.errors import CONFLICT, NOT_FOUND, ClusterRefusedError
+from sprawl.cluster.metadata.image import INTERNAL_TOPICS, METADATA_TOPIC
+from sprawl.storage.files.damage_notes import RECORDS_LOST
+from sprawl.storage.files.segment import file_name
+from sprawl.storage.wal.generation import GENERATION_BYTES, GENERATION_PREFIX
+from sprawl.storage.wal.write_ahead_frames import LapContents, LapName, StoredEntry, read_laps
+from sprawl.storage.wal.write_ahead_replay import LAPS_DIRECTORY, RECEIPTS_DIRECTORY
 from sprawl_protocol.batches import (
     HEADER_SIZE,
     MAGIC,

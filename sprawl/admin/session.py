@@ -1,8 +1,8 @@
 """Connects a command to the cluster, asks its brokers, and turns failures into exit codes.
 
 A question for one broker goes to the address that the cluster names for it. If that address fails or leads to another
-node, the question goes through a tunnel (`sprawl/any_node/tunnels.py`). Requests that fail during an election are
-repeated until the timeout.
+node, the question goes through a tunnel (`sprawl/broker/any_node/tunnels.py`). Requests that fail during an election
+are repeated until the timeout.
 """
 
 from __future__ import annotations
@@ -19,30 +19,30 @@ from urllib.parse import urlencode
 
 from sprawl.admin.errors import fail, fail_by
 from sprawl.admin.http_api import A, OlderNodeError, address_at, request
+from sprawl.admin.operations.cluster.port_probe import is_port_closed
+from sprawl.admin.operations.errors import DENIED, FOR_A_MOMENT, NOT_FOUND, USAGE, ClusterRefusedError, must_succeed
+from sprawl.admin.operations.listings import registered_brokers
+from sprawl.admin.operations.retries import patiently, refusal_of
 from sprawl.admin.target import Target as Target
 from sprawl.admin.target import bootstrap_address
-from sprawl.config import listeners
-from sprawl.contract.alerts import Alert
-from sprawl.contract.loads import ClusterBackup, LoadRow
-from sprawl.contract.secret_rotation import SecretRotation
-from sprawl.contract.stored_keys import KeyInFiles, StoredKeyQuery
-from sprawl.contract.traffic_drops import TrafficDrop
-from sprawl.contract.verdicts import Verdict
-from sprawl.operations.errors import DENIED, FOR_A_MOMENT, NOT_FOUND, USAGE, ClusterRefusedError, must_succeed
-from sprawl.operations.listings import registered_brokers
-from sprawl.operations.port_probe import is_port_closed
-from sprawl.operations.retries import patiently, refusal_of
-from sprawl.runtime import Runtime
-from sprawl.runtime.real import RealRuntime
-from sprawl.wire.client import (
+from sprawl.base.config import listeners
+from sprawl.base.contract.alerts import Alert
+from sprawl.base.contract.loads import ClusterBackup, LoadRow
+from sprawl.base.contract.secret_rotation import SecretRotation
+from sprawl.base.contract.stored_keys import KeyInFiles, StoredKeyQuery
+from sprawl.base.contract.traffic_drops import TrafficDrop
+from sprawl.base.contract.verdicts import Verdict
+from sprawl.base.runtime import Runtime
+from sprawl.base.runtime.real import RealRuntime
+from sprawl.base.wire.client import (
     ClientError,
     KafkaClient,
     NotConnectedError,
     UntrustedBrokerError,
     VersionRange,
 )
-from sprawl.wire.sasl import SaslError, prove
-from sprawl.wire.tunnels import open_tunnel
+from sprawl.base.wire.sasl import SaslError, prove
+from sprawl.base.wire.tunnels import open_tunnel
 from sprawl_protocol.invalid_fields import naming_invalid_field
 from sprawl_protocol.layout import UnsupportedField
 from sprawl_protocol.message import Request, Response

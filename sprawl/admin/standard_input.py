@@ -1,7 +1,7 @@
 """Standard input as lines of UTF-8, each handed on as soon as it is there.
 
-In: a pipe, a terminal or a file, in any encoding that `sprawl.config.text_files` knows. Out: what one read found, as
-whole lines without their ends. No thread waits in it, so that Ctrl-C ends a command at once.
+In: a pipe, a terminal or a file, in any encoding that `sprawl.base.config.text_files` knows. Out: what one read found,
+as whole lines without their ends. No thread waits in it, so that Ctrl-C ends a command at once.
 """
 
 from __future__ import annotations
@@ -13,8 +13,8 @@ from collections.abc import AsyncGenerator, Callable
 from contextlib import aclosing
 from typing import Final
 
-from sprawl.config.named_files import was_read
-from sprawl.config.text_files import EncodingError, TextStream
+from sprawl.base.config.named_files import was_read
+from sprawl.base.config.text_files import EncodingError, TextStream
 
 _READ: Final = 64 * 1024
 _COMPRESSED: Final = {

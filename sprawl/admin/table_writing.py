@@ -5,28 +5,28 @@ from __future__ import annotations
 from typing import TypeVar
 from uuid import UUID
 
+from sprawl.admin.operations.errors import USAGE, ClusterRefusedError
+from sprawl.admin.operations.offsets import leaders_of
+from sprawl.admin.operations.records.topic_registry import TopicRegistry
 from sprawl.admin.session import Session
 from sprawl.admin.tier_access import exit_code_of
-from sprawl.client.topic_client import Leader, error_code
-from sprawl.metadata.image import SCHEMAS_TOPIC
-from sprawl.objects.deletion import without_history
-from sprawl.objects.errors import StoreError
-from sprawl.objects.opening import open_store_here
-from sprawl.objects.urls import BadUrl
-from sprawl.operations.errors import USAGE, ClusterRefusedError
-from sprawl.operations.offsets import leaders_of
-from sprawl.operations.topic_registry import TopicRegistry
-from sprawl.runtime.real import RealRuntime
-from sprawl.schemas.compiled import CompiledSchemas
-from sprawl.schemas.registry import SchemaRegistry
-from sprawl.schemas.settings import RegistrySettings
-from sprawl.tables.conversion import TableMode
-from sprawl.tables.converter_process import ConverterProcess
-from sprawl.tables.table_store import TableStore, location, open_table_store
-from sprawl.tables.table_writer import TableWriter, WriterProgress, WriterSettings
-from sprawl.tables.topic_reader import LostRecords, TopicReader
-from sprawl.tables.topic_table import Lake
-from sprawl.wire.client import NotConnectedError
+from sprawl.base.client.topic_client import Leader, error_code
+from sprawl.base.objects.deletion import without_history
+from sprawl.base.objects.errors import StoreError
+from sprawl.base.objects.opening import open_store_here
+from sprawl.base.objects.urls import BadUrl
+from sprawl.base.runtime.real import RealRuntime
+from sprawl.base.schemas.compiled import CompiledSchemas
+from sprawl.base.schemas.registry import SchemaRegistry
+from sprawl.base.schemas.settings import RegistrySettings
+from sprawl.base.wire.client import NotConnectedError
+from sprawl.cluster.metadata.image import SCHEMAS_TOPIC
+from sprawl.features.tables.conversion import TableMode
+from sprawl.features.tables.iceberg.table_store import TableStore, location, open_table_store
+from sprawl.features.tables.iceberg.topic_table import Lake
+from sprawl.features.tables.writer.converter_process import ConverterProcess
+from sprawl.features.tables.writer.table_writer import TableWriter, WriterProgress, WriterSettings
+from sprawl.features.tables.writer.topic_reader import LostRecords, TopicReader
 from sprawl_protocol.errors import ApiError
 from sprawl_protocol.message import Request, Response
 from sprawl_protocol.messages import MetadataRequest, MetadataRequestTopic, MetadataResponse

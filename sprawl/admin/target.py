@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Final
 if TYPE_CHECKING:
     import ssl
 
-    from sprawl.wire.sasl import Credentials
+    from sprawl.base.wire.sasl import Credentials
 
 
 VARIABLE: Final = "SPRAWL_BOOTSTRAP"

@@ -7,7 +7,16 @@ from collections.abc import Awaitable, Callable
 from typing import Final, TypeVar
 
 from sprawl.admin.errors import fail, fail_by
-from sprawl.objects.errors import (
+from sprawl.admin.operations.errors import (
+    DENIED,
+    NOT_FOUND,
+    REFUSED,
+    UNHEALTHY,
+    UNREACHABLE,
+    USAGE,
+    ClusterRefusedError,
+)
+from sprawl.base.objects.errors import (
     AccessDenied,
     Corrupt,
     NoSuchBucket,
@@ -16,13 +25,12 @@ from sprawl.objects.errors import (
     StoreUnavailable,
     WrongCredentials,
 )
-from sprawl.objects.opening import open_store_here
-from sprawl.objects.store import ObjectStore
-from sprawl.objects.urls import BadUrl, DirectoryAt, parse_url, typed_url
-from sprawl.operations.errors import DENIED, NOT_FOUND, REFUSED, UNHEALTHY, UNREACHABLE, USAGE, ClusterRefusedError
-from sprawl.runtime import Runtime
-from sprawl.runtime.real import RealRuntime
-from sprawl.tiers.backup import BadBackup, FutureBackup, NoCluster
+from sprawl.base.objects.opening import open_store_here
+from sprawl.base.objects.store import ObjectStore
+from sprawl.base.objects.urls import BadUrl, DirectoryAt, parse_url, typed_url
+from sprawl.base.runtime import Runtime
+from sprawl.base.runtime.real import RealRuntime
+from sprawl.broker.tiers.backup.backup import BadBackup, FutureBackup, NoCluster
 from sprawl_protocol.errors import ApiError
 
 T = TypeVar("T")

@@ -7,8 +7,8 @@ from collections.abc import Iterable, Sequence
 from datetime import UTC, datetime
 from typing import Final
 
-from sprawl.contract.deliveries import DeliveryCount
-from sprawl.contract.groups import Rebalance, RebalanceMember, RebalanceOutcome
+from sprawl.base.contract.deliveries import DeliveryCount
+from sprawl.base.contract.groups import Rebalance, RebalanceMember, RebalanceOutcome
 
 _LAST_MS: Final = 253_402_128_000_000
 """30 December 9999. `datetime` has no later times in all zones. Records have, if their producer counts microseconds."""

@@ -15,17 +15,17 @@ from pathlib import Path
 from typing import Final
 
 from sprawl.admin.kafka_logs import Examined, KafkaLogError, KafkaPartition, batches, examine, look_into
+from sprawl.admin.operations.cluster_queries import ClusterQueries
+from sprawl.admin.operations.errors import CONFLICT, NOT_FOUND, ClusterRefusedError, must_succeed
+from sprawl.admin.operations.groups.groups import committed
+from sprawl.admin.operations.groups.seeking import seek
+from sprawl.admin.operations.offsets import EARLIEST, LATEST, Partition, PatientQueries, leaders_of, offsets_at
+from sprawl.admin.operations.topics.topics import create_topic, trim
 from sprawl.admin.session import Session
-from sprawl.client.topic_client import Leader, TopicClient, fetch_of
-from sprawl.contract.local_commands import ImportedPartition
-from sprawl.contract.topics import NewTopic
-from sprawl.groups.records import TOPIC, OffsetRecord, decode
-from sprawl.operations.cluster_queries import ClusterQueries
-from sprawl.operations.errors import CONFLICT, NOT_FOUND, ClusterRefusedError, must_succeed
-from sprawl.operations.groups import committed
-from sprawl.operations.offsets import EARLIEST, LATEST, Partition, PatientQueries, leaders_of, offsets_at
-from sprawl.operations.seeking import seek
-from sprawl.operations.topics import create_topic, trim
+from sprawl.base.client.topic_client import Leader, TopicClient, fetch_of
+from sprawl.base.contract.local_commands import ImportedPartition
+from sprawl.base.contract.topics import NewTopic
+from sprawl.broker.groups.records import TOPIC, OffsetRecord, decode
 from sprawl_protocol.errors import ErrorCode, ProtocolError
 from sprawl_protocol.produced import IMPORT
 from sprawl_protocol.records import BatchHeader, headers, read_header, records_of

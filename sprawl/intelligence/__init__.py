@@ -1,1 +1,5 @@
-"""Measures and forecasts the load of the cluster, and balances it before nodes are overloaded."""
+"""Measures and forecasts the cluster's load, and rebalances it before brokers are overloaded.
+
+`load` measures traffic, `forecast` predicts it with LightGBM, and `hotspots` reports the busiest partitions. `balancer`
+plans moves, and `scaling` recommends the number of brokers. Start with `load_monitor.py`.
+"""

@@ -14,19 +14,19 @@ from collections import deque
 from collections.abc import Callable
 from typing import Final
 
-from sprawl.client.topic_client import EARLIEST
+from sprawl.base.client.topic_client import EARLIEST
+from sprawl.base.runtime import Runtime, Worker
+from sprawl.base.runtime.pauses import Backoff
+from sprawl.base.wire.client import ClientError
+from sprawl.broker.internal_topics.common_topic import CommonTopic
 from sprawl.intelligence.forecast import messages
 from sprawl.intelligence.forecast.grid import Grid
 from sprawl.intelligence.forecast.messages import Begin, Expectation, Foresee, Learn, Take
 from sprawl.intelligence.load.diary import LocalReports
-from sprawl.internal_topics.common_topic import CommonTopic
-from sprawl.runtime import Runtime, Worker
-from sprawl.runtime.pauses import Backoff
-from sprawl.wire.client import ClientError
 from sprawl_protocol.batches import headers
 from sprawl_protocol.errors import ApiError, ErrorCode
 
-log = logging.getLogger(__name__)
+log = logging.getLogger("sprawl.intelligence.forecast_service")
 
 FUNCTION: Final = "sprawl.intelligence.forecast.forecaster:Forecaster"
 TREES_FILE: Final = "forecast.trees"

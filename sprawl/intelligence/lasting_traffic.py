@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from typing import Final
 
-from sprawl.intelligence.hotspot_texts import BUSY_MINUTES
+from sprawl.cluster.metadata.image import MetadataImage
+from sprawl.intelligence.hotspots.hotspot_texts import BUSY_MINUTES
 from sprawl.intelligence.load.report import MINUTE_MS, LoadReport, parse
-from sprawl.metadata.image import MetadataImage
 from sprawl_protocol.batches import headers
 from sprawl_protocol.errors import ProtocolError
 from sprawl_protocol.records import records_of

@@ -16,18 +16,18 @@ from collections import deque
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from typing import TYPE_CHECKING, Final
 
-from sprawl.client.topic_client import EARLIEST
+from sprawl.base.client.topic_client import EARLIEST
+from sprawl.base.runtime import Runtime
+from sprawl.base.runtime.late_imports import import_in_thread
+from sprawl.base.runtime.turns import finish_in_turns
+from sprawl.base.wire.client import ClientError
+from sprawl.broker.internal_topics.common_topic import CommonTopic, TopicDependencies
+from sprawl.broker.partitions.partition import Partition
+from sprawl.cluster.metadata.image import LOAD_TOPIC
 from sprawl.intelligence.lasting_traffic import LastingTraffic
 from sprawl.intelligence.load.diary import LocalReports, hours
 from sprawl.intelligence.load.meter import SPAN_SECONDS, Lags
 from sprawl.intelligence.load.report import MINUTE_MS, LoadReport, LoadReporter
-from sprawl.internal_topics.common_topic import CommonTopic, TopicDependencies
-from sprawl.metadata.image import LOAD_TOPIC
-from sprawl.partitions.partition import Partition
-from sprawl.runtime import Runtime
-from sprawl.runtime.late_imports import import_in_thread
-from sprawl.runtime.turns import finish_in_turns
-from sprawl.wire.client import ClientError
 from sprawl_protocol.compression import Codec
 from sprawl_protocol.errors import ApiError, ErrorCode
 
@@ -37,7 +37,7 @@ if TYPE_CHECKING:
     from sprawl.intelligence.forecast_service import Forecasting
     from sprawl.intelligence.load.picture import ClusterLoad, Past
 
-log = logging.getLogger(__name__)
+log = logging.getLogger("sprawl.intelligence.load_monitor")
 
 _DAY_MS: Final = 86_400_000
 _CONFIGS: Final = {

@@ -6,32 +6,32 @@ from collections.abc import Callable, Coroutine, Mapping
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, ClassVar, Final
 
-from sprawl.metadata.image import ConfigKind
-from sprawl.metadata.own_settings import OwnTopicSettings, topics_that_set
-from sprawl.quotas.long_requests import LongRequestBudget
-from sprawl.reporting.producer_traffic import ProducerTraffic
+from sprawl.base.reporting.producer_traffic import ProducerTraffic
+from sprawl.broker.quotas.long_requests import LongRequestBudget
+from sprawl.cluster.metadata.image import ConfigKind
+from sprawl.cluster.metadata.own_settings import OwnTopicSettings, topics_that_set
 
 if TYPE_CHECKING:
-    from sprawl.config.broker import BrokerConfig
-    from sprawl.config.identity import Identity
-    from sprawl.contract.gossip import GossipFinding
-    from sprawl.controller.controller_client import ServeHere
-    from sprawl.diskless.partitions import JournalNames
-    from sprawl.gossip.digest import Digest
-    from sprawl.handlers.forwarder import Forwarder
-    from sprawl.metadata.image import MetadataImage
-    from sprawl.metadata.settings import ClusterSettings
+    from sprawl.base.config.broker import BrokerConfig
+    from sprawl.base.config.identity import Identity
+    from sprawl.base.contract.gossip import GossipFinding
+    from sprawl.base.objects.opening import OpenStore
+    from sprawl.base.objects.store import ObjectStore
+    from sprawl.base.reporting.fullness import UsedCapacity
+    from sprawl.base.runtime import Runtime
+    from sprawl.base.security.cluster_secrets import ClusterSecrets
+    from sprawl.base.wire.dispatch import Handler
+    from sprawl.base.wire.peers import PeerConnections
+    from sprawl.broker.diskless.partitions import JournalNames
+    from sprawl.broker.handlers.forwarder import Forwarder
+    from sprawl.cluster.controller.controller_client import ServeHere
+    from sprawl.cluster.gossip.digest import Digest
+    from sprawl.cluster.metadata.image import MetadataImage
+    from sprawl.cluster.metadata.settings import ClusterSettings
+    from sprawl.cluster.raft.quorum import MetadataQuorum
     from sprawl.node.listeners import Listeners
-    from sprawl.objects.opening import OpenStore
-    from sprawl.objects.store import ObjectStore
-    from sprawl.raft.quorum import MetadataQuorum
-    from sprawl.reporting.fullness import UsedCapacity
-    from sprawl.runtime import Runtime
-    from sprawl.security.cluster_secrets import ClusterSecrets
-    from sprawl.storage.directory_stamps import DirectoryStamps
+    from sprawl.storage.files.directory_stamps import DirectoryStamps
     from sprawl.storage.manager import LogManager
-    from sprawl.wire.dispatch import Handler
-    from sprawl.wire.peers import PeerConnections
     from sprawl_protocol.api import ApiKey
     from sprawl_protocol.message import Request
 

@@ -11,14 +11,14 @@ import logging
 from collections.abc import Mapping
 from typing import Final
 
-from sprawl.config.definitions import ConfigError
-from sprawl.config.text_files import EncodingError, decode_text
-from sprawl.metadata.records import MetadataRecord
-from sprawl.metadata.security_image import SecurityImage, scram_record
-from sprawl.runtime import Runtime
-from sprawl.security.scram import LEAST_ITERATIONS, SALT_BYTES, ScramMechanism, credential_of, salted_password
+from sprawl.base.config.definitions import ConfigError
+from sprawl.base.config.text_files import EncodingError, decode_text
+from sprawl.base.runtime import Runtime
+from sprawl.base.security.scram import LEAST_ITERATIONS, SALT_BYTES, ScramMechanism, credential_of, salted_password
+from sprawl.cluster.metadata.records import MetadataRecord
+from sprawl.cluster.metadata.security_image import SecurityImage, scram_record
 
-log = logging.getLogger(__name__)
+log = logging.getLogger("sprawl.node.initial_users")
 
 _KEY: Final = "sprawl.initial.users.file"
 

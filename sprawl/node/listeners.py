@@ -12,29 +12,29 @@ import math
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Final
 
-from sprawl.config.broker import BrokerConfig
-from sprawl.config.definitions import ConfigError
-from sprawl.config.listeners import PROTOCOLS, ListenerEndpoint
-from sprawl.metadata.addresses import HOST_LABEL, HTTP_LABEL, START_LABEL, WEIGHT_LABEL
-from sprawl.metadata.image import ListenerImage
-from sprawl.metadata.kept_settings import KEPT_LABEL, kept_label
-from sprawl.metadata.voters import LISTENER as PEER_LISTENER
-from sprawl.metadata.voters import Address
-from sprawl.reporting.client_harm import ClientHarm
-from sprawl.runtime import Runtime
-from sprawl.security.peers import PeerSession
-from sprawl.wire.admission import Admission, AdmissionRules, ConnectionLimits, Unlimited
-from sprawl.wire.dispatch import Dispatcher, Throttle
-from sprawl.wire.listener import KafkaListener
-from sprawl.wire.memory import AnswerMemory, RequestMemory
-from sprawl.wire.produce_turns import ProduceTurns
+from sprawl.base.config.broker import BrokerConfig
+from sprawl.base.config.definitions import ConfigError
+from sprawl.base.config.listeners import PROTOCOLS, ListenerEndpoint
+from sprawl.base.reporting.client_harm import ClientHarm
+from sprawl.base.runtime import Runtime
+from sprawl.base.security.peers import PeerSession
+from sprawl.base.wire.admission import Admission, AdmissionRules, ConnectionLimits, Unlimited
+from sprawl.base.wire.dispatch import Dispatcher, Throttle
+from sprawl.base.wire.listener import KafkaListener
+from sprawl.base.wire.memory import AnswerMemory, RequestMemory
+from sprawl.base.wire.produce_turns import ProduceTurns
+from sprawl.cluster.metadata.addresses import HOST_LABEL, HTTP_LABEL, START_LABEL, WEIGHT_LABEL
+from sprawl.cluster.metadata.image import ListenerImage
+from sprawl.cluster.metadata.kept_settings import KEPT_LABEL, kept_label
+from sprawl.cluster.metadata.voters import LISTENER as PEER_LISTENER
+from sprawl.cluster.metadata.voters import Address
 from sprawl_protocol.framing import ReusedMemory
 
 if TYPE_CHECKING:
-    from sprawl.security.listener_tls import ListenerTls
-    from sprawl.wire.certificates import Certificates
+    from sprawl.base.security.listener_tls import ListenerTls
+    from sprawl.base.wire.certificates import Certificates
 
-log = logging.getLogger(__name__)
+log = logging.getLogger("sprawl.node.listeners")
 
 WILDCARDS: Final = frozenset({"", "0.0.0.0", "::"})  # noqa: S104 - recognised, not bound to
 

@@ -10,8 +10,8 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 from heapq import nlargest
 
-from sprawl.gossip.digest import MOST_PARTITIONS, Digest, HotPartition
-from sprawl.metadata.image import TopicIdPartition
+from sprawl.cluster.gossip.digest import MOST_PARTITIONS, Digest, HotPartition
+from sprawl.cluster.metadata.image import TopicIdPartition
 
 
 @dataclass(frozen=True, slots=True)

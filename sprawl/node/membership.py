@@ -7,7 +7,7 @@ Gossip only gives hints. If this node is the controller, it asks each node that 
 - It is silent: it may be busy, paused or cut off. It keeps its partitions until its session expires, even if it has
   closed connections or announced its leave.
 
-The controller fences a dead process once its heartbeats are missing too (controller/cluster_control.py).
+The controller fences a dead process once its heartbeats are missing too (cluster/controller/cluster_control.py).
 
 A node without seeds begins to gossip when the metadata image names another node. Until then it has no UDP socket and no
 timer, and has not imported the gossip modules. If the UDP port is not available, the node runs without gossip, logs the
@@ -25,28 +25,28 @@ from collections.abc import Awaitable, Callable, Collection, Sequence
 from dataclasses import replace
 from typing import TYPE_CHECKING, Final
 
-from sprawl.contract.gossip import GossipFinding
-from sprawl.controller.controller import Controller
-from sprawl.gossip.digest import Digest
-from sprawl.gossip.lifeguard import SwimSettings
-from sprawl.gossip.members import GossipMember, MemberChange, MemberEvent, State
-from sprawl.metadata.addresses import peer_address
-from sprawl.metadata.image import MetadataImage
-from sprawl.raft.quorum import MetadataQuorum
-from sprawl.runtime import Runtime
-from sprawl.runtime.durations import duration_text
-from sprawl.runtime.own_past import AGREEMENT_MS
-from sprawl.runtime.pauses import set_within
-from sprawl.security.cluster_secrets import ClusterSecrets
-from sprawl.wire.client import ClientError, NotListeningError
-from sprawl.wire.peers import PeerConnections
+from sprawl.base.contract.gossip import GossipFinding
+from sprawl.base.runtime import Runtime
+from sprawl.base.runtime.durations import duration_text
+from sprawl.base.runtime.own_past import AGREEMENT_MS
+from sprawl.base.runtime.pauses import set_within
+from sprawl.base.security.cluster_secrets import ClusterSecrets
+from sprawl.base.wire.client import ClientError, NotListeningError
+from sprawl.base.wire.peers import PeerConnections
+from sprawl.cluster.controller.controller import Controller
+from sprawl.cluster.gossip.digest import Digest
+from sprawl.cluster.gossip.lifeguard import SwimSettings
+from sprawl.cluster.gossip.members import GossipMember, MemberChange, MemberEvent, State
+from sprawl.cluster.metadata.addresses import peer_address
+from sprawl.cluster.metadata.image import MetadataImage
+from sprawl.cluster.raft.quorum import MetadataQuorum
 from sprawl_protocol.messages import ApiVersionsRequest, ApiVersionsResponse
 
 if TYPE_CHECKING:
-    from sprawl.gossip.gossip import Gossip
-    from sprawl.gossip.pushpull import IncomingPushPull
+    from sprawl.cluster.gossip.gossip import Gossip
+    from sprawl.cluster.gossip.pushpull import IncomingPushPull
 
-log = logging.getLogger(__name__)
+log = logging.getLogger("sprawl.node.membership")
 
 SETTINGS: Final = SwimSettings(probe_interval=0.5, probe_timeout=0.2)
 """Twice as fast as Lifeguard's usual settings; docs/inside/gossip.md has the cost."""
@@ -203,7 +203,7 @@ class Membership:
 
     async def _start_gossip(self) -> Gossip:
         """Raises `OSError`, `ValueError`."""
-        from sprawl.gossip.gossip import Gossip  # not needed by a single node
+        from sprawl.cluster.gossip.gossip import Gossip  # not needed by a single node
 
         gossip = Gossip(
             self._runtime,

@@ -20,22 +20,49 @@ from functools import cached_property, partial
 from typing import TYPE_CHECKING, Any
 
 from sprawl import __version__
-from sprawl.config.broker import BrokerConfig
-from sprawl.config.definitions import ConfigError
-from sprawl.config.identity import CACHE_FILE, LOCK_FILE, Identity, establish, new_secret, open_kept_twice, secrets_in
-from sprawl.config.topics import Durability
-from sprawl.contract.nodes import HANDOVER_SECONDS
-from sprawl.controller.controller_client import ServeHere
-from sprawl.gossip.digest import Digest
-from sprawl.gossip.members import GossipMember
-from sprawl.handlers.api_versions import ApiVersionsHandlers
-from sprawl.handlers.login import ClientLogins, LoginHandlers, ScramCredentials
-from sprawl.handlers.node_logins import NodeLogins
-from sprawl.metadata.addresses import AddressBook, speaks_tls
-from sprawl.metadata.image import METADATA_TOPIC, METADATA_TOPIC_ID, MetadataImage
-from sprawl.metadata.records import MetadataRecord
-from sprawl.metadata.settings import ClusterSettings
-from sprawl.metadata.voters import Address, state_in
+from sprawl.base.config.broker import BrokerConfig
+from sprawl.base.config.definitions import ConfigError
+from sprawl.base.config.identity import (
+    CACHE_FILE,
+    LOCK_FILE,
+    Identity,
+    establish,
+    new_secret,
+    open_kept_twice,
+    secrets_in,
+)
+from sprawl.base.config.topics import Durability
+from sprawl.base.contract.nodes import HANDOVER_SECONDS
+from sprawl.base.reporting.fullness import UsedCapacity
+from sprawl.base.reporting.metrics import Registry
+from sprawl.base.runtime import Runtime, SmallState
+from sprawl.base.runtime.deferred_state import DeferredState
+from sprawl.base.runtime.tasks import cancel_all
+from sprawl.base.runtime.turns import in_turns
+from sprawl.base.security.access import Principal
+from sprawl.base.security.cluster_secrets import ClusterSecrets
+from sprawl.base.security.logins import LoginDelays
+from sprawl.base.security.peers import STRANGER, PeerIdentity
+from sprawl.base.security.scram import TokenPasswords
+from sprawl.base.wire.dispatch import Dispatcher, Handler, Interceptor, RequestContext, answer_of
+from sprawl.base.wire.node_encryption import NodeEncryption
+from sprawl.base.wire.peers import PeerConnections
+from sprawl.broker.handlers.api_versions import ApiVersionsHandlers
+from sprawl.broker.handlers.login import ClientLogins, LoginHandlers, ScramCredentials
+from sprawl.broker.handlers.node_logins import NodeLogins
+from sprawl.cluster.controller.controller_client import ServeHere
+from sprawl.cluster.gossip.digest import Digest
+from sprawl.cluster.gossip.members import GossipMember
+from sprawl.cluster.metadata.addresses import AddressBook, speaks_tls
+from sprawl.cluster.metadata.image import METADATA_TOPIC, METADATA_TOPIC_ID, MetadataImage
+from sprawl.cluster.metadata.records import MetadataRecord
+from sprawl.cluster.metadata.settings import ClusterSettings
+from sprawl.cluster.metadata.voters import Address, state_in
+from sprawl.cluster.raft.bootstrap import Bootstrap
+from sprawl.cluster.raft.last_contact import note_contacts
+from sprawl.cluster.raft.metadata_log import MetadataLog, metadata_topic_config
+from sprawl.cluster.raft.quorum import MetadataQuorum, QuorumDependencies
+from sprawl.cluster.raft.replica import SnapshotPolicy
 from sprawl.node.initial_users import initial_users
 from sprawl.node.listeners import Listeners
 from sprawl.node.load import LoadMeter, ProcessCounts
@@ -43,40 +70,21 @@ from sprawl.node.membership import Membership
 from sprawl.node.peer_addresses import PeerSearch, active_peers, know_peers
 from sprawl.node.recovery_guard import RecoveryGuard, given_up_by
 from sprawl.node.services import UNAUTHENTICATED, Services, bootstrap_routes
-from sprawl.node.stamps_feature import refuse_running_original, stale_directory
-from sprawl.raft.bootstrap import Bootstrap
-from sprawl.raft.last_contact import note_contacts
-from sprawl.raft.metadata_log import MetadataLog, metadata_topic_config
-from sprawl.raft.quorum import MetadataQuorum, QuorumDependencies
-from sprawl.raft.replica import SnapshotPolicy
-from sprawl.reporting.fullness import UsedCapacity
-from sprawl.reporting.metrics import Registry
-from sprawl.runtime import Runtime, SmallState
-from sprawl.runtime.deferred_state import DeferredState
-from sprawl.runtime.tasks import cancel_all
-from sprawl.runtime.turns import in_turns
-from sprawl.security.access import Principal
-from sprawl.security.cluster_secrets import ClusterSecrets
-from sprawl.security.logins import LoginDelays
-from sprawl.security.peers import STRANGER, PeerIdentity
-from sprawl.security.scram import TokenPasswords
-from sprawl.storage.directory_stamps import DirectoryStamps
+from sprawl.node.wiring.stamps_feature import refuse_running_original, stale_directory
+from sprawl.storage.files.directory_stamps import DirectoryStamps
+from sprawl.storage.log.write_ahead import LAP_BYTES
 from sprawl.storage.manager import LogManager, StorageSettings
-from sprawl.storage.write_ahead import LAP_BYTES
-from sprawl.wire.dispatch import Dispatcher, Handler, Interceptor, RequestContext, answer_of
-from sprawl.wire.node_encryption import NodeEncryption
-from sprawl.wire.peers import PeerConnections
 from sprawl_protocol.api import ApiKey
 from sprawl_protocol.framing import ReusedMemory
 from sprawl_protocol.message import Request, Response
 
 if TYPE_CHECKING:
-    from sprawl.diskless.stored_node import StoredNode
-    from sprawl.objects.opening import OpenStore
-    from sprawl.objects.store import ObjectStore
-    from sprawl.wire.certificates import Certificates
+    from sprawl.base.objects.opening import OpenStore
+    from sprawl.base.objects.store import ObjectStore
+    from sprawl.base.wire.certificates import Certificates
+    from sprawl.broker.diskless.stored_node import StoredNode
 
-log = logging.getLogger(__name__)
+log = logging.getLogger("sprawl.node.node")
 
 _BOOT_ID = "boot_id"
 _CLOCK = "clock"
@@ -149,7 +157,7 @@ class BrokerNode:
     @cached_property
     def certificates(self) -> Certificates:
         """The certificates of the listeners. Nodes without TLS do not need this, nor the time that its imports take."""
-        from sprawl.wire.certificates import Certificates
+        from sprawl.base.wire.certificates import Certificates
 
         return Certificates(self._config, self._runtime)
 
@@ -419,7 +427,7 @@ class BrokerNode:
 
     async def _restored(self) -> StoredNode:
         """Builds the data directory from the object store, because the node has no volume. Raises `ConfigError`."""
-        from sprawl.diskless.stored_node import restored_node
+        from sprawl.broker.diskless.stored_node import restored_node
 
         self.start_step = "reading this node's state from the object store (sprawl.tier.url)"
         stored, store = await restored_node(self._config, self._runtime, self._open_store)
@@ -428,8 +436,8 @@ class BrokerNode:
 
     async def _open_tier(self, stamps: DirectoryStamps) -> ObjectStore:
         """Asks the bucket about this directory before the node votes or leads. Raises `ConfigError`."""
-        from sprawl.tiers.fence import compare_stamp_at_start
-        from sprawl.tiers.service import open_tier
+        from sprawl.broker.tiers.bucket.fence import compare_stamp_at_start
+        from sprawl.broker.tiers.service import open_tier
 
         store = await open_tier(self._config, self._runtime, self._open_store)
         self._undo.push_async_callback(store.close)
@@ -437,7 +445,7 @@ class BrokerNode:
         return store
 
     async def _until_taken_over(self, stored: StoredNode, state: SmallState) -> str:
-        from sprawl.diskless.stored_node import TakenOver
+        from sprawl.broker.diskless.stored_node import TakenOver
 
         try:
             reason = await stored.run(state)

@@ -10,19 +10,19 @@ import logging
 from asyncio.tasks import sleep
 from typing import Final
 
-from sprawl.config import listeners
-from sprawl.contract.gossip import PEER_ADDRESSES
-from sprawl.metadata.addresses import AddressBook, peer_address
-from sprawl.metadata.image import BrokerImage, MetadataImage
-from sprawl.metadata.voters import Address
+from sprawl.base.config import listeners
+from sprawl.base.contract.gossip import PEER_ADDRESSES
+from sprawl.base.runtime import SmallState
+from sprawl.base.security.access import CLUSTER, Operation, Requester, check_access
+from sprawl.base.wire.client import ClientError
+from sprawl.cluster.metadata.addresses import AddressBook, peer_address
+from sprawl.cluster.metadata.image import BrokerImage, MetadataImage
+from sprawl.cluster.metadata.voters import Address
+from sprawl.cluster.raft.quorum import MetadataQuorum
 from sprawl.node.feature import NodeParts
-from sprawl.node.metadata_feature import MetadataFeature
-from sprawl.raft.quorum import MetadataQuorum
-from sprawl.runtime import SmallState
-from sprawl.security.access import CLUSTER, Operation, Requester, check_access
-from sprawl.wire.client import ClientError
+from sprawl.node.wiring.metadata_feature import MetadataFeature
 
-log = logging.getLogger(__name__)
+log = logging.getLogger("sprawl.node.peer_addresses")
 
 _PEERS: Final = "peers"
 _SEARCH_SECONDS: Final = 1.0
@@ -89,7 +89,8 @@ class PeerSearch:
 
     async def call_absent_brokers(self) -> None:
         """Calls brokers that stay fenced, until it is cancelled, because nothing else asks a broker that has lost its
-        replicas and its vote. They may know only former addresses, or be a cluster of their own (`wire/given_up.py`).
+        replicas and its vote. They may know only former addresses, or be a cluster of their own
+        (`base/wire/given_up.py`).
         """
         absent: set[int] = set()
         while True:

@@ -1,4 +1,4 @@
-"""Stops a node for good that does not belong to the recovered cluster which it meets (`wire/given_up.py`).
+"""Stops a node for good that does not belong to the recovered cluster which it meets (`base/wire/given_up.py`).
 
     the other node                         this node
     has a recovery that this one lacks     joins if that recovery kept it, and knew all its records; or else stops
@@ -20,18 +20,18 @@ from typing import Final
 
 import msgspec
 
-from sprawl.contract.stamps import DirectoryPast, DirectoryStamp
-from sprawl.controller.survivors import given_up_directories, went_on_without
-from sprawl.metadata.recoveries import ClusterRecovery, recoveries_of
-from sprawl.raft.quorum import MetadataQuorum
-from sprawl.runtime import Clock
-from sprawl.security.peers import PeerIdentity, PeerRefused
-from sprawl.storage.directory_stamps import DirectoryStamps
-from sprawl.wire.client import ClientError
-from sprawl.wire.given_up import PeerGivenUp
-from sprawl.wire.peers import PeerConnections
+from sprawl.base.contract.stamps import DirectoryPast, DirectoryStamp
+from sprawl.base.runtime import Clock
+from sprawl.base.security.peers import PeerIdentity, PeerRefused
+from sprawl.base.wire.client import ClientError
+from sprawl.base.wire.given_up import PeerGivenUp
+from sprawl.base.wire.peers import PeerConnections
+from sprawl.cluster.controller.survivors import given_up_directories, went_on_without
+from sprawl.cluster.metadata.recoveries import ClusterRecovery, recoveries_of
+from sprawl.cluster.raft.quorum import MetadataQuorum
+from sprawl.storage.files.directory_stamps import DirectoryStamps
 
-log = logging.getLogger(__name__)
+log = logging.getLogger("sprawl.node.recovery_guard")
 
 _JOIN_ANEW: Final = (
     "Move the data directory away, and join with an empty one. `sprawl-admin topic import` reads the records of the "

@@ -7,46 +7,46 @@ from dataclasses import dataclass
 from functools import cache, partial
 from typing import TYPE_CHECKING, Final
 
-from sprawl.any_node.tunnels import Tunnels
-from sprawl.handlers.api import APIS as APIS  # complete here, because this module imports all handlers
-from sprawl.handlers.api import Api, Callers, audited
-from sprawl.handlers.api_versions import ApiVersionsHandlers
-from sprawl.handlers.cluster import QuorumHandlers
-from sprawl.handlers.forwarder import EnvelopeHandlers, Forwarder
-from sprawl.handlers.login import LoginHandlers
-from sprawl.handlers.proven_answers import proven
-from sprawl.node.balancer_feature import BalancerFeature
-from sprawl.node.delays_feature import DelaysFeature
-from sprawl.node.deleted_topics_feature import DeletedTopicsFeature
-from sprawl.node.diagnosis_feature import DiagnosisFeature
-from sprawl.node.disks_feature import DisksFeature
-from sprawl.node.erasure_feature import ErasureFeature
+from sprawl.base.wire.dispatch import Handler
+from sprawl.broker.any_node.tunnels import Tunnels
+from sprawl.broker.handlers.api import APIS as APIS  # complete here, because this module imports all handlers
+from sprawl.broker.handlers.api import Api, Callers, audited
+from sprawl.broker.handlers.api_versions import ApiVersionsHandlers
+from sprawl.broker.handlers.cluster import QuorumHandlers
+from sprawl.broker.handlers.forwarder import EnvelopeHandlers, Forwarder
+from sprawl.broker.handlers.login import LoginHandlers
+from sprawl.broker.handlers.proven_answers import proven
+from sprawl.features.tables.unwritten_records import UnwrittenRecords
 from sprawl.node.feature import NodeFeature, NodeParts
-from sprawl.node.groups_feature import GroupsFeature
-from sprawl.node.links_feature import LinksFeature
-from sprawl.node.logins_feature import LoginsFeature
-from sprawl.node.metadata_feature import MetadataFeature
-from sprawl.node.monitoring_feature import MonitoringFeature
-from sprawl.node.network_feature import NetworkFeature
-from sprawl.node.quotas_feature import QuotasFeature
-from sprawl.node.records_feature import RecordsFeature
-from sprawl.node.registry_feature import RegistryFeature
-from sprawl.node.rights_feature import RightsFeature
-from sprawl.node.secret_feature import SecretFeature
-from sprawl.node.shares_feature import SharesFeature
-from sprawl.node.sql_feature import SqlFeature
-from sprawl.node.stamps_feature import StampsFeature
-from sprawl.node.stops_feature import StopsFeature
-from sprawl.node.tables_feature import TablesFeature
-from sprawl.node.tiers_feature import TiersFeature
-from sprawl.node.transactions_feature import TransactionsFeature
-from sprawl.node.validation_feature import ValidationFeature
-from sprawl.tables.unwritten_records import UnwrittenRecords
-from sprawl.wire.dispatch import Handler
+from sprawl.node.wiring.balancer_feature import BalancerFeature
+from sprawl.node.wiring.delays_feature import DelaysFeature
+from sprawl.node.wiring.deleted_topics_feature import DeletedTopicsFeature
+from sprawl.node.wiring.diagnosis_feature import DiagnosisFeature
+from sprawl.node.wiring.disks_feature import DisksFeature
+from sprawl.node.wiring.erasure_feature import ErasureFeature
+from sprawl.node.wiring.groups_feature import GroupsFeature
+from sprawl.node.wiring.links_feature import LinksFeature
+from sprawl.node.wiring.logins_feature import LoginsFeature
+from sprawl.node.wiring.metadata_feature import MetadataFeature
+from sprawl.node.wiring.monitoring_feature import MonitoringFeature
+from sprawl.node.wiring.network_feature import NetworkFeature
+from sprawl.node.wiring.quotas_feature import QuotasFeature
+from sprawl.node.wiring.records_feature import RecordsFeature
+from sprawl.node.wiring.registry_feature import RegistryFeature
+from sprawl.node.wiring.rights_feature import RightsFeature
+from sprawl.node.wiring.secret_feature import SecretFeature
+from sprawl.node.wiring.shares_feature import SharesFeature
+from sprawl.node.wiring.sql_feature import SqlFeature
+from sprawl.node.wiring.stamps_feature import StampsFeature
+from sprawl.node.wiring.stops_feature import StopsFeature
+from sprawl.node.wiring.tables_feature import TablesFeature
+from sprawl.node.wiring.tiers_feature import TiersFeature
+from sprawl.node.wiring.transactions_feature import TransactionsFeature
+from sprawl.node.wiring.validation_feature import ValidationFeature
 from sprawl_protocol.api import ApiKey
 
 if TYPE_CHECKING:
-    from sprawl.raft.bootstrap import Bootstrap
+    from sprawl.cluster.raft.bootstrap import Bootstrap
 
 UNAUTHENTICATED: Final = frozenset(key for key, declared in APIS.items() if declared.callers is Callers.UNAUTHENTICATED)
 
@@ -127,8 +127,8 @@ class Services(NodeParts):
     def routes(self, served: Callable[[], Iterable[ApiKey]]) -> dict[ApiKey, Handler]:
         """Maps each Kafka API to the handler of the feature that serves it.
 
-        The declarations of the handlers (`sprawl.handlers.api`) decide which APIs exist and who may call them. `served`
-        returns all served API keys, including those of these routes.
+        The declarations of the handlers (`sprawl.broker.handlers.api`) decide which APIs exist and who may call them.
+        `served` returns all served API keys, including those of these routes.
         """
         any_node_listeners = self.config.any_node_listeners
         routes: dict[ApiKey, Handler] = {}

@@ -1,4 +1,4 @@
-"""The `sprawl` command: runs one node as a process, or several under a supervisor, with the HTTP server of each.
+"""The `sprawl` command: runs one broker as a process, or several under a supervisor, each with its HTTP server.
 
-Begin with `cli.py`, then `process.py`.
+Start with `cli.py`, then `process.py`. `api` is the HTTP API, and `console` the web console.
 """

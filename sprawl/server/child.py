@@ -1,7 +1,7 @@
 """Runs one node of several for `sprawl.server.supervisor`: `python -m sprawl.server.child`.
 
-The first line of standard input holds the node's settings (`sprawl.config.members`). The supervisor keeps the pipe open
-as long as it lives. The node stops when the pipe closes.
+The first line of standard input holds the node's settings (`sprawl.base.config.members`). The supervisor keeps the pipe
+open as long as it lives. The node stops when the pipe closes.
 """
 
 from __future__ import annotations
@@ -10,9 +10,9 @@ import os
 import sys
 from typing import Final
 
-from sprawl.config.loading import Loaded
-from sprawl.config.members import taken_over
-from sprawl.runtime import collector
+from sprawl.base.config.loading import Loaded
+from sprawl.base.config.members import taken_over
+from sprawl.base.runtime import collector
 from sprawl.server.process import run
 
 _STDIN: Final = 0

@@ -5,7 +5,7 @@ from __future__ import annotations
 import signal
 import sys
 
-from sprawl.runtime import collector
+from sprawl.base.runtime import collector
 from sprawl.server.commands import app
 
 

@@ -20,15 +20,15 @@ from sprawl.admin.command_line import CommandGroup, TopLevelGroup
 from sprawl.admin.declarations import Argument, CommandSet, Option
 from sprawl.admin.errors import INTERRUPTED, CommandExit, fail, wrong_usage
 from sprawl.admin.output import print_json, print_table
-from sprawl.config.broker import BROKER_DEFINITIONS
-from sprawl.config.definitions import ConfigError, text_of
-from sprawl.config.ignored_settings import inert_definitions
-from sprawl.config.loading import Loaded, check_file, load, parse_pair
-from sprawl.config.members import members_of
-from sprawl.config.pitfalls import pitfalls
-from sprawl.metadata.features import initial_levels
-from sprawl.objects.urls import typed_url
-from sprawl.runtime.build import IS_COMPILED
+from sprawl.base.config.broker import BROKER_DEFINITIONS
+from sprawl.base.config.definitions import ConfigError, text_of
+from sprawl.base.config.ignored_settings import inert_definitions
+from sprawl.base.config.loading import Loaded, check_file, load, parse_pair
+from sprawl.base.config.members import members_of
+from sprawl.base.config.pitfalls import pitfalls
+from sprawl.base.objects.urls import typed_url
+from sprawl.base.runtime.build import IS_COMPILED
+from sprawl.cluster.metadata.features import initial_levels
 from sprawl.server import health_check
 from sprawl.server.data_directory import (
     accept_losses,
@@ -222,7 +222,7 @@ def demo(
 
     Example: `sprawl demo`
     """
-    from sprawl.operations.errors import ClusterRefusedError
+    from sprawl.admin.operations.errors import ClusterRefusedError
     from sprawl.server.demo.running import run_demo
     from sprawl.server.demo.story import DemoError
 

@@ -13,9 +13,9 @@ from contextlib import closing, contextmanager
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
-from sprawl.config.broker import BrokerConfig
-from sprawl.config.definitions import ConfigError
-from sprawl.config.identity import (
+from sprawl.base.config.broker import BrokerConfig
+from sprawl.base.config.definitions import ConfigError
+from sprawl.base.config.identity import (
     COPY_FILE,
     LOCK_FILE,
     SECRET_FILE,
@@ -28,11 +28,11 @@ from sprawl.config.identity import (
     open_kept_twice,
     secrets_in,
 )
-from sprawl.config.members import directory_of, with_first_id
-from sprawl.controller.node_ids import first_of_block
-from sprawl.metadata.features import INITIAL_KEY
-from sprawl.runtime import Runtime
-from sprawl.runtime.real import RealRuntime, run
+from sprawl.base.config.members import directory_of, with_first_id
+from sprawl.base.runtime import Runtime
+from sprawl.base.runtime.real import RealRuntime, run
+from sprawl.cluster.controller.node_ids import first_of_block
+from sprawl.cluster.metadata.features import INITIAL_KEY
 
 if TYPE_CHECKING:
     from sprawl.storage.salvage import LogLoss

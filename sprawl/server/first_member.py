@@ -14,19 +14,19 @@ from contextlib import closing
 from pathlib import Path
 from typing import Final
 
-from sprawl.config.broker import BrokerConfig
-from sprawl.config.definitions import ConfigError
-from sprawl.config.identity import LOCK_FILE, SECRET_FILE
-from sprawl.config.members import directory_of, members_of, with_first_id
-from sprawl.controller.node_ids import first_of_block
-from sprawl.runtime import Runtime
-from sprawl.runtime.real import RealRuntime, run
+from sprawl.base.config.broker import BrokerConfig
+from sprawl.base.config.definitions import ConfigError
+from sprawl.base.config.identity import LOCK_FILE, SECRET_FILE
+from sprawl.base.config.members import directory_of, members_of, with_first_id
+from sprawl.base.runtime import Runtime
+from sprawl.base.runtime.real import RealRuntime, run
+from sprawl.cluster.controller.node_ids import first_of_block
 from sprawl.server.data_directory import MOVING, directories_below, locked, moving_node
 from sprawl.server.recovery.stopped_nodes import RecoveryRefusedError, stopped_nodes
-from sprawl.storage.directories import METADATA_FILE
+from sprawl.storage.files.directories import METADATA_FILE
 from sprawl_protocol.errors import ApiError
 
-log = logging.getLogger(__name__)
+log = logging.getLogger("sprawl.server.first_member")
 
 _SHARED: Final = {"tier": "sprawl.tier.url", "tables": "sprawl.table.url"}
 """Directories that a single node uses in place of a bucket, with the settings that let several nodes share them."""

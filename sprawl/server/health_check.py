@@ -17,10 +17,10 @@ from http import HTTPStatus
 from pathlib import Path
 from typing import Final
 
-from sprawl.config import listeners
-from sprawl.config.definitions import ConfigError
-from sprawl.config.listeners import http_address
-from sprawl.contract.nodes import LEAVE_FILE, StopVerdict
+from sprawl.base.config import listeners
+from sprawl.base.config.definitions import ConfigError
+from sprawl.base.config.listeners import http_address
+from sprawl.base.contract.nodes import LEAVE_FILE, StopVerdict
 from sprawl.server.options import USAGE
 
 UNREACHABLE: Final = 5

@@ -6,42 +6,42 @@ from collections.abc import Iterator
 from dataclasses import replace
 from typing import TYPE_CHECKING, Final
 
-from sprawl.api.acls import AclRoutes, QuotaRoutes
-from sprawl.api.asking import ClusterClient
-from sprawl.api.balancing import BalancerRoutes, ForecastRoutes
-from sprawl.api.clusters import ClusterRoutes
-from sprawl.api.configs import ConfigRoutes
-from sprawl.api.connectors import ConnectorRoutes
-from sprawl.api.declarations import HttpOperation
-from sprawl.api.delays import DelayRoutes
-from sprawl.api.deleted_topics import DeletedTopicRoutes
-from sprawl.api.diagnosis import AlertRoutes, DiagnosisRoutes
-from sprawl.api.group_pauses import PauseRoutes
-from sprawl.api.groups import GroupRoutes
-from sprawl.api.histories import HistoryRoutes
-from sprawl.api.hotspots import HotspotRoutes
-from sprawl.api.http_logins import HttpLogins
-from sprawl.api.keys import KeyRoutes
-from sprawl.api.links import LinkRoutes
-from sprawl.api.loads import BackupRoutes, DiskRoutes, LoadRoutes
-from sprawl.api.login_routes import LoginRoutes
-from sprawl.api.nodes import NodeRoutes
-from sprawl.api.queues import QueueRoutes
-from sprawl.api.record_search import SearchRoutes
-from sprawl.api.records import RecordRoutes
-from sprawl.api.rights import RightsRoutes
-from sprawl.api.schema_refusals import SchemaRefusalRoutes
-from sprawl.api.sql import SqlRoutes
-from sprawl.api.topic_activity import TopicActivityRoutes
-from sprawl.api.topics import TopicContentRoutes, TopicRoutes
+from sprawl.base.runtime import Runtime
+from sprawl.base.wire.dispatch import Handler
 from sprawl.node.listeners import Listeners
 from sprawl.node.services import Services
-from sprawl.runtime import Runtime
-from sprawl.wire.dispatch import Handler
+from sprawl.server.api.acls import AclRoutes, QuotaRoutes
+from sprawl.server.api.asking import ClusterClient
+from sprawl.server.api.balancing import BalancerRoutes, ForecastRoutes
+from sprawl.server.api.clusters import ClusterRoutes
+from sprawl.server.api.configs import ConfigRoutes
+from sprawl.server.api.connectors import ConnectorRoutes
+from sprawl.server.api.declarations import HttpOperation
+from sprawl.server.api.delays import DelayRoutes
+from sprawl.server.api.deleted_topics import DeletedTopicRoutes
+from sprawl.server.api.diagnosis import AlertRoutes, DiagnosisRoutes
+from sprawl.server.api.group_pauses import PauseRoutes
+from sprawl.server.api.groups import GroupRoutes
+from sprawl.server.api.histories import HistoryRoutes
+from sprawl.server.api.hotspots import HotspotRoutes
+from sprawl.server.api.http_logins import HttpLogins
+from sprawl.server.api.keys import KeyRoutes
+from sprawl.server.api.links import LinkRoutes
+from sprawl.server.api.loads import BackupRoutes, DiskRoutes, LoadRoutes
+from sprawl.server.api.login_routes import LoginRoutes
+from sprawl.server.api.nodes import NodeRoutes
+from sprawl.server.api.queues import QueueRoutes
+from sprawl.server.api.record_search import SearchRoutes
+from sprawl.server.api.records import RecordRoutes
+from sprawl.server.api.rights import RightsRoutes
+from sprawl.server.api.schema_refusals import SchemaRefusalRoutes
+from sprawl.server.api.sql import SqlRoutes
+from sprawl.server.api.topic_activity import TopicActivityRoutes
+from sprawl.server.api.topics import TopicContentRoutes, TopicRoutes
 from sprawl_protocol.api import ApiKey
 
 if TYPE_CHECKING:
-    from sprawl.api.openid_login import OpenIdLogin
+    from sprawl.server.api.openid_login import OpenIdLogin
 
 ROUTES: Final = (
     ClusterRoutes,
@@ -90,8 +90,8 @@ def _openid_login(logins: HttpLogins, services: Services) -> OpenIdLogin | None:
     rules = config.openid
     if rules is None:
         return None
-    from sprawl.api.openid_login import OpenIdLogin  # joserfc takes time to import
-    from sprawl.security.openid import OpenIdProvider
+    from sprawl.base.security.openid import OpenIdProvider
+    from sprawl.server.api.openid_login import OpenIdLogin  # joserfc takes time to import
 
     return OpenIdLogin(OpenIdProvider(rules, runtime), logins, runtime, services.secrets, config.http_path_prefix)
 

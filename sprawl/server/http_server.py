@@ -12,45 +12,45 @@ from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from sprawl import __version__
-from sprawl.alerts.catalog import NodeConditions
-from sprawl.api.admission import ConsoleAdmission
-from sprawl.api.front import LOOPBACK, HttpFront, HttpService, refuse_misdirected_metrics
-from sprawl.api.http_logins import HttpLogins
-from sprawl.api.proxies import Proxies
-from sprawl.api.service import ApiService
-from sprawl.client_metrics.service import ClientTelemetry
-from sprawl.collectors.client_metrics import ClientMetrics, count_left_out
-from sprawl.collectors.watch import Watch
-from sprawl.config.broker import BrokerConfig
-from sprawl.config.definitions import ConfigError
-from sprawl.config.listeners import HTTP, HttpAddress, address
-from sprawl.contract.nodes import CHART_DEFAULTS_PAGE, StopAnswer, StopVerdict
+from sprawl.base.config.broker import BrokerConfig
+from sprawl.base.config.definitions import ConfigError
+from sprawl.base.config.listeners import HTTP, HttpAddress, address
+from sprawl.base.contract.nodes import CHART_DEFAULTS_PAGE, StopAnswer, StopVerdict
+from sprawl.base.reporting.http import HttpPage, HttpRequest, Pages, Probe, StatusServer
+from sprawl.base.reporting.node_load import LoopUse
+from sprawl.base.runtime import Runtime
+from sprawl.base.runtime.late_imports import import_in_thread
+from sprawl.base.runtime.turns import in_turns
+from sprawl.base.security.access import Principal
+from sprawl.base.security.logins import LoginDelays
+from sprawl.base.wire.dispatch import Handler
+from sprawl.broker.client_metrics.service import ClientTelemetry
+from sprawl.broker.registry.service import RegistryService
 from sprawl.extras import install_advice
+from sprawl.node.alerts.catalog import NodeConditions
+from sprawl.node.collectors.client_metrics import ClientMetrics, count_left_out
+from sprawl.node.collectors.watch import Watch
 from sprawl.node.listeners import Listeners
 from sprawl.node.node import BrokerNode
 from sprawl.node.services import Services
-from sprawl.node.stops_feature import StopsFeature
-from sprawl.registry.service import RegistryService
-from sprawl.reporting.http import HttpPage, HttpRequest, Pages, Probe, StatusServer
-from sprawl.reporting.node_load import LoopUse
-from sprawl.runtime import Runtime
-from sprawl.runtime.late_imports import import_in_thread
-from sprawl.runtime.turns import in_turns
-from sprawl.security.access import Principal
-from sprawl.security.logins import LoginDelays
+from sprawl.node.wiring.stops_feature import StopsFeature
+from sprawl.server.api.admission import ConsoleAdmission
+from sprawl.server.api.front import LOOPBACK, HttpFront, HttpService, refuse_misdirected_metrics
+from sprawl.server.api.http_logins import HttpLogins
+from sprawl.server.api.proxies import Proxies
+from sprawl.server.api.service import ApiService
 from sprawl.server.registry_http import AnyRegistry, RegistryHttp
 from sprawl.server.scrape_targets import targets_page
 from sprawl.server.tables_http import TablesHttp
-from sprawl.wire.dispatch import Handler
 from sprawl_protocol.api import ApiKey
 
 if TYPE_CHECKING:
-    from sprawl.api.declarations import HttpOperation
-    from sprawl.collectors.otel import OtelExport
-    from sprawl.reporting.webhook import Webhook
-    from sprawl.security.listener_tls import ListenerTls
+    from sprawl.base.reporting.webhook import Webhook
+    from sprawl.base.security.listener_tls import ListenerTls
+    from sprawl.node.collectors.otel import OtelExport
+    from sprawl.server.api.declarations import HttpOperation
 
-log = logging.getLogger(__name__)
+log = logging.getLogger("sprawl.server.http_server")
 
 _OPERATIONS_A_TURN: Final = 8
 _CLIENT_SERIES: Final = 10
@@ -262,7 +262,7 @@ class HttpServer:
             most_series = _CLIENT_SERIES * config.sprawl_metrics_series_max
             telemetry.add_receiver(ClientMetrics(registry, self._runtime.clock.monotonic, most_series, left_out))
         if self._environment:
-            from sprawl.collectors.client_metrics_export import ClientMetricsExport
+            from sprawl.node.collectors.client_metrics_export import ClientMetricsExport
 
             try:
                 export = self._watch.client_metrics_export = ClientMetricsExport(left_out, self._environment)
@@ -288,7 +288,7 @@ def _wants_otel(environment: Mapping[str, str]) -> bool:
     """Imports the exporter only if OpenTelemetry has variables at all."""
     if not any(name.startswith("OTEL_") for name in environment):
         return False
-    from sprawl.collectors.otel import wanted
+    from sprawl.node.collectors.otel import wanted
 
     return wanted(environment)
 
@@ -296,7 +296,7 @@ def _wants_otel(environment: Mapping[str, str]) -> bool:
 def _otel(
     node: BrokerNode, config: BrokerConfig, runtime: Runtime, environment: Mapping[str, str]
 ) -> OtelExport | None:
-    from sprawl.collectors.otel import OtelExport
+    from sprawl.node.collectors.otel import OtelExport
 
     try:
         return OtelExport(node.metrics, runtime, config.id, environment)
@@ -310,7 +310,7 @@ def _otel(
 
 
 def _webhook(config: BrokerConfig, runtime: Runtime) -> Webhook:
-    from sprawl.reporting.webhook import Webhook
+    from sprawl.base.reporting.webhook import Webhook
 
     url = config.sprawl_alerts_webhook_url
     try:

@@ -10,27 +10,27 @@ import logging
 from asyncio.tasks import sleep
 from typing import Final
 
-from sprawl.calls.envelopes import call_envelope, opened_answer
-from sprawl.config.broker import BrokerConfig
-from sprawl.config.definitions import ConfigError
-from sprawl.config.identity import secrets_in
-from sprawl.config.listeners import Seed
-from sprawl.config.members import members_of, with_first_id
-from sprawl.contract.nodes import RESERVE_NODE_IDS, WantedNodeIds
-from sprawl.runtime import Runtime
-from sprawl.runtime.real import RealRuntime, run
-from sprawl.security.access import Principal
-from sprawl.security.cluster_secrets import ClusterSecrets
-from sprawl.security.peers import STRANGER
+from sprawl.base.config.broker import BrokerConfig
+from sprawl.base.config.definitions import ConfigError
+from sprawl.base.config.identity import secrets_in
+from sprawl.base.config.listeners import Seed
+from sprawl.base.config.members import members_of, with_first_id
+from sprawl.base.contract.nodes import RESERVE_NODE_IDS, WantedNodeIds
+from sprawl.base.runtime import Runtime
+from sprawl.base.runtime.real import RealRuntime, run
+from sprawl.base.security.access import Principal
+from sprawl.base.security.cluster_secrets import ClusterSecrets
+from sprawl.base.security.peers import STRANGER
+from sprawl.base.wire.certificates import Certificates
+from sprawl.base.wire.client import ClientError
+from sprawl.base.wire.node_encryption import NodeEncryption
+from sprawl.base.wire.peers import PeerConnections, PeerRefusedError
+from sprawl.cluster.calls.envelopes import call_envelope, opened_answer
 from sprawl.server.data_directory import prepare, prepare_all, read_secret
-from sprawl.wire.certificates import Certificates
-from sprawl.wire.client import ClientError
-from sprawl.wire.node_encryption import NodeEncryption
-from sprawl.wire.peers import PeerConnections, PeerRefusedError
 from sprawl_protocol.errors import ApiError, ErrorCode
 from sprawl_protocol.messages import EnvelopeResponse
 
-log = logging.getLogger(__name__)
+log = logging.getLogger("sprawl.server.joining")
 
 _PATIENCE: Final = 300.0
 """Seconds for which the seeds may be down, because machines that are set up together start in any order."""

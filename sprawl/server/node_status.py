@@ -8,7 +8,7 @@ from collections.abc import Callable, Mapping
 from contextlib import suppress
 from typing import Final
 
-from sprawl.reporting.service_manager import Send
+from sprawl.base.reporting.service_manager import Send
 
 GIVEN_UP_EXIT_CODE: Final = 78
 """The cluster has given up the node, so a restart cannot succeed. The systemd units name this code, too."""

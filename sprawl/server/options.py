@@ -11,12 +11,12 @@ from collections.abc import Iterable, Mapping
 from functools import partial
 from typing import Final
 
-from sprawl.config.broker import BrokerConfig
-from sprawl.config.definitions import ConfigError
-from sprawl.config.listeners import BY_DEFAULT
-from sprawl.config.loading import Loaded, Placeholders, Setting, is_toml, load, parse_pair
-from sprawl.config.named_files import read_file
-from sprawl.config.text_files import EncodingError, decode_text
+from sprawl.base.config.broker import BrokerConfig
+from sprawl.base.config.definitions import ConfigError
+from sprawl.base.config.listeners import BY_DEFAULT
+from sprawl.base.config.loading import Loaded, Placeholders, Setting, is_toml, load, parse_pair
+from sprawl.base.config.named_files import read_file
+from sprawl.base.config.text_files import EncodingError, decode_text
 
 USAGE: Final = 2
 """Exit code for wrong usage and wrong settings."""

@@ -21,36 +21,36 @@ from contextlib import suppress
 from dataclasses import replace
 from typing import TYPE_CHECKING, Final
 
-from sprawl.collectors.process import ProcessMetrics, capacity_seconds, seconds_since_start
-from sprawl.config.broker import BrokerConfig
-from sprawl.config.definitions import ConfigError
-from sprawl.config.listeners import address
-from sprawl.config.loading import Loaded
-from sprawl.config.pitfalls import pitfalls
-from sprawl.config.quotas import OPEN_FILES
-from sprawl.reporting import logs
-from sprawl.reporting.metrics import Registry
-from sprawl.reporting.service_manager import HealthStatus, ServiceManager, watchdog_seconds
-from sprawl.runtime import Clock, Runtime, collector
-from sprawl.runtime.build import IS_COMPILED
-from sprawl.runtime.interface import is_full
-from sprawl.runtime.real import RealRuntime
-from sprawl.runtime.real import run as run_on_loop
-from sprawl.runtime.real.network import notifier
-from sprawl.runtime.tasks import unless_stopped
+from sprawl.base.config.broker import BrokerConfig
+from sprawl.base.config.definitions import ConfigError
+from sprawl.base.config.listeners import address
+from sprawl.base.config.loading import Loaded
+from sprawl.base.config.pitfalls import pitfalls
+from sprawl.base.config.quotas import OPEN_FILES
+from sprawl.base.reporting import logs
+from sprawl.base.reporting.metrics import Registry
+from sprawl.base.reporting.service_manager import HealthStatus, ServiceManager, watchdog_seconds
+from sprawl.base.runtime import Clock, Runtime, collector
+from sprawl.base.runtime.build import IS_COMPILED
+from sprawl.base.runtime.interface import is_full
+from sprawl.base.runtime.real import RealRuntime
+from sprawl.base.runtime.real import run as run_on_loop
+from sprawl.base.runtime.real.network import notifier
+from sprawl.base.runtime.tasks import unless_stopped
+from sprawl.base.wire.proxy_protocol import ProxyGate
+from sprawl.node.collectors.process import ProcessMetrics, capacity_seconds, seconds_since_start
 from sprawl.server.data_directory import check_single, check_startable, must_join
 from sprawl.server.node_status import GIVEN_UP_EXIT_CODE, notifier_of_supervisor
 from sprawl.server.options import OTHER_PORTS
 from sprawl.server.start_command import with_start_command
-from sprawl.storage.reserve import DiskReserve
-from sprawl.wire.proxy_protocol import ProxyGate
+from sprawl.storage.files.reserve import DiskReserve
 from sprawl_protocol.errors import ApiError
 
 if TYPE_CHECKING:
-    from sprawl.reporting.http import StatusServer
+    from sprawl.base.reporting.http import StatusServer
     from sprawl.server.http_server import HttpServer
 
-log = logging.getLogger(__name__)
+log = logging.getLogger("sprawl.server.process")
 
 _STOP_GRACE: Final = 15.0
 """Seconds beyond the drain, for closing files."""
@@ -273,8 +273,8 @@ class _NodeProcess:
         """Serves the status pages, from before the recovery until after the stop. Raises `ConfigError`, `OSError`."""
         if self._config.http is None:
             return None
-        from sprawl.console.pages import PATH, console_pages, with_prefix
-        from sprawl.reporting.http import StatusServer, status_pages
+        from sprawl.base.reporting.http import StatusServer, status_pages
+        from sprawl.server.console.pages import PATH, console_pages, with_prefix
 
         status = status_pages(
             live=lambda: HealthStatus(not self._failed, "the node has failed"),

@@ -8,25 +8,25 @@ from collections import defaultdict
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from contextlib import AsyncExitStack, closing, suppress
 
-from sprawl.config.broker import BrokerConfig
-from sprawl.config.identity import SECRET_FILE, secrets_in
-from sprawl.controller.survivors import PartitionFate, SurvivingPartition
-from sprawl.metadata.cluster_state import STATE_TOPICS
-from sprawl.metadata.voters import Address, ReplicaKey
-from sprawl.objects.errors import StoreError
-from sprawl.objects.opening import OpenStore, open_store_here
-from sprawl.objects.store import ObjectStore
-from sprawl.runtime import Runtime
-from sprawl.runtime.durations import moment_text
-from sprawl.runtime.real import RealRuntime, run
-from sprawl.security.cluster_secrets import ClusterSecrets
+from sprawl.base.config.broker import BrokerConfig
+from sprawl.base.config.identity import SECRET_FILE, secrets_in
+from sprawl.base.objects.errors import StoreError
+from sprawl.base.objects.opening import OpenStore, open_store_here
+from sprawl.base.objects.store import ObjectStore
+from sprawl.base.runtime import Runtime
+from sprawl.base.runtime.durations import moment_text
+from sprawl.base.runtime.real import RealRuntime, run
+from sprawl.base.security.cluster_secrets import ClusterSecrets
+from sprawl.base.wire.client import ClientError
+from sprawl.base.wire.peers import CONNECT_SECONDS, REFUSED_COOL_DOWN
+from sprawl.broker.tiers.bucket.former_objects import former_backup
+from sprawl.cluster.controller.survivors import PartitionFate, SurvivingPartition
+from sprawl.cluster.metadata.cluster_state import STATE_TOPICS
+from sprawl.cluster.metadata.voters import Address, ReplicaKey
 from sprawl.server.data_directory import directories_of_machine, private_files
 from sprawl.server.joining import newcomer_connections
 from sprawl.server.recovery.plan import RecoveryPlan, plan_recovery, recover
 from sprawl.server.recovery.stopped_nodes import RecoveryRefusedError, stopped_nodes
-from sprawl.tiers.former_objects import former_backup
-from sprawl.wire.client import ClientError
-from sprawl.wire.peers import CONNECT_SECONDS, REFUSED_COOL_DOWN
 from sprawl_protocol.identifiers import text_of
 
 

@@ -6,11 +6,11 @@ import json
 from collections.abc import Iterator
 from urllib.parse import urlsplit
 
-from sprawl.config.listeners import address, is_loopback
-from sprawl.metadata.addresses import host_label, http_url, peer_address
-from sprawl.metadata.image import MetadataImage
+from sprawl.base.config.listeners import address, is_loopback
+from sprawl.base.reporting.http import HttpPage
+from sprawl.cluster.metadata.addresses import host_label, http_url, peer_address
+from sprawl.cluster.metadata.image import MetadataImage
 from sprawl.node.listeners import WILDCARDS
-from sprawl.reporting.http import HttpPage
 
 
 def targets_page(image: MetadataImage | None, machine: str) -> HttpPage:

@@ -14,10 +14,10 @@ from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Final
 
-from sprawl.config.broker import BROKER_DEFINITIONS, BrokerConfig
-from sprawl.config.listeners import plain_key
-from sprawl.config.members import MEMBER_SOURCE
-from sprawl.reporting.logs import redacted
+from sprawl.base.config.broker import BROKER_DEFINITIONS, BrokerConfig
+from sprawl.base.config.listeners import plain_key
+from sprawl.base.config.members import MEMBER_SOURCE
+from sprawl.base.reporting.logs import redacted
 
 _SETTING: Final = "sprawl.start.command"
 _LONGEST: Final = 16 * 1024

@@ -10,19 +10,19 @@ from contextlib import closing
 from functools import partial
 from itertools import combinations
 
-from sprawl.config.broker import BROKER_DEFINITIONS, BrokerConfig
-from sprawl.config.definitions import ConfigError
-from sprawl.config.listeners import HTTP, HTTP_LISTENER, REGISTRY_LISTENER
-from sprawl.links.client_file import link_settings_of
+from sprawl.base.config.broker import BROKER_DEFINITIONS, BrokerConfig
+from sprawl.base.config.definitions import ConfigError
+from sprawl.base.config.listeners import HTTP, HTTP_LISTENER, REGISTRY_LISTENER
+from sprawl.base.objects.urls import parse_url
+from sprawl.base.reporting.webhook import Webhook
+from sprawl.base.runtime import Runtime
+from sprawl.base.runtime.real import RealRuntime
+from sprawl.base.schemas.errors import SchemaError
+from sprawl.base.schemas.settings import registry_settings
+from sprawl.base.wire.certificates import Certificates
+from sprawl.features.links.client_file import link_settings_of
 from sprawl.node.initial_users import read_users
-from sprawl.objects.urls import parse_url
-from sprawl.reporting.webhook import Webhook
-from sprawl.runtime import Runtime
-from sprawl.runtime.real import RealRuntime
-from sprawl.schemas.errors import SchemaError
-from sprawl.schemas.settings import registry_settings
 from sprawl.server.data_directory import read_secret
-from sprawl.wire.certificates import Certificates
 
 _Check = Callable[[], object]
 """Raises `ConfigError`."""

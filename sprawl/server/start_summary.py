@@ -7,9 +7,9 @@ from dataclasses import replace
 from typing import Final
 
 from sprawl import __version__
-from sprawl.config.broker import BrokerConfig
-from sprawl.config.listeners import address
-from sprawl.config.members import reachable_host
+from sprawl.base.config.broker import BrokerConfig
+from sprawl.base.config.listeners import address
+from sprawl.base.config.members import reachable_host
 
 _FROM_THE_LOG: Final = "a free port, listed in the log below"
 

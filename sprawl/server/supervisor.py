@@ -27,23 +27,23 @@ from functools import partial
 from pathlib import Path
 from typing import Final, Literal
 
-from sprawl.collectors.cpu_limit import cpu_limit
-from sprawl.config.broker import BrokerConfig
-from sprawl.config.definitions import ConfigError
-from sprawl.config.listeners import address
-from sprawl.config.loading import Loaded
-from sprawl.config.members import directory_of, handover, member_id, members_of
-from sprawl.reporting import logs
-from sprawl.reporting.service_manager import ServiceManager, watchdog_seconds
-from sprawl.runtime.pauses import Backoff, set_within
-from sprawl.runtime.real.network import notifier
-from sprawl.runtime.tasks import cancel_all
+from sprawl.base.config.broker import BrokerConfig
+from sprawl.base.config.definitions import ConfigError
+from sprawl.base.config.listeners import address
+from sprawl.base.config.loading import Loaded
+from sprawl.base.config.members import directory_of, handover, member_id, members_of
+from sprawl.base.reporting import logs
+from sprawl.base.reporting.service_manager import ServiceManager, watchdog_seconds
+from sprawl.base.runtime.pauses import Backoff, set_within
+from sprawl.base.runtime.real.network import notifier
+from sprawl.base.runtime.tasks import cancel_all
+from sprawl.node.collectors.cpu_limit import cpu_limit
 from sprawl.server.data_directory import must_join, must_move, prepare_all, with_ids_of_directories
 from sprawl.server.node_status import GIVEN_UP_EXIT_CODE, NodeStatusPipe
 from sprawl.server.options import OTHER_PORTS
 from sprawl.server.start_command import with_start_command
 
-log = logging.getLogger(__name__)
+log = logging.getLogger("sprawl.server.supervisor")
 
 NODE: Final = (sys.executable, "-P", "-m", "sprawl.server.child")
 """The command that runs a node. The node's name and directory follow, to be visible in the process list."""

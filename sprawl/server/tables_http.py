@@ -10,16 +10,16 @@ from functools import partial
 from typing import TYPE_CHECKING, Final
 from urllib.parse import parse_qsl
 
-from sprawl.api.problems import Problem
-from sprawl.config.tables import can_write_tables
+from sprawl.base.config.tables import can_write_tables
+from sprawl.base.objects.errors import StoreError
+from sprawl.base.reporting.http import HttpPage, HttpRequest
+from sprawl.base.security.access import Operation, Principal, Requester, topic
+from sprawl.broker.registry.service import RegistryCaller
+from sprawl.broker.routing.old_rights import OLD_RIGHTS
+from sprawl.cluster.metadata.image import ConfigKind
+from sprawl.cluster.metadata.own_settings import topic_settings
 from sprawl.extras import why_unavailable
-from sprawl.metadata.image import ConfigKind
-from sprawl.metadata.own_settings import topic_settings
-from sprawl.objects.errors import StoreError
-from sprawl.registry.service import RegistryCaller
-from sprawl.reporting.http import HttpPage, HttpRequest
-from sprawl.routing.old_rights import OLD_RIGHTS
-from sprawl.security.access import Operation, Principal, Requester, topic
+from sprawl.server.api.problems import Problem
 
 if TYPE_CHECKING:
     from sprawl.node.services import Services
@@ -69,8 +69,8 @@ class TablesHttp:
             if not can_write_tables():
                 raise Problem(503, why_unavailable("table", "tables"))
             raise Problem(503, "no tables are being written: set sprawl.table.mode on a topic")
-        from sprawl.tables.metadata_json import encoded
-        from sprawl.tables.rest_catalog import CatalogError, RestCatalog  # needs an extra, as tables do
+        from sprawl.features.tables.iceberg.metadata_json import encoded
+        from sprawl.features.tables.rest_catalog import CatalogError, RestCatalog  # needs an extra, as tables do
 
         now_ms = services.runtime.clock.agreed_ms
         image, may_read = services.image(), partial(_may_read, services, caller)

@@ -1,7 +1,6 @@
-"""One partition replica's records on this node: the hot tail in memory, segment files on disk, an index beside them.
+"""The storage engine: the memory and disk tiers of every partition replica on a broker.
 
-Read `log.py` first: it appends, and names its parts. A log stands on `tail.py` (memory), `segment.py` (one file),
-`index.py` (RocksDB: what can be looked up by key), `epochs.py` and `producers.py` (pure), and `recovery.py` (what a
-restart finds). `manager.py` opens, ticks and closes the logs of a node. `docs/inside/storage-files.md` has the layout
-on disk.
+Start with `log/log.py`, which appends batches, and `manager.py`, which opens and closes a broker's logs. `files` has
+the file formats and the index, `wal` the format and replay of the write-ahead log, and `cleanup` retention, compaction
+and scrubbing. `docs/inside/storage-files.md` describes the layout on disk.
 """

@@ -5,7 +5,7 @@ in the background check retention, roll segments that are old, sync what is due,
 for room while the disk is full: until there is some, what may be deleted does not wait for its time. `failed` completes
 when the node must not go on: a write or sync went wrong in a way that nothing can repair.
 
-Nothing waits for the disk on the event loop once the node has started (`disk_work.py`).
+Nothing waits for the disk on the event loop once the node has started (`files/disk_work.py`).
 """
 
 from __future__ import annotations
@@ -23,15 +23,16 @@ from functools import partial
 from typing import Final
 from uuid import UUID
 
-from sprawl.config.topics import FOREVER, Durability, TopicConfig
-from sprawl.contract.deleted_topics import KeptLog
-from sprawl.runtime import FileSystem, KeyValueStore, Runtime
-from sprawl.runtime.interface import is_full, is_out_of_files
-from sprawl.runtime.pauses import set_within
-from sprawl.runtime.tasks import cancel_all, restarting, side_by_side
-from sprawl.runtime.turns import TURN
-from sprawl.storage.damage_notes import lost_records, was_damage_found
-from sprawl.storage.directories import (
+from sprawl.base.config.topics import FOREVER, Durability, TopicConfig
+from sprawl.base.contract.deleted_topics import KeptLog
+from sprawl.base.runtime import FileSystem, KeyValueStore, Runtime
+from sprawl.base.runtime.interface import is_full, is_out_of_files
+from sprawl.base.runtime.pauses import set_within
+from sprawl.base.runtime.tasks import cancel_all, restarting, side_by_side
+from sprawl.base.runtime.turns import TURN
+from sprawl.storage.cleanup.log_retention import LogRetention, RetentionLimits
+from sprawl.storage.files.damage_notes import lost_records, was_damage_found
+from sprawl.storage.files.directories import (
     DELETED,
     METADATA_FILE,
     STRAY,
@@ -42,23 +43,22 @@ from sprawl.storage.directories import (
     read_metadata,
     set_aside,
 )
-from sprawl.storage.disk_work import DiskWork
-from sprawl.storage.index import IndexStore, LogIndex, log_id
-from sprawl.storage.kept_logs import KEPT, bring_back, find_kept_logs, is_whole, remove_kept, write_note
-from sprawl.storage.log import Log
-from sprawl.storage.log_retention import LogRetention, RetentionLimits
-from sprawl.storage.log_start_file import begin_reset, noted_start, noted_tier_start
-from sprawl.storage.log_state import LogState
-from sprawl.storage.recovery import Recovered, recover
-from sprawl.storage.reserve import DiskReserve
-from sprawl.storage.segments import Segments
-from sprawl.storage.tail import MemoryBudget
-from sprawl.storage.write_ahead import GUARD_FILE, SYNCS_AT_STOP, WriteAheadLog
-from sprawl.storage.write_ahead_replay import RECEIPTS_DIRECTORY
+from sprawl.storage.files.disk_work import DiskWork
+from sprawl.storage.files.index import IndexStore, LogIndex, log_id
+from sprawl.storage.files.kept_logs import KEPT, bring_back, find_kept_logs, is_whole, remove_kept, write_note
+from sprawl.storage.files.log_start_file import begin_reset, noted_start, noted_tier_start
+from sprawl.storage.files.reserve import DiskReserve
+from sprawl.storage.files.segments import Segments
+from sprawl.storage.log.log import Log
+from sprawl.storage.log.log_state import LogState
+from sprawl.storage.log.recovery import Recovered, recover
+from sprawl.storage.log.tail import MemoryBudget
+from sprawl.storage.log.write_ahead import GUARD_FILE, SYNCS_AT_STOP, WriteAheadLog
+from sprawl.storage.wal.write_ahead_replay import RECEIPTS_DIRECTORY
 from sprawl_protocol.errors import ApiError
 from sprawl_protocol.framing import ReusedMemory
 
-log_ = logging.getLogger(__name__)
+log_ = logging.getLogger("sprawl.storage.manager")
 
 INDEX_DIRECTORY: Final = "index.rocksdb"
 _CLEAN_SHUTDOWN: Final = "clean-shutdown"

@@ -10,15 +10,15 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from typing import Final
 
-from sprawl.runtime import Buffer, FileSystem, Runtime
-from sprawl.storage.damage_notes import forget_damage, lost_records, only_replicas_epoch
-from sprawl.storage.directories import PartitionDirectory, partition_directories
-from sprawl.storage.index import IndexStore, LogIndex, log_id
-from sprawl.storage.log_start_file import noted_start
+from sprawl.base.runtime import Buffer, FileSystem, Runtime
+from sprawl.storage.files.damage_notes import forget_damage, lost_records, only_replicas_epoch
+from sprawl.storage.files.directories import PartitionDirectory, partition_directories
+from sprawl.storage.files.index import IndexStore, LogIndex, log_id
+from sprawl.storage.files.log_start_file import noted_start
+from sprawl.storage.files.segment import base_offsets_in, file_name, size_at
+from sprawl.storage.files.segments import MAX_OFFSET_DELTA
 from sprawl.storage.manager import INDEX_DIRECTORY
-from sprawl.storage.segment import base_offsets_in, file_name, size_at
-from sprawl.storage.segments import MAX_OFFSET_DELTA
-from sprawl.storage.write_ahead_replay import Replay
+from sprawl.storage.wal.write_ahead_replay import Replay
 from sprawl_protocol.batches import empty_batch
 from sprawl_protocol.errors import ProtocolError
 from sprawl_protocol.records import HEADER_SIZE, MAGIC, BatchHeader, check_crc, read_header

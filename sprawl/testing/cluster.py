@@ -18,12 +18,13 @@ from pathlib import Path
 from typing import Any, Final, TypeVar
 from uuid import UUID
 
-from sprawl.client.topic_client import LED_ELSEWHERE
-from sprawl.config.broker import BrokerConfig
-from sprawl.config.identity import new_secret
-from sprawl.controller.voter_changes import wanted_size
-from sprawl.metadata.image import SCHEMAS_TOPIC
-from sprawl.runtime.real import RealRuntime
+from sprawl.base.client.topic_client import LED_ELSEWHERE
+from sprawl.base.config.broker import BrokerConfig
+from sprawl.base.config.identity import new_secret
+from sprawl.base.runtime.real import RealRuntime
+from sprawl.base.wire.client import ClientError
+from sprawl.cluster.controller.voter_changes import wanted_size
+from sprawl.cluster.metadata.image import SCHEMAS_TOPIC
 from sprawl.server.data_directory import prepare, read_secret
 from sprawl.testing.control import ClusterError, ClusterView, Control, NotReadyError, PartitionView, RefusedError
 from sprawl.testing.faults import Faults
@@ -31,7 +32,6 @@ from sprawl.testing.killable import SystemClock
 from sprawl.testing.member import ClusterNode, GroupView
 from sprawl.testing.records import RecordHeaders, RecordView, new_records, read_records, write_records
 from sprawl.testing.settings import HOST, ReservedPort, given, members
-from sprawl.wire.client import ClientError
 from sprawl_protocol.errors import ApiError, ErrorCode
 from sprawl_protocol.identifiers import new_uuid, text_of
 

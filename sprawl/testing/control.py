@@ -9,12 +9,12 @@ from dataclasses import dataclass
 from typing import Any, TypeVar
 from uuid import UUID
 
-from sprawl.client.topic_client import Leader, check
-from sprawl.metadata.image import METADATA_TOPIC
-from sprawl.runtime import Runtime
+from sprawl.base.client.topic_client import Leader, check
+from sprawl.base.runtime import Runtime
+from sprawl.base.wire.client import ClientError, KafkaClient, NotConnectedError
+from sprawl.base.wire.tunnels import open_tunnel
+from sprawl.cluster.metadata.image import METADATA_TOPIC
 from sprawl.testing.faults import CONTROL
-from sprawl.wire.client import ClientError, KafkaClient, NotConnectedError
-from sprawl.wire.tunnels import open_tunnel
 from sprawl_protocol.errors import ErrorCode
 from sprawl_protocol.message import Request, Response
 from sprawl_protocol.messages import (

@@ -16,8 +16,8 @@ from enum import Enum
 from typing import Any, Final, cast
 from uuid import UUID
 
-from sprawl.handlers.encoded_metadata import plain
-from sprawl.wire.dispatch import Hangup, Interceptor, Later, RequestContext, answer_of
+from sprawl.base.wire.dispatch import Hangup, Interceptor, Later, RequestContext, answer_of
+from sprawl.broker.handlers.encoded_metadata import plain
 from sprawl_protocol.api import ApiKey
 from sprawl_protocol.errors import ErrorCode
 from sprawl_protocol.items import can_refuse, refused_items

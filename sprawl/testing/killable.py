@@ -19,15 +19,15 @@ from functools import partial
 from typing import Any, Final, TypeVar
 from weakref import WeakSet
 
-from sprawl.runtime import Datagram, KeyValueStore, ListeningSocket, SmallState
-from sprawl.runtime.interface import AcceptedSocket, Buffer, Preamble, ProtocolFactory
-from sprawl.runtime.real import RealRuntime
-from sprawl.runtime.real.directories import RealFileSystem
-from sprawl.runtime.real.files import RealFile
-from sprawl.runtime.real.keyvalue import SqliteState
-from sprawl.runtime.real.network import RealNetwork
-from sprawl.runtime.real.runtime import RealClock
-from sprawl.wire.connection import Connection
+from sprawl.base.runtime import Datagram, KeyValueStore, ListeningSocket, SmallState
+from sprawl.base.runtime.interface import AcceptedSocket, Buffer, Preamble, ProtocolFactory
+from sprawl.base.runtime.real import RealRuntime
+from sprawl.base.runtime.real.directories import RealFileSystem
+from sprawl.base.runtime.real.files import RealFile
+from sprawl.base.runtime.real.keyvalue import SqliteState
+from sprawl.base.runtime.real.network import RealNetwork
+from sprawl.base.runtime.real.runtime import RealClock
+from sprawl.base.wire.connection import Connection
 
 P = TypeVar("P", bound=asyncio.BaseProtocol)
 

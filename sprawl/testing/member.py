@@ -20,29 +20,29 @@ from types import MappingProxyType
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 from urllib.parse import quote
 
-from sprawl.config.broker import BrokerConfig
-from sprawl.contract.schemas import RestRequest, RestResponse
-from sprawl.groups.consumer_lag import NextRead
+from sprawl.base.config.broker import BrokerConfig
+from sprawl.base.contract.schemas import RestRequest, RestResponse
+from sprawl.base.runtime import Runtime
+from sprawl.base.runtime.real import loop_factory
+from sprawl.base.runtime.tasks import unless_stopped
+from sprawl.base.security.access import ANONYMOUS, Principal
+from sprawl.base.wire.client import ClientError
+from sprawl.broker.groups.health.consumer_lag import NextRead
+from sprawl.broker.registry.service import RegistryCaller
 from sprawl.node.node import BrokerNode
 from sprawl.node.services import Services
-from sprawl.registry.service import RegistryCaller
-from sprawl.runtime import Runtime
-from sprawl.runtime.real import loop_factory
-from sprawl.runtime.tasks import unless_stopped
-from sprawl.security.access import ANONYMOUS, Principal
 from sprawl.server.data_directory import prepare
 from sprawl.testing.control import ClusterError, Control, NodeFailedError, NotReadyError
 from sprawl.testing.faults import Faults
 from sprawl.testing.killable import KillableRuntime
 from sprawl.testing.records import has_unread
-from sprawl.wire.client import ClientError
 from sprawl_protocol.errors import ApiError
 from sprawl_protocol.identifiers import uuid_of
 
 if TYPE_CHECKING:
-    from sprawl.reporting.http import HttpRequest, StatusServer
+    from sprawl.base.reporting.http import HttpRequest, StatusServer
 
-log = logging.getLogger(__name__)
+log = logging.getLogger("sprawl.testing.member")
 R = TypeVar("R")
 
 _STOP_GRACE: Final = 10.0
@@ -512,8 +512,8 @@ async def serve_registry(services: Services, runtime: Runtime, host: str, port: 
 
     Returns the server and its port. `port` 0: any free one. Raises `OSError`.
     """
-    from sprawl.api.front import HttpFront  # most tests need none
-    from sprawl.reporting.http import StatusServer
+    from sprawl.base.reporting.http import StatusServer
+    from sprawl.server.api.front import HttpFront  # most tests need none
     from sprawl.server.registry_http import RegistryHttp
 
     async def anonymous(_: HttpRequest) -> Principal:

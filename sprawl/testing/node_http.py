@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-from sprawl.config.broker import BrokerConfig
-from sprawl.console.pages import console_pages
+from sprawl.base.config.broker import BrokerConfig
+from sprawl.base.reporting.http import StatusServer, status_pages
+from sprawl.base.reporting.node_load import LoopUse
+from sprawl.base.reporting.service_manager import HealthStatus
+from sprawl.base.runtime import Runtime
 from sprawl.node.node import BrokerNode
-from sprawl.reporting.http import StatusServer, status_pages
-from sprawl.reporting.node_load import LoopUse
-from sprawl.reporting.service_manager import HealthStatus
-from sprawl.runtime import Runtime
+from sprawl.server.console.pages import console_pages
 from sprawl.server.http_server import HttpServer
 
 

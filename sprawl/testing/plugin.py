@@ -95,7 +95,7 @@ def sprawl_cluster(request: pytest.FixtureRequest) -> Iterator[Cluster]:
 
 @pytest.fixture(scope="session")
 def _sprawl_session(request: pytest.FixtureRequest) -> Iterator[Cluster]:
-    from sprawl.config.loading import parse_pair
+    from sprawl.base.config.loading import parse_pair
     from sprawl.testing import Cluster
 
     config = request.config

@@ -7,7 +7,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Final
 
-from sprawl.client.topic_client import EARLIEST, LATEST, TopicClient, check
+from sprawl.base.client.topic_client import EARLIEST, LATEST, TopicClient, check
 from sprawl.testing.control import Control
 from sprawl_protocol import batches
 from sprawl_protocol.keys import partition_of

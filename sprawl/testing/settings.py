@@ -13,8 +13,8 @@ import warnings
 from collections.abc import Mapping, Sequence
 from typing import Final
 
-from sprawl.config.broker import BrokerConfig
-from sprawl.config.loading import Setting, load
+from sprawl.base.config.broker import BrokerConfig
+from sprawl.base.config.loading import Setting, load
 
 HOST: Final = "127.0.0.1"
 QUICK: Final[Mapping[str, str]] = {

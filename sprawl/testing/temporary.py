@@ -20,12 +20,12 @@ from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from typing import Final
 
-from sprawl.api.front import HttpFront
-from sprawl.config.definitions import ConfigError
-from sprawl.config.loading import load, parse_pair
-from sprawl.reporting import logs
-from sprawl.reporting.http import StatusServer
-from sprawl.runtime.real.network import RealNetwork
+from sprawl.base.config.definitions import ConfigError
+from sprawl.base.config.loading import load, parse_pair
+from sprawl.base.reporting import logs
+from sprawl.base.reporting.http import StatusServer
+from sprawl.base.runtime.real.network import RealNetwork
+from sprawl.server.api.front import HttpFront
 from sprawl.server.options import USAGE, placeholders, read
 from sprawl.server.process import allow_open_files
 from sprawl.testing.cluster import Cluster

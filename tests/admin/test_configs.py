@@ -10,7 +10,7 @@ from click.testing import CliRunner
 from confluent_kafka import Consumer, Producer, TopicPartition
 
 from sprawl.admin import cli
-from sprawl.operations.errors import NOT_FOUND, USAGE
+from sprawl.admin.operations.errors import NOT_FOUND, USAGE
 from sprawl.testing import Cluster
 
 

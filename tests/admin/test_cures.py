@@ -19,10 +19,10 @@ from click.testing import CliRunner, Result
 from confluent_kafka import Consumer, Producer, TopicPartition
 
 from sprawl.admin import cli
-from sprawl.contract.unread import ReaderReset
-from sprawl.operations.errors import CONFLICT, UNHEALTHY, USAGE
+from sprawl.admin.operations.errors import CONFLICT, UNHEALTHY, USAGE
+from sprawl.base.contract.unread import ReaderReset
 from sprawl.testing import Cluster
-from tests.groups.health.application import DAY, HOUR, MINUTE, Application
+from tests.broker.groups.health.application import DAY, HOUR, MINUTE, Application
 
 NUMBERS = count()
 END = 100

@@ -18,11 +18,11 @@ from sprawl.admin import cli
 from sprawl.admin.commands import debug
 from sprawl.admin.debug_bundle import DebugBundle
 from sprawl.admin.errors import CommandExit
-from sprawl.operations.errors import CONFLICT
-from sprawl.reporting.http import HealthStatus, StatusServer, serve_to_all, status_pages
-from sprawl.reporting.logs import configure
+from sprawl.admin.operations.errors import CONFLICT
+from sprawl.base.reporting.http import HealthStatus, StatusServer, serve_to_all, status_pages
+from sprawl.base.reporting.logs import configure
 from sprawl.testing.settings import ReservedPort
-from tests.api.asked import asked
+from tests.server.api.asked import asked
 
 SECRET = "hunter2-Geheim"
 

@@ -18,28 +18,28 @@ from click.testing import CliRunner
 from sprawl.admin import cli
 from sprawl.admin.commands import cluster as commands
 from sprawl.admin.commands.cluster import _show
+from sprawl.admin.operations import listings
+from sprawl.admin.operations.access.acl_reasons import Settings
+from sprawl.admin.operations.disks import Disk, Held
+from sprawl.admin.operations.doctor import examination
+from sprawl.admin.operations.doctor.brokers import BROKER_DOWN
+from sprawl.admin.operations.doctor.checks import CHECKS, diagnose, is_well
+from sprawl.admin.operations.doctor.facts import Facts, VoterLag
+from sprawl.admin.operations.doctor.incidents import incidents_of
+from sprawl.admin.operations.errors import ClusterRefusedError
+from sprawl.admin.operations.layout import Placed
 from sprawl.admin.session import Session
-from sprawl.contract.diagnosis import (
+from sprawl.base.contract.diagnosis import (
     DoctorCheck,
     Finding,
     Level,
     Subject,
     SubjectType,
 )
-from sprawl.contract.verdicts import VerdictKind
-from sprawl.metadata.growth_minimum import GROWTH_MINIMUM
-from sprawl.operations import listings
-from sprawl.operations.acl_reasons import Settings
-from sprawl.operations.disks import Disk, Held
-from sprawl.operations.doctor import examination
-from sprawl.operations.doctor.brokers import BROKER_DOWN
-from sprawl.operations.doctor.checks import CHECKS, diagnose, is_well
-from sprawl.operations.doctor.facts import Facts, VoterLag
-from sprawl.operations.doctor.incidents import incidents_of
-from sprawl.operations.errors import ClusterRefusedError
-from sprawl.operations.layout import Placed
+from sprawl.base.contract.verdicts import VerdictKind
+from sprawl.cluster.metadata.growth_minimum import GROWTH_MINIMUM
 from sprawl.testing import Cluster
-from tests.alerts.staged import alert_of, holding, verdict_of
+from tests.node.alerts.staged import alert_of, holding, verdict_of
 
 GIB = 1 << 30
 
@@ -351,7 +351,7 @@ def test_wording_names_the_missing_right() -> None:
 def test_a_new_cluster_of_three_is_well_by_the_strictest_measure(monkeypatch: pytest.MonkeyPatch) -> None:
     """Scripts for upgrades wait for this between two nodes."""
     monkeypatch.setattr(
-        "sprawl.operations.doctor.disks._FILLING", 0.0
+        "sprawl.admin.operations.doctor.disks._FILLING", 0.0
     )  # the disk of this machine is no part of the cluster
     with Cluster(3, in_memory=True, timeout=120) as running:
         running.create_topic("orders")

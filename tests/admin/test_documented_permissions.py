@@ -13,11 +13,11 @@ from click.testing import CliRunner
 from confluent_kafka import Consumer
 
 from sprawl.admin import cli
-from sprawl.contract.tiers import TrashReason
-from sprawl.operations.errors import DENIED, REFUSED
-from sprawl.runtime.real import RealRuntime
+from sprawl.admin.operations.errors import DENIED, REFUSED
+from sprawl.base.contract.tiers import TrashReason
+from sprawl.base.runtime.real import RealRuntime
+from sprawl.broker.tiers.bucket.trash import SegmentTrash
 from sprawl.testing import Cluster
-from sprawl.tiers.trash import SegmentTrash
 from tests.admin.test_import import batch, kafka
 from tests.admin.test_tiers import without_history
 from tests.admin.tier import Place

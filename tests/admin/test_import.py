@@ -14,10 +14,10 @@ from click.testing import CliRunner, Result
 from confluent_kafka import Consumer, Producer, TopicPartition
 
 from sprawl.admin import cli, topic_import
-from sprawl.groups.offsets import CommittedOffset
-from sprawl.groups.records import OffsetRecord, encode
-from sprawl.operations.errors import CONFLICT, NOT_FOUND, REFUSED, ClusterRefusedError
-from sprawl.storage.write_ahead_frames import LapName, LoggedBatches, Synced, pack_frame
+from sprawl.admin.operations.errors import CONFLICT, NOT_FOUND, REFUSED, ClusterRefusedError
+from sprawl.broker.groups.offsets import CommittedOffset
+from sprawl.broker.groups.records import OffsetRecord, encode
+from sprawl.storage.wal.write_ahead_frames import LapName, LoggedBatches, Synced, pack_frame
 from sprawl.testing import Cluster
 from sprawl_protocol.batches import CONTROL, TRANSACTIONAL, pack_batch
 from sprawl_protocol.compression import Codec

@@ -9,7 +9,7 @@ from click.testing import CliRunner
 
 from sprawl.admin import cli
 from sprawl.admin.commands import link
-from sprawl.contract.links import TopicOutcome
+from sprawl.base.contract.links import TopicOutcome
 
 
 @pytest.mark.parametrize("action", ["promote", "return"])

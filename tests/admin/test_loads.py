@@ -11,7 +11,7 @@ from msgspec import convert
 
 from sprawl.admin import cli
 from sprawl.admin.commands import balancer, partition
-from sprawl.contract.balancer import BalancerState, ClusterForecast
+from sprawl.base.contract.balancer import BalancerState, ClusterForecast
 
 HOT = {
     "topic": "orders",

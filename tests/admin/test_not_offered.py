@@ -9,9 +9,9 @@ import pytest
 from click.testing import CliRunner
 
 from sprawl.admin import cli
-from sprawl.operations.errors import USAGE
+from sprawl.admin.operations.errors import USAGE
+from sprawl.base.wire.client import KafkaClient, VersionRange
 from sprawl.testing import Cluster
-from sprawl.wire.client import KafkaClient, VersionRange
 from sprawl_protocol.api import ApiKey
 
 COMMANDS: Final = {

@@ -15,16 +15,16 @@ import pytest
 from click.testing import CliRunner, Result
 
 from sprawl.admin import cli
+from sprawl.admin.operations.errors import ClusterRefusedError
 from sprawl.admin.session import Session, Target, run
-from sprawl.any_node.tunnels import Tunnels
-from sprawl.config.broker import BrokerConfig
-from sprawl.operations.errors import ClusterRefusedError
-from sprawl.security.access import ANONYMOUS
-from sprawl.security.logins import ConnectionLogin
+from sprawl.base.config.broker import BrokerConfig
+from sprawl.base.security.access import ANONYMOUS
+from sprawl.base.security.logins import ConnectionLogin
+from sprawl.base.wire.dispatch import RequestContext
+from sprawl.base.wire.tunnels import TUNNEL_SOFTWARE
+from sprawl.broker.any_node.tunnels import Tunnels
 from sprawl.testing import Cluster
 from sprawl.testing.settings import members
-from sprawl.wire.dispatch import RequestContext
-from sprawl.wire.tunnels import TUNNEL_SOFTWARE
 from sprawl_protocol.errors import ErrorCode
 from sprawl_protocol.messages import (
     ApiVersionsRequest,

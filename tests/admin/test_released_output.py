@@ -20,7 +20,7 @@ from click.testing import CliRunner, Result
 from confluent_kafka import Consumer, Producer
 
 from sprawl.admin import cli
-from sprawl.api.json_types import JsonType, json_type
+from sprawl.server.api.json_types import JsonType, json_type
 from sprawl.testing import Cluster
 from tests.admin.test_every_command import COMMANDS
 from tests.admin.test_import import batch
@@ -110,7 +110,7 @@ def _repeat_until_printed(command: str, fields: set[str], environment: Mapping[s
 
 @pytest.mark.parametrize("line", [command for command, _ in RELEASED if " = " in command])
 def test_structs_of_rare_rows_have_their_released_fields(line: str) -> None:
-    struct = pkgutil.resolve_name(f"sprawl.contract.{line.partition(' = ')[2]}")
+    struct = pkgutil.resolve_name(f"sprawl.base.contract.{line.partition(' = ')[2]}")
     assert dict(RELEASED)[line] <= set(declared_fields(json_type(struct)))
 
 

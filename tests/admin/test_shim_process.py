@@ -14,7 +14,7 @@ import pytest
 
 from sprawl.admin.shims import configs, console, consumer_groups
 from sprawl.admin.shims.__main__ import main
-from sprawl.contract.groups import GroupRow
+from sprawl.base.contract.groups import GroupRow
 from sprawl_protocol.records import Record
 
 _PROGRAM = """

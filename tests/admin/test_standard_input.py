@@ -11,8 +11,8 @@ from pathlib import Path
 import pytest
 
 from sprawl.admin.standard_input import first_line, input_lines
-from sprawl.config.named_files import read_file
-from sprawl.config.text_files import EncodingError
+from sprawl.base.config.named_files import read_file
+from sprawl.base.config.text_files import EncodingError
 
 
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])

@@ -13,18 +13,16 @@ import pytest
 from click.testing import CliRunner
 
 from sprawl.admin import cli
-from sprawl.contract.tiers import TrashReason
-from sprawl.groups.offsets import CommittedOffset
-from sprawl.groups.records import GroupRecord, OffsetRecord, decode, encode
-from sprawl.objects.deletion import without_history
-from sprawl.objects.probe import MARKER, read_marker
-from sprawl.objects.store import ObjectStore
-from sprawl.operations.errors import CONFLICT, NOT_FOUND, REFUSED, UNHEALTHY, USAGE
-from sprawl.operations.restored_groups import restore_groups
-from sprawl.runtime.real import RealRuntime
-from sprawl.testing import Cluster
-from sprawl.tiers import verify_bucket
-from sprawl.tiers.backup import (
+from sprawl.admin.operations.errors import CONFLICT, NOT_FOUND, REFUSED, UNHEALTHY, USAGE
+from sprawl.admin.operations.groups.restored_groups import restore_groups
+from sprawl.base.contract.tiers import TrashReason
+from sprawl.base.objects.deletion import without_history
+from sprawl.base.objects.probe import MARKER, read_marker
+from sprawl.base.objects.store import ObjectStore
+from sprawl.base.runtime.real import RealRuntime
+from sprawl.broker.groups.offsets import CommittedOffset
+from sprawl.broker.groups.records import GroupRecord, OffsetRecord, decode, encode
+from sprawl.broker.tiers.backup.backup import (
     BACKUP,
     ClusterBody,
     Completeness,
@@ -36,12 +34,14 @@ from sprawl.tiers.backup import (
     TierBody,
     section_key,
 )
-from sprawl.tiers.backup_history import HISTORY, SectionHistory, values_in
-from sprawl.tiers.backup_pages import list_backed
-from sprawl.tiers.backup_reading import Backup, read_backup
-from sprawl.tiers.segments import LOG, MANIFEST
-from sprawl.tiers.trash import SegmentTrash
-from sprawl.tiers.verify import read_through
+from sprawl.broker.tiers.backup.backup_history import HISTORY, SectionHistory, values_in
+from sprawl.broker.tiers.backup.backup_pages import list_backed
+from sprawl.broker.tiers.backup.backup_reading import Backup, read_backup
+from sprawl.broker.tiers.backup.verify import read_through
+from sprawl.broker.tiers.bucket.trash import SegmentTrash
+from sprawl.broker.tiers.catalog.segments import LOG, MANIFEST
+from sprawl.broker.tiers.restore import verify_bucket
+from sprawl.testing import Cluster
 from tests.admin.tier import CLUSTER, KEY, Place
 
 

@@ -9,9 +9,9 @@ from typing import Any
 from click.testing import CliRunner
 
 from sprawl.admin import cli
-from sprawl.runtime.real import RealRuntime
+from sprawl.base.runtime.real import RealRuntime
+from sprawl.base.wire.client import KafkaClient
 from sprawl.testing import Cluster
-from sprawl.wire.client import KafkaClient
 from sprawl_protocol.messages import PartitionProduceData, ProduceRequest, ProduceResponse, TopicProduceData
 from sprawl_protocol.records import Record, build_batch
 

@@ -17,11 +17,11 @@ from click.testing import CliRunner, Result
 from sprawl.admin import cli
 from sprawl.admin.client_settings import BadSettings, Profiles, client_settings, load, read_settings, save
 from sprawl.admin.commands import profile
+from sprawl.admin.operations.errors import CONFLICT, NOT_FOUND, UNREACHABLE, USAGE
 from sprawl.admin.options import target
-from sprawl.config.librdkafka_settings import java_settings
-from sprawl.operations.errors import CONFLICT, NOT_FOUND, UNREACHABLE, USAGE
+from sprawl.base.config.librdkafka_settings import java_settings
+from sprawl.base.wire.sasl import Credentials, SaslError, Scram
 from sprawl.testing import Cluster
-from sprawl.wire.sasl import Credentials, SaslError, Scram
 
 JAAS = 'org.apache.kafka.common.security.plain.PlainLoginModule required username="me" password="a \\"b\\"; c";'
 SASL = {"security.protocol": "SASL_PLAINTEXT", "sasl.mechanism": "PLAIN", "sasl.jaas.config": JAAS}

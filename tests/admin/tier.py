@@ -11,14 +11,14 @@ from uuid import UUID
 
 from crc32c import crc32c
 
-from sprawl.groups.offsets import CommittedOffset
-from sprawl.groups.records import GroupRecord, GroupsRecord, OffsetRecord, encode
-from sprawl.groups.requests import StoredGroup, StoredMember
-from sprawl.objects.opening import open_store
-from sprawl.objects.probe import MARKER, Marker
-from sprawl.objects.store import ObjectStore
-from sprawl.runtime.real import RealRuntime
-from sprawl.tiers.backup import (
+from sprawl.base.objects.opening import open_store
+from sprawl.base.objects.probe import MARKER, Marker
+from sprawl.base.objects.store import ObjectStore
+from sprawl.base.runtime.real import RealRuntime
+from sprawl.broker.groups.offsets import CommittedOffset
+from sprawl.broker.groups.records import GroupRecord, GroupsRecord, OffsetRecord, encode
+from sprawl.broker.groups.requests import StoredGroup, StoredMember
+from sprawl.broker.tiers.backup.backup import (
     BackedPartition,
     BackedSegment,
     BackedTopic,
@@ -30,9 +30,9 @@ from sprawl.tiers.backup import (
     TierBody,
     section_key,
 )
-from sprawl.tiers.manifest import Manifest, ManifestBuilder, Origin
-from sprawl.tiers.segments import LOG, MANIFEST, TierSegment, object_name
-from tests.tiers.test_manifest import batches
+from sprawl.broker.tiers.catalog.manifest import Manifest, ManifestBuilder, Origin
+from sprawl.broker.tiers.catalog.segments import LOG, MANIFEST, TierSegment, object_name
+from tests.broker.tiers.catalog.test_manifest import batches
 
 CLUSTER = "c" * 22
 TOPIC = UUID(int=7)

@@ -22,11 +22,11 @@ import yaml  # type: ignore[import-untyped]
 
 from sprawl import __version__
 from sprawl.admin.client_settings import client_settings
-from sprawl.config.broker import BrokerConfig
-from sprawl.config.identity import check_cluster_id
-from sprawl.config.loading import load
-from sprawl.config.members import members_of
-from sprawl.wire.sasl import Credentials
+from sprawl.base.config.broker import BrokerConfig
+from sprawl.base.config.identity import check_cluster_id
+from sprawl.base.config.loading import load
+from sprawl.base.config.members import members_of
+from sprawl.base.wire.sasl import Credentials
 from tests.deploy.test_packaging_files import entrypoint
 from tools.harness.ports import leased_ports
 from tools.manifests import MANIFESTS, generated

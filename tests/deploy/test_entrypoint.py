@@ -13,8 +13,8 @@ from uuid import UUID
 
 import pytest
 
-from sprawl.config.access import parse_jaas
-from sprawl.config.loading import load
+from sprawl.base.config.access import parse_jaas
+from sprawl.base.config.loading import load
 from sprawl_protocol.identifiers import text_of
 
 ENTRYPOINT = Path(__file__).parents[2] / "deploy/docker/entrypoint.py"

@@ -9,8 +9,8 @@ from typing import Any
 
 import yaml  # type: ignore[import-untyped]
 
-from sprawl.alerts.catalog import RULES
-from tests.collectors.watched import watched
+from sprawl.node.alerts.catalog import RULES
+from tests.node.collectors.watched import watched
 
 DEPLOY = Path(__file__).parents[2] / "deploy"
 NAME = re.compile(r"\b((?:kafka|sprawl|process)_[a-z0-9_]+)\b")

@@ -16,7 +16,7 @@ from typing import Any
 import pytest
 import yaml  # type: ignore[import-untyped]
 
-from sprawl.config.loading import load
+from sprawl.base.config.loading import load
 
 TOP = Path(__file__).parents[2]
 DEPLOY = TOP / "deploy"

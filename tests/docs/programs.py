@@ -20,7 +20,7 @@ _forks = get_context("forkserver")
 _forks.set_forkserver_preload(
     [*_MODULES.values(), "sprawl.server.commands", "sprawl.admin.application"]
     + [f"sprawl.admin.commands.{noun}" for noun in ("acl", "config", "group", "partition", "profile", "share", "topic")]
-    + ["sprawl.runtime.real", "sprawl.wire.client"]
+    + ["sprawl.base.runtime.real", "sprawl.base.wire.client"]
 )
 
 

@@ -13,13 +13,13 @@ from pkgutil import iter_modules
 
 import pytest
 
-from sprawl.alerts.catalog import RULES
-from sprawl.contract.diagnosis import (
+from sprawl.admin.operations import doctor
+from sprawl.admin.operations.doctor.kinds import ProblemKind, unchecked
+from sprawl.base.contract.diagnosis import (
     DoctorCheck,
     Level,
 )
-from sprawl.operations import doctor
-from sprawl.operations.doctor.kinds import ProblemKind, unchecked
+from sprawl.node.alerts.catalog import RULES
 from tools.docs import DOCS, stale
 
 USUAL_TERMS = {

@@ -7,11 +7,11 @@ from dataclasses import replace
 
 import pytest
 
+from sprawl.cluster.metadata.image import MetadataImage
 from sprawl.intelligence.balancer.balancer import Balancer, Proposal
 from sprawl.intelligence.balancer.move_journal import MOVED, OUTCOME, BalancerMove, MoveJournal, outcome_in_words
 from sprawl.intelligence.balancer.moves import HoldReason
-from sprawl.metadata.image import MetadataImage
-from tests.controller.placed import at, placed
+from tests.cluster.controller.placed import at, placed
 from tests.intelligence.test_survey import of, outlook
 
 MINUTE = 60_000

@@ -9,7 +9,8 @@ from dataclasses import replace
 import numpy as np
 import pytest
 
-from sprawl.collectors.forecast import ExpectedLoadMetrics
+from sprawl.base.reporting.metrics import Registry
+from sprawl.cluster.metadata.image import MetadataImage
 from sprawl.intelligence.balancer.balancer import Balancer, Proposal
 from sprawl.intelligence.balancer.move_journal import CHECKED, MoveJournal
 from sprawl.intelligence.balancer.moves import Goal, HoldReason
@@ -21,10 +22,9 @@ from sprawl.intelligence.load.picture import ClusterLoad
 from sprawl.intelligence.load.present import Present, looking_ahead
 from sprawl.intelligence.load.report import pack, parse
 from sprawl.intelligence.scaling.advice import ScalingRules, Sizing, demand_of
-from sprawl.metadata.image import MetadataImage
-from sprawl.reporting.metrics import Registry
+from sprawl.node.collectors.forecast import ExpectedLoadMetrics
 from sprawl_protocol.records import Record, build_batch
-from tests.controller.placed import TOPIC, at, placed
+from tests.cluster.controller.placed import TOPIC, at, placed
 from tests.intelligence.test_balancer import events
 from tests.intelligence.test_survey import of
 

@@ -6,12 +6,12 @@ from pathlib import Path
 
 import pytest
 
+from sprawl.base.runtime.real import RealRuntime
+from sprawl.cluster.metadata.image import MetadataImage
 from sprawl.intelligence.load.diary import LocalReports, hours
 from sprawl.intelligence.load.meter import Span
 from sprawl.intelligence.load.picture import ClusterLoad, ClusterUsage
 from sprawl.intelligence.load.report import pack, parse
-from sprawl.metadata.image import MetadataImage
-from sprawl.runtime.real import RealRuntime
 from sprawl_protocol.records import Record, build_batch
 from tests.intelligence.test_load import MINUTE, busy, image, told
 

@@ -11,16 +11,16 @@ from typing import cast
 
 import pytest
 
+from sprawl.base.runtime import Runtime, Worker
+from sprawl.base.runtime.pauses import Backoff
+from sprawl.base.runtime.real import RealRuntime, run
+from sprawl.base.runtime.real.worker import WorkerProcess
+from sprawl.broker.internal_topics.common_topic import CommonTopic
 from sprawl.intelligence import forecast_service
 from sprawl.intelligence.forecast import messages
 from sprawl.intelligence.forecast.forecaster import Forecaster
 from sprawl.intelligence.forecast.messages import Begin, Expectation, Foresee, Learn
 from sprawl.intelligence.forecast_service import TREES_FILE, Forecasting
-from sprawl.internal_topics.common_topic import CommonTopic
-from sprawl.runtime import Runtime, Worker
-from sprawl.runtime.pauses import Backoff
-from sprawl.runtime.real import RealRuntime, run
-from sprawl.runtime.real.worker import WorkerProcess
 from sprawl_protocol.errors import ApiError, ErrorCode
 from sprawl_protocol.records import Record, build_batch
 from tests.intelligence.test_forecaster import report

@@ -6,8 +6,8 @@ import numpy as np
 import pytest
 from msgspec import convert
 
-from sprawl.contract.balancer import BalancerState, MoveRow, WaitingPlan
-from sprawl.contract.hotspots import (
+from sprawl.base.contract.balancer import BalancerState, MoveRow, WaitingPlan
+from sprawl.base.contract.hotspots import (
     Hotspot,
     HotspotReason,
     HotspotRecord,
@@ -16,13 +16,13 @@ from sprawl.contract.hotspots import (
     LoadRise,
     NodePeak,
 )
-from sprawl.intelligence import hotspot_texts as texts
 from sprawl.intelligence.forecast import hotspots
 from sprawl.intelligence.forecast.courses import EndedWarnings
 from sprawl.intelligence.forecast.grid import Grid
 from sprawl.intelligence.forecast.hotspots import WarningLedger
 from sprawl.intelligence.forecast.messages import Expectation, HotspotFindings
-from sprawl.intelligence.hotspot_ranking import expected_peaks, far_above, ranked
+from sprawl.intelligence.hotspots import hotspot_texts as texts
+from sprawl.intelligence.hotspots.hotspot_ranking import expected_peaks, far_above, ranked
 from sprawl.intelligence.load.meter import Carried, Span
 from sprawl.intelligence.load.present import Present, looking_ahead
 from sprawl.intelligence.load.report import pack, parse

@@ -12,12 +12,12 @@ from uuid import UUID
 import numpy as np
 import pytest
 
+from sprawl.base.runtime.turns import finish
+from sprawl.cluster.metadata.image import BrokerImage, MetadataImage, PartitionImage, TopicImage
 from sprawl.intelligence.balancer.moves import Goal
 from sprawl.intelligence.load.meter import Carried, Span, TrafficMeter
 from sprawl.intelligence.load.present import Present
 from sprawl.intelligence.load.report import LoadReporter, pack, parse
-from sprawl.metadata.image import BrokerImage, MetadataImage, PartitionImage, TopicImage
-from sprawl.runtime.turns import finish
 
 ORDERS, USERS = UUID(int=7), UUID(int=8)
 MINUTE = 29_000_000

@@ -8,10 +8,10 @@ from uuid import UUID
 import numpy as np
 import pytest
 
+from sprawl.cluster.metadata.image import BrokerImage, MetadataImage, PartitionImage, TopicImage
 from sprawl.intelligence.balancer.cluster import ClusterArrays, disk_move
 from sprawl.intelligence.balancer.move_journal import BalancerMove, make_move
 from sprawl.intelligence.balancer.moves import Goal, MoveKind
-from sprawl.metadata.image import BrokerImage, MetadataImage, PartitionImage, TopicImage
 from sprawl_protocol.errors import ApiError, ErrorCode
 
 NOBODY: Any = None

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from sprawl.contract.loads import NodeLoad
+from sprawl.base.contract.loads import NodeLoad
 from sprawl.intelligence.balancer.node_watch import NodeWatch, PlanVerdict
 
 

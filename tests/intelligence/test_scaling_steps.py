@@ -8,8 +8,8 @@ from itertools import product
 
 import pytest
 
-from sprawl.config.broker import BrokerConfig
-from sprawl.config.definitions import ConfigError
+from sprawl.base.config.broker import BrokerConfig
+from sprawl.base.config.definitions import ConfigError
 from sprawl.intelligence.scaling.steps import AGAIN_SECONDS, CallCommand, DrainNode, ForgetNode, KeepNode, Nodes, Steps
 
 

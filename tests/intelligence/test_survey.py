@@ -7,13 +7,13 @@ from collections.abc import Mapping
 import numpy as np
 import pytest
 
-from sprawl.healing.healing_service import NodeDisk
+from sprawl.broker.healing.healing_service import NodeDisk
+from sprawl.cluster.metadata.image import BrokerImage, MetadataImage
 from sprawl.intelligence.balancer.moves import Goal
 from sprawl.intelligence.balancer.projection import Expected, Outlook
 from sprawl.intelligence.balancer.survey import ClusterSurvey, NodeFacts, survey
-from sprawl.metadata.image import BrokerImage, MetadataImage
-from tests.controller.placed import TOPIC, at, placed
-from tests.controller.test_slow_disks import with_slow
+from tests.cluster.controller.placed import TOPIC, at, placed
+from tests.cluster.controller.test_slow_disks import with_slow
 
 IMAGE = placed(at([1, 2, 3], 1, [1, 2, 3]), at([2, 3, 1], 2, [2, 3, 1]), at([3, 1, 2], 3, [3, 1, 2]))
 

@@ -7,9 +7,9 @@ from collections.abc import Awaitable, Callable
 
 import pytest
 
-from sprawl.config.broker import BrokerConfig
+from sprawl.base.config.broker import BrokerConfig
+from sprawl.base.wire.client import ClientError, KafkaClient
 from sprawl.node.node import BrokerNode
-from sprawl.wire.client import ClientError, KafkaClient
 from sprawl_protocol.messages import (
     CreatableTopic,
     CreateTopicsRequest,

@@ -8,9 +8,9 @@ from typing import Any
 
 import pytest
 
-from sprawl.config.broker import BrokerConfig
+from sprawl.base.config.broker import BrokerConfig
+from sprawl.base.wire.client import ConnectionLostError, KafkaClient, UnsupportedError
 from sprawl.node.node import BrokerNode
-from sprawl.wire.client import ConnectionLostError, KafkaClient, UnsupportedError
 from sprawl_protocol.api import ApiKey
 from sprawl_protocol.errors import ErrorCode
 from sprawl_protocol.messages import (

@@ -9,10 +9,10 @@ import pytest
 from click.testing import CliRunner
 
 from sprawl.admin import cli
-from sprawl.wire.client import ClientError
-from tests.api.asked import Asked, asked
-from tests.delays.test_due_records import FAR, delaying, send, waiting
-from tests.reading.producing import send as send_batch
+from sprawl.base.wire.client import ClientError
+from tests.broker.reading.producing import send as send_batch
+from tests.features.delays.test_due_records import FAR, delaying, send, waiting
+from tests.server.api.asked import Asked, asked
 
 
 async def refusal_of_growth(api: Asked, count: int = 3) -> str:

@@ -10,11 +10,11 @@ from typing import Any
 
 import pytest
 
+from sprawl.base.security.access import AllowAll
+from sprawl.broker.registry.service import RegistryService
 from sprawl.intelligence.balancer.service import BalancerService
 from sprawl.intelligence.load_monitor import LoadMonitor
-from sprawl.node.tables_feature import TablesFeature
-from sprawl.registry.service import RegistryService
-from sprawl.security.access import AllowAll
+from sprawl.node.wiring.tables_feature import TablesFeature
 
 
 class ImportedError(Exception):
@@ -32,18 +32,18 @@ def thread_for(module: str) -> Any:
 
 
 async def test_the_first_request_to_the_registry(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.delitem(sys.modules, "sprawl.registry.leader", raising=False)
+    monkeypatch.delitem(sys.modules, "sprawl.broker.registry.leader", raising=False)
     dependencies: Any = SimpleNamespace(quorum=None, clock=None)
     anything: Any = None
-    in_thread = thread_for("sprawl.registry.leader")
+    in_thread = thread_for("sprawl.broker.registry.leader")
     registry = RegistryService(dependencies, anything, AllowAll(), in_thread, anything, anything)
     with pytest.raises(ImportedError):
         await registry.serve(anything, {})
 
 
 async def test_the_first_table(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.delitem(sys.modules, "sprawl.tables.node_tables", raising=False)
-    runtime = SimpleNamespace(in_thread=thread_for("sprawl.tables.node_tables"))
+    monkeypatch.delitem(sys.modules, "sprawl.features.tables.node_tables", raising=False)
+    runtime = SimpleNamespace(in_thread=thread_for("sprawl.features.tables.node_tables"))
     feature = object.__new__(TablesFeature)
     feature._node = SimpleNamespace(runtime=runtime)  # type: ignore[assignment]
     with pytest.raises(ImportedError):

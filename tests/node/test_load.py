@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import replace
 from uuid import UUID
 
-from sprawl.gossip.digest import MOST_PARTITIONS, Digest, HotPartition
+from sprawl.cluster.gossip.digest import MOST_PARTITIONS, Digest, HotPartition
 from sprawl.node.load import LoadMeter, ProcessCounts
 
 TOPIC = UUID(int=7)

@@ -7,16 +7,16 @@ from types import SimpleNamespace
 
 import pytest
 
-from sprawl.config.broker import BrokerConfig
-from sprawl.config.definitions import ConfigError
-from sprawl.handlers.login import ScramCredentials
+from sprawl.admin.operations.access.users import delete_users, set_password
+from sprawl.base.config.broker import BrokerConfig
+from sprawl.base.config.definitions import ConfigError
+from sprawl.base.security.cluster_secrets import ClusterSecrets
+from sprawl.base.security.scram import ScramMechanism, ScramUser, TokenPasswords
+from sprawl.base.wire.client import KafkaClient
+from sprawl.base.wire.sasl import Credentials, SaslError, prove
+from sprawl.broker.handlers.login import ScramCredentials
 from sprawl.node.initial_users import parse_users
 from sprawl.node.node import BrokerNode
-from sprawl.operations.users import delete_users, set_password
-from sprawl.security.cluster_secrets import ClusterSecrets
-from sprawl.security.scram import ScramMechanism, ScramUser, TokenPasswords
-from sprawl.wire.client import KafkaClient
-from sprawl.wire.sasl import Credentials, SaslError, prove
 from sprawl_protocol.messages import (
     AlterUserScramCredentialsRequest,
     AlterUserScramCredentialsResponse,

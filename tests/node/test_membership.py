@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 from sprawl.node.membership import Membership
-from tests.groups.fakes import on_virtual_time
+from tests.broker.groups.fakes import on_virtual_time
 
 
 @on_virtual_time

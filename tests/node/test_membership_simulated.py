@@ -10,7 +10,7 @@ from typing import Any
 
 import pytest
 
-from sprawl.wire.client import KafkaClient
+from sprawl.base.wire.client import KafkaClient
 from sprawl_protocol.messages import (
     DescribeQuorumRequest,
     DescribeQuorumRequestTopicData,

@@ -11,9 +11,9 @@ import dataclasses
 
 import pytest
 
-from sprawl.config.broker import BrokerConfig
+from sprawl.base.config.broker import BrokerConfig
+from sprawl.base.wire.client import ClientError, KafkaClient
 from sprawl.node.node import BrokerNode
-from sprawl.wire.client import ClientError, KafkaClient
 from sprawl_protocol.errors import ErrorCode
 from sprawl_protocol.messages import (
     CreatableTopic,

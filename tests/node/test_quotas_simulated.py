@@ -5,9 +5,9 @@ from contextlib import suppress
 
 import pytest
 
-from sprawl.config.broker import BrokerConfig
+from sprawl.base.config.broker import BrokerConfig
+from sprawl.base.wire.client import KafkaClient
 from sprawl.node.node import BrokerNode
-from sprawl.wire.client import KafkaClient
 from sprawl_protocol.errors import ErrorCode
 from sprawl_protocol.messages import (
     AlterClientQuotasRequest,

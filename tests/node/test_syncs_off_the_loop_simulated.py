@@ -6,9 +6,9 @@ from collections import Counter
 
 import pytest
 
-from sprawl.metadata.voters import state_in
+from sprawl.cluster.metadata.voters import state_in
+from sprawl.cluster.raft.raft import Raft
 from sprawl.node.node import BrokerNode
-from sprawl.raft.raft import Raft
 from sprawl.storage.manager import LogManager
 from tools.simulate import write_ahead
 from tools.simulate.cluster import SimulatedCluster

@@ -2,8 +2,8 @@
 
 import pytest
 
-from sprawl.config.topics import TopicConfig
-from sprawl.storage.tail import MemoryBudget, Tail
+from sprawl.base.config.topics import TopicConfig
+from sprawl.storage.log.tail import MemoryBudget, Tail
 from sprawl_protocol.batches import check_crc, read_header, stamp_max_timestamp, stamped
 from sprawl_protocol.buffers import SMALL_BYTES
 from sprawl_protocol.produced import check_records, read_produced

@@ -17,9 +17,9 @@ import pytest
 from click.testing import CliRunner, Result
 
 from sprawl import __version__
-from sprawl.config.definitions import ConfigError
-from sprawl.config.identity import SECRET_FILE
-from sprawl.config.loading import Loaded
+from sprawl.base.config.definitions import ConfigError
+from sprawl.base.config.identity import SECRET_FILE
+from sprawl.base.config.loading import Loaded
 from sprawl.server import process
 from sprawl.server.commands import app
 from sprawl.server.options import load_start

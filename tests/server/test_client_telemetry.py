@@ -8,20 +8,20 @@ from pathlib import Path
 import pytest
 from opentelemetry.proto.collector.metrics.v1.metrics_service_pb2 import ExportMetricsServiceRequest
 
-from sprawl.config.broker import BrokerConfig
+from sprawl.base.config.broker import BrokerConfig
+from sprawl.base.reporting.http import HttpPage, HttpRequest, StatusServer
+from sprawl.base.reporting.node_load import LoopUse
+from sprawl.base.runtime.real import RealRuntime
+from sprawl.base.wire.client import KafkaClient
 from sprawl.node.node import BrokerNode
-from sprawl.reporting.http import HttpPage, HttpRequest, StatusServer
-from sprawl.reporting.node_load import LoopUse
-from sprawl.runtime.real import RealRuntime
 from sprawl.server.http_server import HttpServer
-from sprawl.wire.client import KafkaClient
 from sprawl_protocol.messages import (
     GetTelemetrySubscriptionsRequest,
     GetTelemetrySubscriptionsResponse,
     PushTelemetryRequest,
     PushTelemetryResponse,
 )
-from tests.client_metrics.payloads import LAG, gauge, payload
+from tests.broker.client_metrics.payloads import LAG, gauge, payload
 
 
 class Collector:

@@ -7,9 +7,9 @@ from pathlib import Path
 
 import pytest
 
-from sprawl.config.broker import BrokerConfig
-from sprawl.config.definitions import ConfigError
-from sprawl.config.identity import STATE_FILE
+from sprawl.base.config.broker import BrokerConfig
+from sprawl.base.config.definitions import ConfigError
+from sprawl.base.config.identity import STATE_FILE
 from sprawl.server.data_directory import directories_of_machine
 
 

@@ -15,7 +15,7 @@ from typing import Any
 import pytest
 
 from sprawl.admin import http_api
-from sprawl.config.members import members_of
+from sprawl.base.config.members import members_of
 from sprawl.server.options import load_start
 from sprawl.server.supervisor import ports_in_use
 from tools.harness.ports import lease

@@ -12,15 +12,15 @@ import pytest
 
 from sprawl.admin import http_api
 from sprawl.admin.client_settings import client_settings
+from sprawl.admin.operations.errors import ClusterRefusedError
 from sprawl.admin.session import Target
-from sprawl.config.broker import BrokerConfig
-from sprawl.operations.errors import ClusterRefusedError
-from sprawl.reporting.http import HealthStatus, HttpPage, HttpRequest, StatusServer, serve_to_all, status_pages
-from sprawl.reporting.metrics import Registry
-from sprawl.runtime.real import RealRuntime
+from sprawl.base.config.broker import BrokerConfig
+from sprawl.base.reporting.http import HealthStatus, HttpPage, HttpRequest, StatusServer, serve_to_all, status_pages
+from sprawl.base.reporting.metrics import Registry
+from sprawl.base.runtime.real import RealRuntime
+from sprawl.base.wire.certificates import Certificates
+from sprawl.base.wire.sasl import Credentials
 from sprawl.server.health_check import ask_ready
-from sprawl.wire.certificates import Certificates
-from sprawl.wire.sasl import Credentials
 from tools.certificates import Authority
 
 

@@ -7,13 +7,13 @@ from pathlib import Path
 
 import pytest
 
-from sprawl.config.broker import BrokerConfig
-from sprawl.config.definitions import ConfigError
-from sprawl.config.identity import SECRET_FILE, secrets_in
-from sprawl.security.cluster_secrets import ClusterSecrets
+from sprawl.base.config.broker import BrokerConfig
+from sprawl.base.config.definitions import ConfigError
+from sprawl.base.config.identity import SECRET_FILE, secrets_in
+from sprawl.base.security.cluster_secrets import ClusterSecrets
 from sprawl.server import joining
 from sprawl.server.data_directory import must_join, with_ids_of_directories
-from tests.test_full_disk_simulated import controller
+from tests.scenarios.test_full_disk_simulated import controller
 from tools.simulate.cluster import CLUSTER_ID, DIRECTORY, SimulatedCluster
 from tools.simulated_runtime import Simulation
 

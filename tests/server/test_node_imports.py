@@ -4,8 +4,11 @@ from __future__ import annotations
 
 import subprocess
 import sys
+from importlib.util import find_spec
 
 import pytest
+
+from sprawl import admin
 
 OF_FEW_NODES = {
     "aiobotocore",
@@ -13,11 +16,11 @@ OF_FEW_NODES = {
     "lightgbm",
     "numpy",
     "opentelemetry",
-    "sprawl.registry.rest",
-    "sprawl.tables.topic_reader",
-    "sprawl.tiers",
+    "sprawl.broker.registry.rest",
+    "sprawl.features.tables.writer.topic_reader",
+    "sprawl.broker.tiers",
 }
-OF_COMMANDS = {"pydantic", "rich", "sprawl.admin", "click"}
+OF_COMMANDS = {"pydantic", "rich", "click"}
 
 
 def imported(*modules: str) -> set[str]:
@@ -26,8 +29,16 @@ def imported(*modules: str) -> set[str]:
     return set(done.stdout.split())
 
 
+def test_the_forbidden_modules_exist() -> None:
+    """After a move, a ban on the former name would pass without checking anything."""
+    own_modules = [name for name in OF_FEW_NODES if name.startswith("sprawl.")]
+    assert [name for name in own_modules if not getattr(find_spec(name), "origin", None)] == []
+
+
 @pytest.mark.long
 def test_a_node_imports_what_every_node_needs() -> None:
     modules = imported("sprawl.node.node", "sprawl.server.process", "sprawl.server.http_server")
-    assert {"sprawl.node.services", "sprawl.collectors.watch"} <= modules
+    assert {"sprawl.node.services", "sprawl.node.collectors.watch"} <= modules
     assert not modules & (OF_FEW_NODES | OF_COMMANDS)
+    parts_of_admin = {name.split(".")[2] for name in modules if name.startswith(f"{admin.__name__}.")}
+    assert parts_of_admin <= {"operations"}, "a broker imports no command and no screen"

@@ -7,8 +7,8 @@ import resource
 
 import pytest
 
-from sprawl.config.broker import BrokerConfig
-from sprawl.runtime.real import RealRuntime
+from sprawl.base.config.broker import BrokerConfig
+from sprawl.base.runtime.real import RealRuntime
 from sprawl.server.process import allow_open_files, leave_files_for_segments
 
 

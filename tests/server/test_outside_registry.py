@@ -5,12 +5,12 @@ from __future__ import annotations
 import json
 from typing import Any
 
-from sprawl.contract.schemas import RestRequest
-from sprawl.registry.service import RegistryCaller
-from sprawl.runtime.real import RealRuntime
-from sprawl.security.access import ANONYMOUS, AllowAll, Operation, Requester, Resource
+from sprawl.base.contract.schemas import RestRequest
+from sprawl.base.runtime.real import RealRuntime
+from sprawl.base.security.access import ANONYMOUS, AllowAll, Operation, Requester, Resource
+from sprawl.broker.registry.service import RegistryCaller
 from sprawl.server.outside_registry import OutsideRegistry
-from tests.schemas.loopback_registry import loopback_registry
+from tests.base.schemas.loopback_registry import loopback_registry
 
 SCHEMA = {"schema": '"string"'}
 ANSWERS: dict[str, Any] = {

@@ -8,9 +8,9 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner
 
-from sprawl.contract.nodes import LEAVE_FILE
-from sprawl.reporting.http import HttpPage, Pages, StatusServer, serve_to_all
-from sprawl.runtime.real import RealRuntime
+from sprawl.base.contract.nodes import LEAVE_FILE
+from sprawl.base.reporting.http import HttpPage, Pages, StatusServer, serve_to_all
+from sprawl.base.runtime.real import RealRuntime
 from sprawl.server import health_check
 from sprawl.server.commands import app
 

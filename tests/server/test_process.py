@@ -16,11 +16,11 @@ from pathlib import Path
 
 import pytest
 
-from sprawl.config.broker import BrokerConfig
-from sprawl.config.loading import Loaded
-from sprawl.reporting.metrics import Registry
-from sprawl.runtime import Runtime
-from sprawl.runtime.real.directories import RealFileSystem
+from sprawl.base.config.broker import BrokerConfig
+from sprawl.base.config.loading import Loaded
+from sprawl.base.reporting.metrics import Registry
+from sprawl.base.runtime import Runtime
+from sprawl.base.runtime.real.directories import RealFileSystem
 from sprawl.server import process, supervisor
 from sprawl_protocol.errors import ApiError, ErrorCode
 from tools.simulated_runtime import Simulation
@@ -324,7 +324,7 @@ def test_a_status_port_in_use_is_told(node: type[StandIn], capsys: pytest.Captur
 def test_insecurity_and_keys_without_effect_are_told_at_start(
     node: type[StandIn], capsys: pytest.CaptureFixture[str]
 ) -> None:
-    from sprawl.config.loading import load, parse_pair
+    from sprawl.base.config.loading import load, parse_pair
 
     node.on_start = staticmethod(lambda: soon(signal.SIGTERM))
     given = ("sprawl.insecure=true", "num.io.threads=8", "listeners=PLAINTEXT://broker.example:9092")

@@ -6,8 +6,8 @@ from urllib.request import urlopen
 
 import pytest
 
-from sprawl.metadata.addresses import HOST_LABEL, HTTP_LABEL
-from sprawl.metadata.image import ListenerImage
+from sprawl.cluster.metadata.addresses import HOST_LABEL, HTTP_LABEL
+from sprawl.cluster.metadata.image import ListenerImage
 from sprawl.server.scrape_targets import targets_page
 from sprawl.testing import Cluster
 

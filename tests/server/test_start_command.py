@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import subprocess
 
-from sprawl.config.broker import BrokerConfig
-from sprawl.config.members import members_of
+from sprawl.base.config.broker import BrokerConfig
+from sprawl.base.config.members import members_of
 from sprawl.server.start_command import start_command
 
 

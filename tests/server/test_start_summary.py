@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from sprawl.config.broker import BrokerConfig
+from sprawl.base.config.broker import BrokerConfig
 from sprawl.server.start_summary import start_summary
 
 

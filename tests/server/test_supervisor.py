@@ -16,10 +16,10 @@ from pathlib import Path
 
 import pytest
 
-from sprawl.config.broker import BrokerConfig
-from sprawl.config.definitions import ConfigError
-from sprawl.config.members import members_of
-from sprawl.runtime.pauses import Backoff
+from sprawl.base.config.broker import BrokerConfig
+from sprawl.base.config.definitions import ConfigError
+from sprawl.base.config.members import members_of
+from sprawl.base.runtime.pauses import Backoff
 from sprawl.server.data_directory import prepare, prepare_all
 from sprawl.server.first_member import become_first_member
 from sprawl.server.supervisor import Supervisor, cores, nodes_for_cores, ports_in_use
@@ -271,8 +271,8 @@ def test_nodes_do_not_get_the_signals_of_the_parents_terminal() -> None:
 
 PARENT = """
 import asyncio, sys
-from sprawl.config.broker import BrokerConfig
-from sprawl.config.members import members_of
+from sprawl.base.config.broker import BrokerConfig
+from sprawl.base.config.members import members_of
 from sprawl.server.supervisor import Supervisor
 members = members_of(BrokerConfig(), 2, "here")
 asyncio.run(Supervisor(members, restart=False, command=(sys.executable, "-S", "-c", sys.argv[1])).run())

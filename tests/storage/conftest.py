@@ -14,12 +14,12 @@ from uuid import UUID
 
 import pytest
 
-from sprawl.config.topics import TopicConfig
-from sprawl.runtime import Buffer
-from sprawl.runtime.real import RealRuntime
-from sprawl.storage.log import Log
+from sprawl.base.config.topics import TopicConfig
+from sprawl.base.runtime import Buffer
+from sprawl.base.runtime.real import RealRuntime
+from sprawl.storage.files.producers import ProducerStates
+from sprawl.storage.log.log import Log
 from sprawl.storage.manager import INDEX_DIRECTORY, LogManager, StorageSettings
-from sprawl.storage.producers import ProducerStates
 from sprawl_protocol.records import Record, build_batch, headers, records_of
 from tests import unguarded
 from tools.harness.waiting import eventually

@@ -7,8 +7,8 @@ from collections.abc import Awaitable, Callable
 
 import pytest
 
-from sprawl.runtime import Runtime
-from sprawl.storage.log import Log
+from sprawl.base.runtime import Runtime
+from sprawl.storage.log.log import Log
 from sprawl.storage.manager import LogManager, StorageSettings
 from sprawl_protocol.errors import ApiError
 from tests import unguarded

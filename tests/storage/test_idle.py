@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from sprawl.storage.log_retention import IdleSegments
+from sprawl.storage.cleanup.log_retention import IdleSegments
 
 
 @dataclass

@@ -10,7 +10,7 @@ from uuid import UUID
 import pytest
 
 from sprawl.storage import manager as storage_manager
-from sprawl.storage.directories import PartitionDirectory
+from sprawl.storage.files.directories import PartitionDirectory
 from tests.storage.conftest import Disk, config
 
 

@@ -9,7 +9,7 @@ from sprawl.storage.manager import LogManager
 from sprawl_protocol.errors import ApiError
 from tests import unguarded
 from tests.storage.conftest import SETTINGS, TOPIC_ID, append, config, offsets, written
-from tests.storage.test_write_ahead import machine
+from tests.storage.log.test_write_ahead import machine
 
 __all__ = ["machine"]
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from sprawl.storage.log import Log
+from sprawl.storage.log.log import Log
 from sprawl_protocol.compression import Codec
 from sprawl_protocol.records import Record, build_batch, headers
 from tests.protocol.crafting import changed

@@ -10,8 +10,8 @@ import random
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass, field
 
-from sprawl.storage.log import Log
-from sprawl.storage.transactions import TransactionIndexEntry
+from sprawl.storage.files.transactions import TransactionIndexEntry
+from sprawl.storage.log.log import Log
 from sprawl_protocol.records import Record, build_batch, headers, records_of
 from sprawl_protocol.transaction_markers import TransactionMarker, build_marker
 

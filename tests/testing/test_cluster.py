@@ -18,7 +18,7 @@ from aiokafka import AIOKafkaConsumer, AIOKafkaProducer
 from kafka import KafkaConsumer, KafkaProducer, TopicPartition
 from kafka.structs import OffsetAndMetadata
 
-from sprawl.config.definitions import ConfigError
+from sprawl.base.config.definitions import ConfigError
 from sprawl.testing import Cluster, ClusterError, NodeFailedError, NotReadyError, RefusedError
 from sprawl.testing.killable import SystemClock
 from sprawl.testing.settings import ReservedPort

@@ -9,8 +9,8 @@ from pathlib import Path
 
 import pytest
 
+from sprawl.base.runtime.installation import is_installing
 from sprawl.extras import why_unavailable
-from sprawl.runtime.installation import is_installing
 from tools import environment
 
 

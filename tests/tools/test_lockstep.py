@@ -22,7 +22,7 @@ def test_the_meter_counts_the_steps_of_a_batch():
     rows = [line.split() for line in done.stdout.splitlines() if line]
     instructions, calls = next(map(float, row[1:]) for row in rows if row[0] == "source")
     assert instructions > calls > 0
-    assert {"sprawl_protocol.batches", "sprawl.handlers.offsets"} <= {row[-1] for row in rows}
+    assert {"sprawl_protocol.batches", "sprawl.broker.handlers.offsets"} <= {row[-1] for row in rows}
 
 
 @pytest.mark.parametrize(

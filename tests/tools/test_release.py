@@ -31,7 +31,7 @@ def test_the_lock_file_pins_each_dependency_and_names_no_registry():
 
 
 def test_the_components_include_those_of_the_console_and_no_local_path():
-    assert VENDORED.keys() == {path.stem for path in (TOP / "sprawl/console/static/vendor").glob("*.LICENSE")}
+    assert VENDORED.keys() == {path.stem for path in (TOP / "sprawl/server/console/static/vendor").glob("*.LICENSE")}
     wheel = {"name": "sprawl-broker", "externalReferences": [{"url": "file:///build/sprawl.whl"}]}
     components = with_vendored({"components": [wheel]})["components"]
     assert [component["name"] for component in components] == ["sprawl-broker", *VENDORED]

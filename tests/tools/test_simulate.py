@@ -11,8 +11,8 @@ from dataclasses import replace
 
 import pytest
 
-from sprawl.metadata.records import NoOpRecord, encode
-from sprawl.node.stamps_feature import stale_directory
+from sprawl.cluster.metadata.records import NoOpRecord, encode
+from sprawl.node.wiring.stamps_feature import stale_directory
 from tools.simulate.__main__ import command_of, report
 from tools.simulate.catching import caught_by, revealing_world
 from tools.simulate.cluster import SimulatedCluster
@@ -158,13 +158,13 @@ def test_every_mutant_fits_the_code_and_its_world_and_leaves_no_trace():
 
 
 def test_bug_is_planted_inside_a_decorated_function():
-    bug = Mutant("decorated", "sprawl.metadata.records:encode", "record.MAX_VERSION", "1 // 0")
+    bug = Mutant("decorated", "sprawl.cluster.metadata.records:encode", "record.MAX_VERSION", "1 // 0")
     with planted(bug), pytest.raises(ZeroDivisionError):
         encode(NoOpRecord())
 
 
 def test_a_mutant_whose_target_is_gone_says_so() -> None:
-    where = "sprawl.partitions.replica:Replica.lead"
+    where = "sprawl.broker.partitions.replica:Replica.lead"
     for stale in (Mutant("gone", f"{where}s", "a", "b"), Mutant("changed", where, "words that are not there", "")):
         with pytest.raises(StaleMutantError, match=stale.name), planted(stale):
             pass

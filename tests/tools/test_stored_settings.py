@@ -20,7 +20,7 @@ from tools.stored_settings import trespasses
     ],
 )
 def test_only_an_owner_may(source):
-    owners = defaultdict(lambda: ["sprawl/metadata/*"])
-    assert not list(trespasses("sprawl/metadata/notes.py", source, owners))
-    [line] = trespasses("sprawl/api/topics.py", f"\n{source}", owners)
-    assert line.startswith("sprawl/api/topics.py:2 ")
+    owners = defaultdict(lambda: ["sprawl/cluster/metadata/*"])
+    assert not list(trespasses("sprawl/cluster/metadata/notes.py", source, owners))
+    [line] = trespasses("sprawl/server/api/topics.py", f"\n{source}", owners)
+    assert line.startswith("sprawl/server/api/topics.py:2 ")

@@ -19,10 +19,11 @@ import msgspec
 from msgspec import structs, to_builtins
 
 from sprawl import __version__
-from sprawl.console.pages import console_pages
-from sprawl.contract.balancer import BalancerState
-from sprawl.contract.diagnosis import Level
-from sprawl.contract.hotspots import (
+from sprawl.admin.operations.cluster.loads import load_row
+from sprawl.admin.operations.links import summary, with_progress
+from sprawl.base.contract.balancer import BalancerState
+from sprawl.base.contract.diagnosis import Level
+from sprawl.base.contract.hotspots import (
     ClusterHotspots,
     CourseOfPartition,
     ForecastStep,
@@ -38,19 +39,18 @@ from sprawl.contract.hotspots import (
     LoadRise,
     NodePeak,
 )
-from sprawl.contract.link_calls import FollowedPartition, GroupSides, KnownLink, LinkProgress
-from sprawl.contract.link_findings import FindingKind, LinkFinding
-from sprawl.contract.loads import NodeLoad
-from sprawl.contract.topics import TopicSummary
-from sprawl.contract.verdicts import Verdict, VerdictKind
-from sprawl.intelligence import hotspot_texts
-from sprawl.operations.links import summary, with_progress
-from sprawl.operations.loads import load_row
-from sprawl.reporting.http import HttpPage, HttpRequest, StatusServer, serve_to_all
-from sprawl.reporting.node_load import costliest
-from sprawl.reporting.producer_traffic import ProducerCounts
-from sprawl.runtime.real import RealRuntime
-from sprawl.runtime.real.network import RealNetwork
+from sprawl.base.contract.link_calls import FollowedPartition, GroupSides, KnownLink, LinkProgress
+from sprawl.base.contract.link_findings import FindingKind, LinkFinding
+from sprawl.base.contract.loads import NodeLoad
+from sprawl.base.contract.topics import TopicSummary
+from sprawl.base.contract.verdicts import Verdict, VerdictKind
+from sprawl.base.reporting.http import HttpPage, HttpRequest, StatusServer, serve_to_all
+from sprawl.base.reporting.node_load import costliest
+from sprawl.base.reporting.producer_traffic import ProducerCounts
+from sprawl.base.runtime.real import RealRuntime
+from sprawl.base.runtime.real.network import RealNetwork
+from sprawl.intelligence.hotspots import hotspot_texts
+from sprawl.server.console.pages import console_pages
 
 NOW: Final = 1_781_950_000_000
 """Times are counted back from here, unless the browser shows how old they are."""

@@ -14,8 +14,8 @@ from dataclasses import dataclass, replace
 from enum import Enum
 from typing import Final
 
-from sprawl.config.identity import COPY_FILE, STATE_FILE
-from sprawl.tiers.segments import LOG, MANIFEST
+from sprawl.base.config.identity import COPY_FILE, STATE_FILE
+from sprawl.broker.tiers.catalog.segments import LOG, MANIFEST
 from tools.corruption.damage import FileDamage, damaged
 from tools.corruption.world import VICTIM, CorruptedWorld
 from tools.simulate.cluster import DIRECTORY

@@ -11,14 +11,14 @@ import json
 from collections.abc import Callable
 from typing import Final
 
-from sprawl.config.identity import STATE_FILE
-from sprawl.objects.store import ObjectStore, Policy
-from sprawl.partitions.partition import Partition
-from sprawl.runtime import Runtime
-from sprawl.tiers.catalog import Catalog, SegmentState
-from sprawl.tiers.segments import LOG, MANIFEST, object_name
-from sprawl.tiers.service import TierService
-from sprawl.wire.client import ClientError
+from sprawl.base.config.identity import STATE_FILE
+from sprawl.base.objects.store import ObjectStore, Policy
+from sprawl.base.runtime import Runtime
+from sprawl.base.wire.client import ClientError
+from sprawl.broker.partitions.partition import Partition
+from sprawl.broker.tiers.catalog.catalog import Catalog, SegmentState
+from sprawl.broker.tiers.catalog.segments import LOG, MANIFEST, object_name
+from sprawl.broker.tiers.service import TierService
 from sprawl_protocol.errors import ErrorCode
 from sprawl_protocol.messages import (
     CreatableReplicaAssignment,

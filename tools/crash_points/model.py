@@ -8,8 +8,8 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 from uuid import UUID
 
-from sprawl.config.topics import TopicConfig
-from sprawl.storage.log import Log
+from sprawl.base.config.topics import TopicConfig
+from sprawl.storage.log.log import Log
 from sprawl_protocol.records import BatchHeader, headers, read_header, records_of
 from sprawl_protocol.transaction_markers import read_marker
 

@@ -29,10 +29,10 @@ CRASH_MUTANTS: Final = (
     CrashMutant(
         Mutant(
             "the checkpoint stays in a segment that compaction replaces",
-            "sprawl.storage.segment_replacement:SegmentReplacement._prepare",
+            "sprawl.storage.log.segment_replacement:SegmentReplacement._prepare",
             "self._move_checkpoint_to(run[-1].next_offset)",
             "pass",
-            also=Mutant("", "sprawl.storage.recovery:_fits", "if following is None:", "if True:"),
+            also=Mutant("", "sprawl.storage.log.recovery:_fits", "if following is None:", "if True:"),
         ),
         "compaction",
         CrashKind.POWER_FAILURE,
@@ -40,12 +40,12 @@ CRASH_MUTANTS: Final = (
     CrashMutant(
         Mutant(
             "a replay believes a frame that was cut short",
-            "sprawl.storage.write_ahead_frames:read_laps",
+            "sprawl.storage.wal.write_ahead_frames:read_laps",
             "data[expected - SALT_BYTES : expected] == name.salt",
             "True",
             also=Mutant(
                 "",
-                "sprawl.storage.write_ahead:WriteAheadLog._cannot_write",
+                "sprawl.storage.log.write_ahead:WriteAheadLog._cannot_write",
                 "lap.has_ended = True\n    self._lap_is_due.set()",
                 "pass",
             ),

@@ -9,9 +9,9 @@ from types import SimpleNamespace
 from typing import Any, Final
 from uuid import UUID
 
-from sprawl.partitions.repair import SegmentRepair
-from sprawl.storage.cleaner import Cleaner, CleanerSettings, due
-from sprawl.storage.writing import LARGE_RUN
+from sprawl.broker.partitions.repair import SegmentRepair
+from sprawl.storage.cleanup.cleaner import Cleaner, CleanerSettings, due
+from sprawl.storage.log.writing import LARGE_RUN
 from sprawl_protocol.errors import ApiError
 from tools.crash_points.model import LogModel, read_all
 from tools.crash_points.stage import LAP_BYTES, ORDERS, StorageStage

@@ -13,10 +13,10 @@ from random import Random
 from typing import Final
 from uuid import UUID
 
-from sprawl.config.topics import Durability, TopicConfig
-from sprawl.runtime import Runtime
-from sprawl.storage.log import Log, LogCallbacks
-from sprawl.storage.log_retention import RetentionLimits
+from sprawl.base.config.topics import Durability, TopicConfig
+from sprawl.base.runtime import Runtime
+from sprawl.storage.cleanup.log_retention import RetentionLimits
+from sprawl.storage.log.log import Log, LogCallbacks
 from sprawl.storage.manager import LogManager, StorageSettings
 from sprawl_protocol.errors import ApiError
 from sprawl_protocol.records import Record, build_batch, headers

@@ -1,4 +1,4 @@
-"""Writes docs/alerts.md and Prometheus' rules from the declarations in `sprawl.alerts`."""
+"""Writes docs/alerts.md and Prometheus' rules from the declarations in `sprawl.node.alerts`."""
 
 from __future__ import annotations
 
@@ -7,19 +7,19 @@ import json
 import re
 from typing import Final
 
-from sprawl.alerts.catalog import RULES
-from sprawl.alerts.rule import AlertKind, AlertRule
-from sprawl.contract.diagnosis import Level
+from sprawl.base.contract.diagnosis import Level
+from sprawl.node.alerts.catalog import RULES
+from sprawl.node.alerts.rule import AlertKind, AlertRule
 
 _HEAD: Final = """# Alerts
 
 Each alert with its cause and the next step. [Monitoring](monitoring.md#alerts) says how to receive and silence alerts,
 and [operations](operations.md) what to do in the first minute.
 
-This page is generated from the declarations in `sprawl/alerts`.
+This page is generated from the declarations in `sprawl/node/alerts`.
 """
 _RULES_HEAD: Final = """# The broker's built-in alerts as rules for Prometheus: same names, same conditions.
-# `make docs` generates this file from the declarations in sprawl/alerts.
+# `make docs` generates this file from the declarations in sprawl/node/alerts.
 groups:
   - name: sprawl
     rules:

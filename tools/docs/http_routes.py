@@ -5,14 +5,14 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Final
 
-from sprawl.api.declarations import HttpRoutes
-from sprawl.api.login_routes import LoginRoutes
+from sprawl.server.api.declarations import HttpRoutes
+from sprawl.server.api.login_routes import LoginRoutes
 from sprawl.server.http_operations import ROUTES
 
 _INTRODUCTION: Final = """\
 # All HTTP routes
 
-<!-- Written by `make docs` from the declarations in sprawl/api/. Do not edit. -->
+<!-- Written by `make docs` from the declarations in sprawl/server/api/. Do not edit. -->
 
 A node describes them at `/v1/openapi.json`, with the fields of requests and answers. [The HTTP API](http-api.md) has
 examples, errors and limits.

@@ -9,11 +9,11 @@ import asyncio
 from collections.abc import Mapping
 from typing import Final
 
-from sprawl.handlers.api import Callers
+from sprawl.base.runtime.real import RealRuntime
+from sprawl.base.wire.client import KafkaClient, VersionRange
+from sprawl.broker.handlers.api import Callers
 from sprawl.node.services import APIS
-from sprawl.runtime.real import RealRuntime
 from sprawl.testing import Cluster
-from sprawl.wire.client import KafkaClient, VersionRange
 from sprawl_protocol.api import ApiKey
 from sprawl_protocol.message import Request
 from sprawl_protocol.messages import REQUESTS

@@ -1,4 +1,4 @@
-"""docs/configuration.md: every setting, from the definitions in sprawl/config/."""
+"""docs/configuration.md: every setting, from the definitions in sprawl/base/config/."""
 
 from __future__ import annotations
 
@@ -6,20 +6,20 @@ from collections.abc import Iterable, Iterator, Mapping
 from itertools import groupby
 from typing import Final
 
-from sprawl.config.broker import BROKER_DEFINITIONS
-from sprawl.config.definitions import Definition, text_of
-from sprawl.config.groups import GROUP_DEFINITIONS
-from sprawl.config.ignored_settings import inert_definitions
-from sprawl.config.telemetry import CLIENT_METRICS_DEFINITIONS
-from sprawl.config.topics import TOPIC_DEFINITIONS
-from sprawl.metadata.link_settings import LINK_DEFINITIONS
+from sprawl.base.config.broker import BROKER_DEFINITIONS
+from sprawl.base.config.definitions import Definition, text_of
+from sprawl.base.config.groups import GROUP_DEFINITIONS
+from sprawl.base.config.ignored_settings import inert_definitions
+from sprawl.base.config.telemetry import CLIENT_METRICS_DEFINITIONS
+from sprawl.base.config.topics import TOPIC_DEFINITIONS
+from sprawl.cluster.metadata.link_settings import LINK_DEFINITIONS
 
 _FOREVER: Final = str(2**63 - 1)
 
 _INTRODUCTION: Final = """\
 # Settings
 
-<!-- Written by `make docs` from the definitions in sprawl/config/. Do not edit. -->
+<!-- Written by `make docs` from the definitions in sprawl/base/config/. Do not edit. -->
 
 Settings have the same names and meanings as in Kafka. Those with the prefix `sprawl.` exist only in Sprawl. If a
 setting has several values, the first of these sources applies:

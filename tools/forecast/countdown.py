@@ -13,7 +13,7 @@ from pathlib import Path
 
 import numpy as np
 
-from sprawl.groups.health.arrivals import HOUR, ExpectedArrivals, HourlyEnds
+from sprawl.broker.groups.health.arrivals import HOUR, ExpectedArrivals, HourlyEnds
 from tools.forecast.traces import TraceFamily, read
 
 HORIZONS = (3, 12)

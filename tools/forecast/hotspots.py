@@ -13,7 +13,7 @@ from dataclasses import dataclass
 
 import numpy as np
 
-from sprawl.contract.hotspots import HotspotRecord
+from sprawl.base.contract.hotspots import HotspotRecord
 from sprawl.intelligence.forecast.grid import Array, Grid, Mask
 from sprawl.intelligence.forecast.hotspots import (
     WARNING_CHANCE,

@@ -15,7 +15,7 @@ from typing import Annotated, Final
 import numpy as np
 import typer
 
-from sprawl.contract.hotspots import HotspotRecord
+from sprawl.base.contract.hotspots import HotspotRecord
 from sprawl.intelligence.forecast import hotspots, shipped
 from sprawl.intelligence.forecast.grid import Array, filled
 from sprawl.intelligence.forecast.online import Online

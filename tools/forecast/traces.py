@@ -23,7 +23,7 @@ from typing import Final, cast
 
 import numpy as np
 
-from sprawl.config.text_files import encoding_at
+from sprawl.base.config.text_files import encoding_at
 from sprawl.intelligence.forecast.grid import Array, Grid, Integers
 from tools.forecast.trace_form import FormError, TraceForm, form_of
 

@@ -9,7 +9,7 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import Final
 
-from sprawl.controller.brokers import RAMP
+from sprawl.cluster.controller.brokers import RAMP
 from tools.kubernetes.control_plane import Manifest
 from tools.kubernetes.host import RigError, execute, report
 from tools.kubernetes.rig import BOOTSTRAP, CHECKOUT, LONGEST_STEP_SECONDS, RELEASE, KubernetesRig

@@ -21,7 +21,7 @@ from typing import Any, Final
 
 from confluent_kafka.admin import AdminClient, NewTopic
 
-from sprawl.operations.errors import UNHEALTHY
+from sprawl.admin.operations.errors import UNHEALTHY
 from tools.bench.kafka_dist import KafkaServer, obtain
 from tools.harness.server import Server
 from tools.harness.sprawl_server import SprawlServer

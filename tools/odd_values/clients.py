@@ -8,7 +8,7 @@ import re
 from collections.abc import Mapping
 from typing import Final
 
-from sprawl.runtime import Runtime
+from sprawl.base.runtime import Runtime
 from sprawl_protocol.asking import frame_request
 from sprawl_protocol.messages import SaslAuthenticateRequest, SaslHandshakeRequest
 from tools.odd_values.cluster import HTTP_PORT, PASSWORD, USER

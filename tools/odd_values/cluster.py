@@ -5,10 +5,10 @@ from __future__ import annotations
 import asyncio
 from typing import Final
 
-from sprawl.config.broker import BrokerConfig
-from sprawl.reporting.http import HttpPage, HttpRequest, StatusServer, status_pages
-from sprawl.reporting.node_load import LoopUse
-from sprawl.reporting.service_manager import HealthStatus
+from sprawl.base.config.broker import BrokerConfig
+from sprawl.base.reporting.http import HttpPage, HttpRequest, StatusServer, status_pages
+from sprawl.base.reporting.node_load import LoopUse
+from sprawl.base.reporting.service_manager import HealthStatus
 from sprawl.server.http_server import HttpServer
 from tools.simulate.cluster import OpenNode, SimulatedCluster, SimulatedMember
 from tools.simulate.tier import SimulatedTier

@@ -12,16 +12,16 @@ from enum import Enum, auto
 from typing import Any, Final, Protocol
 from urllib.parse import quote
 
-from sprawl.config.broker import BROKER_DEFINITIONS
-from sprawl.config.definitions import ConfigType, Definition, text_of
-from sprawl.config.groups import GROUP_DEFINITIONS
-from sprawl.config.telemetry import CLIENT_METRICS_DEFINITIONS
-from sprawl.config.topics import TOPIC_DEFINITIONS
-from sprawl.handlers.api import Callers
-from sprawl.handlers.served_by import CoordinatorsOfShares
-from sprawl.metadata.link_settings import LINK_DEFINITIONS
+from sprawl.base.config.broker import BROKER_DEFINITIONS
+from sprawl.base.config.definitions import ConfigType, Definition, text_of
+from sprawl.base.config.groups import GROUP_DEFINITIONS
+from sprawl.base.config.telemetry import CLIENT_METRICS_DEFINITIONS
+from sprawl.base.config.topics import TOPIC_DEFINITIONS
+from sprawl.broker.handlers.api import Callers
+from sprawl.broker.handlers.served_by import CoordinatorsOfShares
+from sprawl.broker.registry import rest
+from sprawl.cluster.metadata.link_settings import LINK_DEFINITIONS
 from sprawl.node.services import APIS
-from sprawl.registry import rest
 from sprawl_protocol import messages
 from sprawl_protocol.api import ApiKey
 from sprawl_protocol.asking import asked_version, frame_request

@@ -14,8 +14,8 @@ from itertools import accumulate
 from types import CodeType, CoroutineType, FrameType, FunctionType, ModuleType
 from typing import Any, Final
 
-from sprawl.metadata.settings import JOURNALS
-from sprawl.runtime.interface import is_directory
+from sprawl.base.runtime.interface import is_directory
+from sprawl.cluster.metadata.settings import JOURNALS
 from tools.simulate.cluster import DIRECTORY, SimulatedMember
 from tools.simulate.objects import Bucket
 from tools.simulated_runtime.files import SimulatedFile

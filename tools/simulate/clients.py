@@ -12,8 +12,8 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from functools import partial
 
-from sprawl.wire.client import ClientError, KafkaClient
-from sprawl.wire.sasl import Credentials, prove
+from sprawl.base.wire.client import ClientError, KafkaClient
+from sprawl.base.wire.sasl import Credentials, prove
 from sprawl_protocol.errors import ErrorCode
 from sprawl_protocol.messages import (
     CreatableTopic,

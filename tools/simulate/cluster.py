@@ -7,13 +7,13 @@ import logging
 from collections.abc import Callable, Mapping
 from contextlib import suppress
 
-from sprawl.config.broker import BrokerConfig
-from sprawl.config.identity import SECRET_FILE, establish, new_secret, open_kept_twice
-from sprawl.metadata.image import MetadataImage
+from sprawl.base.config.broker import BrokerConfig
+from sprawl.base.config.identity import SECRET_FILE, establish, new_secret, open_kept_twice
+from sprawl.base.objects.opening import OpenStore, open_store
+from sprawl.base.wire.client import ClientError, KafkaClient
+from sprawl.cluster.metadata.image import MetadataImage
 from sprawl.node.node import BrokerNode
 from sprawl.node.services import Services
-from sprawl.objects.opening import OpenStore, open_store
-from sprawl.wire.client import ClientError, KafkaClient
 from sprawl_protocol.errors import ApiError
 from tools.simulate.tier import SETTINGS as TIER_SETTINGS
 from tools.simulate.tier import SimulatedTier

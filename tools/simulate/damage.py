@@ -12,7 +12,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Final
 
-from sprawl.storage.directories import STRAY
+from sprawl.storage.files.directories import STRAY
 from sprawl_protocol.records import LOG_OVERHEAD
 from tools.simulate.cluster import DIRECTORY, SimulatedCluster, SimulatedMember
 from tools.simulated_runtime.disk import Inode

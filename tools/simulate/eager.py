@@ -10,7 +10,7 @@ import asyncio
 from dataclasses import dataclass
 from typing import Final
 
-from sprawl.wire.client import ClientError, KafkaClient
+from sprawl.base.wire.client import ClientError, KafkaClient
 from sprawl_protocol.errors import ErrorCode
 from sprawl_protocol.messages import (
     InitProducerIdRequest,

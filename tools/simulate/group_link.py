@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from typing import Any, Final, TypeVar
 
-from sprawl.wire.client import ClientError
+from sprawl.base.wire.client import ClientError
 from sprawl_protocol.errors import ErrorCode
 from sprawl_protocol.message import Request, Response
 from sprawl_protocol.messages import (

@@ -25,25 +25,25 @@ from collections import defaultdict
 from collections.abc import Callable, Mapping
 from typing import Final, NamedTuple
 
-from sprawl.config.identity import KeptTwice
-from sprawl.config.topics import Durability
-from sprawl.controller.voter_changes import wanted_size
-from sprawl.coordinators.led_partitions import partition_of
-from sprawl.diskless.objects import key_of, seal_of
-from sprawl.diskless.writer import JournalWriter
-from sprawl.groups.records import TOPIC as GROUPS_TOPIC
-from sprawl.metadata.image import MetadataImage, TopicIdPartition
-from sprawl.metadata.own_settings import topic_settings
-from sprawl.metadata.voters import KEY as QUORUM_KEY
-from sprawl.metadata.voters import NOBODY, QuorumState, ReplicaKey, state_in
-from sprawl.partitions.partition import Partition
-from sprawl.raft.raft import Role
-from sprawl.runtime.deferred_state import DeferredState
-from sprawl.storage.generation import stored_generations
-from sprawl.storage.index import log_id
-from sprawl.storage.log import Log
-from sprawl.storage.write_ahead_frames import LapName, read_laps
-from sprawl.storage.write_ahead_replay import LAPS_DIRECTORY
+from sprawl.base.config.identity import KeptTwice
+from sprawl.base.config.topics import Durability
+from sprawl.base.runtime.deferred_state import DeferredState
+from sprawl.broker.coordinators.led_partitions import partition_of
+from sprawl.broker.diskless.objects import key_of, seal_of
+from sprawl.broker.diskless.writer import JournalWriter
+from sprawl.broker.groups.records import TOPIC as GROUPS_TOPIC
+from sprawl.broker.partitions.partition import Partition
+from sprawl.cluster.controller.voter_changes import wanted_size
+from sprawl.cluster.metadata.image import MetadataImage, TopicIdPartition
+from sprawl.cluster.metadata.own_settings import topic_settings
+from sprawl.cluster.metadata.voters import KEY as QUORUM_KEY
+from sprawl.cluster.metadata.voters import NOBODY, QuorumState, ReplicaKey, state_in
+from sprawl.cluster.raft.raft import Role
+from sprawl.storage.files.index import log_id
+from sprawl.storage.log.log import Log
+from sprawl.storage.wal.generation import stored_generations
+from sprawl.storage.wal.write_ahead_frames import LapName, read_laps
+from sprawl.storage.wal.write_ahead_replay import LAPS_DIRECTORY
 from sprawl_protocol.errors import ApiError
 from sprawl_protocol.identifiers import uuid_of
 from sprawl_protocol.records import headers

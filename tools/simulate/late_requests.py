@@ -7,7 +7,7 @@ from contextlib import suppress
 from random import Random
 from typing import Any
 
-from sprawl.wire.dispatch import Handler, Hangup, RequestContext
+from sprawl.base.wire.dispatch import Handler, Hangup, RequestContext
 from sprawl_protocol.errors import ApiError
 from sprawl_protocol.message import Request
 from tools.simulate.cluster import SimulatedCluster

@@ -21,10 +21,10 @@ from dataclasses import dataclass
 from enum import Enum
 from typing import Final
 
-from sprawl.controller.slow_disks import stepped_aside
-from sprawl.gossip.sync_times import FIRST_PROBATION, LONGEST_PROBATION
-from sprawl.metadata.image import MetadataImage, PartitionImage
-from sprawl.metadata.own_settings import topic_settings
+from sprawl.cluster.controller.slow_disks import stepped_aside
+from sprawl.cluster.gossip.sync_times import FIRST_PROBATION, LONGEST_PROBATION
+from sprawl.cluster.metadata.image import MetadataImage, PartitionImage
+from sprawl.cluster.metadata.own_settings import topic_settings
 from tools.simulate.clients import ClientLinks, create
 from tools.simulate.cluster import SimulatedCluster, SimulatedMember
 from tools.simulate.invariants import InvariantError, Invariants

@@ -12,7 +12,7 @@ from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from typing import Any, Final, TypeVar
 
-from sprawl.wire.client import ClientError
+from sprawl.base.wire.client import ClientError
 from sprawl_protocol.message import Request, Response
 from sprawl_protocol.messages import (
     ConsumerGroupHeartbeatRequest,

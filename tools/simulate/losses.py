@@ -9,7 +9,7 @@ from dataclasses import dataclass, field
 from datetime import datetime
 from typing import Final, NamedTuple
 
-from sprawl.contract.restore import RestoreReport
+from sprawl.base.contract.restore import RestoreReport
 from tools.history.entries import Entry
 from tools.simulated_runtime import Simulation
 

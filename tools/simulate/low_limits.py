@@ -8,10 +8,10 @@ from dataclasses import dataclass
 from typing import Any
 from unittest.mock import patch
 
-from sprawl.coordinators.journal import CoordinatorJournal
-from sprawl.delays import copier, copy_plan, delay_index
+from sprawl.broker.coordinators.journal import CoordinatorJournal
+from sprawl.broker.transactions import records, state_machine
+from sprawl.features.delays import copier, copy_plan, delay_index
 from sprawl.node import node
-from sprawl.transactions import records, state_machine
 
 
 @dataclass(frozen=True, slots=True)

@@ -8,8 +8,8 @@ import random
 from collections.abc import Callable
 from typing import Final
 
-from sprawl.metadata.own_settings import topic_settings
-from sprawl.wire.client import ClientError, KafkaClient
+from sprawl.base.wire.client import ClientError, KafkaClient
+from sprawl.cluster.metadata.own_settings import topic_settings
 from sprawl_protocol.messages import (
     AlterPartitionReassignmentsRequest,
     AlterPartitionReassignmentsResponse,

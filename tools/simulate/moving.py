@@ -14,7 +14,7 @@ from functools import partial
 from itertools import product
 from typing import Final
 
-from sprawl.wire.client import ClientError
+from sprawl.base.wire.client import ClientError
 from sprawl_protocol.messages import InitProducerIdRequest, InitProducerIdResponse
 from sprawl_protocol.records import read_header, records_of
 from tools.simulate.clients import PAUSE, TOPIC, ClientLinks, Seen, check

@@ -9,10 +9,10 @@ from dataclasses import dataclass, field
 from typing import Final
 from unittest.mock import patch
 
-from sprawl.gossip.lifeguard import SwimSettings
+from sprawl.cluster.gossip.lifeguard import SwimSettings
+from sprawl.cluster.raft import quorum
+from sprawl.cluster.raft.raft import RaftTimeouts
 from sprawl.node import membership
-from sprawl.raft import quorum
-from sprawl.raft.raft import RaftTimeouts
 
 
 @dataclass(frozen=True, slots=True)

@@ -18,9 +18,18 @@ from typing import Final, TypeVar
 
 from crc32c import crc32c as checksum
 
-from sprawl.objects.contract import ALWAYS, Backend, Condition, ListedObject, ObjectInfo, Page, Upload, UploadedPart
-from sprawl.objects.errors import NotFound, PreconditionFailed, StoreUnavailable
-from sprawl.runtime import Buffer, Runtime
+from sprawl.base.objects.contract import (
+    ALWAYS,
+    Backend,
+    Condition,
+    ListedObject,
+    ObjectInfo,
+    Page,
+    Upload,
+    UploadedPart,
+)
+from sprawl.base.objects.errors import NotFound, PreconditionFailed, StoreUnavailable
+from sprawl.base.runtime import Buffer, Runtime
 
 R = TypeVar("R")
 

@@ -33,7 +33,7 @@ class StaleMutantError(Exception):
 class Mutant:
     name: str
     where: str
-    """Module and function: `sprawl.partitions.replica:Replica.lead`."""
+    """Module and function: `sprawl.broker.partitions.replica:Replica.lead`."""
     old: str
     new: str
     kinds: tuple[FaultKind, ...] | None = None

@@ -6,7 +6,7 @@ import asyncio
 from contextlib import suppress
 from functools import partial
 
-from sprawl.wire.client import ClientError
+from sprawl.base.wire.client import ClientError
 from sprawl_protocol.errors import ErrorCode
 from sprawl_protocol.messages import FetchPartition, FetchRequest, FetchResponse, FetchTopic
 from sprawl_protocol.records import Record, headers, records_of

@@ -11,8 +11,8 @@ import random
 from collections.abc import Awaitable, Callable, Sequence
 from typing import Final
 
-from sprawl.raft.raft import Role
-from sprawl.raft.replica import QuorumReplica
+from sprawl.cluster.raft.raft import Role
+from sprawl.cluster.raft.replica import QuorumReplica
 from tools.simulate.cluster import SimulatedCluster, SimulatedMember
 
 _BEHIND_SECONDS: Final = 2.0

@@ -6,7 +6,7 @@ import random
 from dataclasses import dataclass
 from typing import Final
 
-from sprawl.config.topics import Durability
+from sprawl.base.config.topics import Durability
 from tools.simulate.faults import FaultKind
 
 _DURABILITIES: Final = {Durability.FSYNC: 8, Durability.DISK: 1, Durability.MEMORY: 1}

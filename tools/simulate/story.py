@@ -9,7 +9,7 @@ from collections.abc import AsyncIterator, Collection, Coroutine
 from contextlib import AbstractContextManager, asynccontextmanager, nullcontext
 from typing import Any, ClassVar, Self
 
-from sprawl.runtime.tasks import cancel_all
+from sprawl.base.runtime.tasks import cancel_all
 from tools.simulate.cluster import SimulatedCluster
 from tools.simulate.workload import ClientStage, RunningWorkloads
 from tools.simulate.world import WorldChoices

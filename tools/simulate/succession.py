@@ -12,7 +12,7 @@ from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 from typing import Final
 
-from sprawl.partitions.partition import Partition
+from sprawl.broker.partitions.partition import Partition
 from tools.simulate.cluster import SimulatedCluster, SimulatedMember
 
 _BEHIND: Final = 0.3

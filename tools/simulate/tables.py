@@ -18,18 +18,18 @@ from uuid import UUID
 import typer
 from pyarrow import parquet
 
-from sprawl.client.topic_client import Leader
-from sprawl.objects.deletion import without_history
-from sprawl.objects.store import ObjectStore, Policy
-from sprawl.runtime import Runtime
-from sprawl.tables.conversion import TableMode
-from sprawl.tables.converter_process import ConverterProcess
-from sprawl.tables.lake_table import LakeTable
-from sprawl.tables.manifests import read_manifest, read_manifest_list
-from sprawl.tables.table_writer import TableWriter, WriterSettings
-from sprawl.tables.topic_reader import TopicReader
-from sprawl.tables.topic_table import Lake
-from sprawl.wire.client import ConnectionLostError
+from sprawl.base.client.topic_client import Leader
+from sprawl.base.objects.deletion import without_history
+from sprawl.base.objects.store import ObjectStore, Policy
+from sprawl.base.runtime import Runtime
+from sprawl.base.wire.client import ConnectionLostError
+from sprawl.features.tables.conversion import TableMode
+from sprawl.features.tables.iceberg.lake_table import LakeTable
+from sprawl.features.tables.iceberg.manifests import read_manifest, read_manifest_list
+from sprawl.features.tables.iceberg.topic_table import Lake
+from sprawl.features.tables.writer.converter_process import ConverterProcess
+from sprawl.features.tables.writer.table_writer import TableWriter, WriterSettings
+from sprawl.features.tables.writer.topic_reader import TopicReader
 from sprawl_protocol.batches import stamp
 from sprawl_protocol.errors import ErrorCode
 from sprawl_protocol.message import Request, Response

@@ -9,8 +9,8 @@ from __future__ import annotations
 import random
 from typing import Final
 
-from sprawl.objects.store import ObjectStore, Policy
-from sprawl.runtime import Runtime
+from sprawl.base.objects.store import ObjectStore, Policy
+from sprawl.base.runtime import Runtime
 from tools.simulate.objects import Bucket, Faulty, InMemory, StoreFaults
 
 SETTINGS: Final = {

@@ -11,7 +11,7 @@ from collections.abc import Callable, Sequence
 from contextlib import suppress
 from typing import Any, TypeVar
 
-from sprawl.wire.client import ClientError, KafkaClient
+from sprawl.base.wire.client import ClientError, KafkaClient
 from sprawl_protocol.errors import ErrorCode
 from sprawl_protocol.message import Request, Response
 from sprawl_protocol.messages import (

@@ -12,8 +12,8 @@ import random
 from collections.abc import Awaitable, Callable
 from typing import Final
 
-from sprawl.metadata.addresses import peer_address
-from sprawl.raft.quorum import MetadataQuorum
+from sprawl.cluster.metadata.addresses import peer_address
+from sprawl.cluster.raft.quorum import MetadataQuorum
 from sprawl_protocol.errors import ApiError
 from tools.simulate.cluster import SimulatedCluster, SimulatedMember
 from tools.simulated_runtime import Simulation

@@ -8,7 +8,7 @@ from collections.abc import Callable, Coroutine, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any, ClassVar, Final
 
-from sprawl.runtime.tasks import cancel_all
+from sprawl.base.runtime.tasks import cancel_all
 from tools.history.ledger import HistoryError
 from tools.simulate.clients import ClientLinks, Seen, create
 from tools.simulate.cluster import SimulatedCluster

@@ -24,13 +24,13 @@ from uuid import UUID
 
 import typer
 
-from sprawl.config.topics import Durability, TopicConfig
-from sprawl.storage import flusher, writing
-from sprawl.storage.log import Log, LogCallbacks
+from sprawl.base.config.topics import Durability, TopicConfig
+from sprawl.storage.log import flusher, writing
+from sprawl.storage.log.log import Log, LogCallbacks
+from sprawl.storage.log.write_ahead import GUARD_FILE
 from sprawl.storage.manager import LogManager, StorageSettings
-from sprawl.storage.write_ahead import GUARD_FILE
-from sprawl.storage.write_ahead_frames import LapName
-from sprawl.storage.write_ahead_replay import LAPS_DIRECTORY
+from sprawl.storage.wal.write_ahead_frames import LapName
+from sprawl.storage.wal.write_ahead_replay import LAPS_DIRECTORY
 from sprawl_protocol.batches import empty_batch
 from sprawl_protocol.errors import ApiError
 from sprawl_protocol.records import Record, build_batch, headers, read_header, records_of
@@ -415,9 +415,9 @@ def simulate(seed: int, fault_weights: Sequence[int] = _FAULT_WEIGHTS) -> Counte
         return world.counts
 
 
-_FLUSHER: Final = "sprawl.storage.flusher:LogFlusher"
-_AHEAD: Final = "sprawl.storage.write_ahead:WriteAheadLog"
-_REPLAY: Final = "sprawl.storage.write_ahead_replay:Replay"
+_FLUSHER: Final = "sprawl.storage.log.flusher:LogFlusher"
+_AHEAD: Final = "sprawl.storage.log.write_ahead:WriteAheadLog"
+_REPLAY: Final = "sprawl.storage.wal.write_ahead_replay:Replay"
 
 MUTANTS: Final = (
     Mutant(
@@ -432,7 +432,7 @@ MUTANTS: Final = (
     ),
     Mutant(
         "W3: a truncated log keeps its generation",
-        "sprawl.storage.generation:LogGeneration.void",
+        "sprawl.storage.wal.generation:LogGeneration.void",
         "await self._void()",
         "await self._sync_entries(); self.has_entries = False",
     ),
@@ -444,14 +444,14 @@ MUTANTS: Final = (
     ),
     Mutant(
         "W5: damage passes for a torn end",
-        "sprawl.storage.write_ahead_frames:read_laps",
+        "sprawl.storage.wal.write_ahead_frames:read_laps",
         "expected = 0",
         "expected = proven = 0",
     ),
     Mutant("W6: a clean stop leaves the files", f"{_AHEAD}.close", "await self._disk.run(self._remove_files)", "pass"),
     Mutant(
         "W7: a search by time misses logged batches",
-        "sprawl.storage.log_reader:LogReader.offset_for_timestamp",
+        "sprawl.storage.log.log_reader:LogReader.offset_for_timestamp",
         "self._log.write_pending()",
         "pass",
     ),

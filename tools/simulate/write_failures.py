@@ -9,10 +9,10 @@ from contextlib import suppress
 from typing import Any, Final
 from uuid import UUID
 
-from sprawl.metadata.image import ConfigKind
-from sprawl.metadata.records import ConfigRecord, TopicRecord
+from sprawl.cluster.metadata.image import ConfigKind
+from sprawl.cluster.metadata.records import ConfigRecord, TopicRecord
+from sprawl.cluster.raft.quorum import MetadataQuorum
 from sprawl.node.services import Services
-from sprawl.raft.quorum import MetadataQuorum
 from sprawl_protocol.errors import ApiError
 from tools.simulate.cluster import SimulatedCluster, SimulatedMember
 from tools.simulate.invariants import InvariantError

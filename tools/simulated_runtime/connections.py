@@ -18,7 +18,7 @@ from collections.abc import Iterable
 from typing import TYPE_CHECKING, Any, Final, cast
 from zlib import crc32
 
-from sprawl.runtime.interface import Buffer
+from sprawl.base.runtime.interface import Buffer
 from tools.simulated_runtime.pipes import Mark, Pipe
 from tools.simulated_runtime.scheduler import Event
 

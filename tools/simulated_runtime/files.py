@@ -13,8 +13,8 @@ import zlib
 from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING, Final
 
-from sprawl.runtime.interface import Buffer
-from sprawl.runtime.sync_meter import SyncMeter
+from sprawl.base.runtime.interface import Buffer
+from sprawl.base.runtime.sync_meter import SyncMeter
 from tools.simulated_runtime.disk import Inode, normal
 from tools.simulated_runtime.scheduler import Event
 

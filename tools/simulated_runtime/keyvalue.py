@@ -10,7 +10,7 @@ from bisect import bisect_left, insort
 from collections.abc import Iterator, Sequence
 from typing import TYPE_CHECKING, Any
 
-from sprawl.runtime.interface import SmallState
+from sprawl.base.runtime.interface import SmallState
 from tools.simulated_runtime.disk import Inode
 
 if TYPE_CHECKING:

@@ -15,7 +15,7 @@ from collections import deque
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Final, TypeVar, cast
 
-from sprawl.runtime.interface import Datagram, ListeningSocket, Preamble
+from sprawl.base.runtime.interface import Datagram, ListeningSocket, Preamble
 from tools.simulated_runtime.fabric import Fabric, Listening
 from tools.simulated_runtime.scheduler import Event
 

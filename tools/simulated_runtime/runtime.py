@@ -11,8 +11,8 @@ from collections.abc import Callable, Sequence
 from importlib import import_module
 from typing import TYPE_CHECKING, Final, TypeVar
 
-from sprawl.runtime.clock import Clock
-from sprawl.runtime.interface import Buffer, KeyValueStore, SmallState, Worker
+from sprawl.base.runtime.clock import Clock
+from sprawl.base.runtime.interface import Buffer, KeyValueStore, SmallState, Worker
 from tools.simulated_runtime.fabric import Fabric
 from tools.simulated_runtime.files import SimulatedFileSystem
 from tools.simulated_runtime.keyvalue import SimulatedState, open_store

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any, Final, cast
 
-from sprawl.runtime import Runtime
+from sprawl.base.runtime import Runtime
 
 _READS: Final = frozenset(
     {"absolute", "exists", "free_bytes", "identity", "list", "may_open_many", "modified_ms", "read_bytes"}

@@ -1,1 +1,4 @@
-"""The commands of `sprawl-admin`, one module per noun. They parse options and print; the logic is in `sprawl.admin`."""
+"""The commands of `sprawl-admin`, one module per noun.
+
+They parse options and print results; the logic is in `sprawl.admin.operations`.
+"""

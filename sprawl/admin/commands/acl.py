@@ -9,13 +9,8 @@ import click
 from sprawl.admin import completion
 from sprawl.admin.declarations import Argument, CommandSet, Option
 from sprawl.admin.errors import CommandExit, fail, fail_by
-from sprawl.admin.options import Output, OutputOption, Watch, Yes, chosen, listed, show_rows
-from sprawl.admin.output import Cells
-from sprawl.admin.session import run
-from sprawl.admin.target import Target
-from sprawl.contract.access import ExplainedAccess, ListedAcl
-from sprawl.operations.acl_reasons import explain, questions
-from sprawl.operations.acls import (
+from sprawl.admin.operations.access.acl_reasons import explain, questions
+from sprawl.admin.operations.access.acls import (
     EVERYTHING,
     THE_CLUSTER,
     Grant,
@@ -26,9 +21,14 @@ from sprawl.operations.acls import (
     list_acls,
     operation_named,
 )
-from sprawl.operations.errors import DENIED, USAGE, ClusterRefusedError
-from sprawl.security.access import GROUP_PREFIX, Operation, ResourceType
-from sprawl.security.acl import Pattern, Permission
+from sprawl.admin.operations.errors import DENIED, USAGE, ClusterRefusedError
+from sprawl.admin.options import Output, OutputOption, Watch, Yes, chosen, listed, show_rows
+from sprawl.admin.output import Cells
+from sprawl.admin.session import run
+from sprawl.admin.target import Target
+from sprawl.base.contract.access import ExplainedAccess, ListedAcl
+from sprawl.base.security.access import GROUP_PREFIX, Operation, ResourceType
+from sprawl.base.security.acl import Pattern, Permission
 
 if TYPE_CHECKING:
     from sprawl.admin.session import Session

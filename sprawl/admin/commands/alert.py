@@ -8,14 +8,14 @@ from typing import Annotated
 import click
 
 from sprawl.admin.declarations import Argument, CommandSet, Option
+from sprawl.admin.operations.cluster import alerts
+from sprawl.admin.operations.cluster.alerts import list_alerts, silence_alert, unknown_alerts
 from sprawl.admin.options import NodeTarget, OutputOption, Watch, for_people, listed, show_rows
 from sprawl.admin.output import Cells, flat_rows
 from sprawl.admin.session import Session, run
 from sprawl.admin.target import Target
 from sprawl.admin.times import lasted, utc
-from sprawl.contract.alerts import Alert
-from sprawl.operations import alerts
-from sprawl.operations.alerts import list_alerts, silence_alert, unknown_alerts
+from sprawl.base.contract.alerts import Alert
 
 app = CommandSet()
 

@@ -8,12 +8,12 @@ import click
 
 from sprawl.admin.declarations import Argument, CommandSet, Option
 from sprawl.admin.errors import fail
+from sprawl.admin.operations.errors import CONFLICT, PARTIAL
 from sprawl.admin.options import Confirmed, NodeTarget, Output, OutputOption, for_people, show, show_rows
 from sprawl.admin.output import Cells
 from sprawl.admin.session import ask
 from sprawl.admin.times import utc
-from sprawl.contract.balancer import BalancerState, MadeMoves, MoveRow, NewPlan, PlanApproval
-from sprawl.operations.errors import CONFLICT, PARTIAL
+from sprawl.base.contract.balancer import BalancerState, MadeMoves, MoveRow, NewPlan, PlanApproval
 
 app = CommandSet()
 

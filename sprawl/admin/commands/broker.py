@@ -11,6 +11,10 @@ import click
 from sprawl.admin import completion
 from sprawl.admin.declarations import Argument, CommandSet, Option
 from sprawl.admin.errors import CommandExit, fail
+from sprawl.admin.operations.cluster.brokers import describe_broker, drain, last_copies, resume, unregister
+from sprawl.admin.operations.cluster.loads import client_name, costliest_clients, latency_caveat, list_loads
+from sprawl.admin.operations.errors import CONFLICT, USAGE, ClusterRefusedError
+from sprawl.admin.operations.machines import brokers_on, list_brokers_with_machines
 from sprawl.admin.options import (
     NodeTarget,
     OutputOption,
@@ -26,13 +30,9 @@ from sprawl.admin.output import Cells, all_cells
 from sprawl.admin.session import Session, ask, run
 from sprawl.admin.target import Target
 from sprawl.admin.times import utc
-from sprawl.contract.brokers import ListedBroker
-from sprawl.contract.gossip import GossipFinding
-from sprawl.contract.loads import ClientLoadRow, LoadRow
-from sprawl.operations.brokers import describe_broker, drain, last_copies, resume, unregister
-from sprawl.operations.errors import CONFLICT, USAGE, ClusterRefusedError
-from sprawl.operations.loads import client_name, costliest_clients, latency_caveat, list_loads
-from sprawl.operations.machines import brokers_on, list_brokers_with_machines
+from sprawl.base.contract.brokers import ListedBroker
+from sprawl.base.contract.gossip import GossipFinding
+from sprawl.base.contract.loads import ClientLoadRow, LoadRow
 
 app = CommandSet()
 Id = Annotated[int, Argument(help="The broker's id.", min=0, complete=completion.brokers)]

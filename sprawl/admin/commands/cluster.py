@@ -12,6 +12,12 @@ from msgspec import UNSET
 
 from sprawl.admin.declarations import CommandSet, Option
 from sprawl.admin.errors import CommandExit, fail
+from sprawl.admin.operations.doctor.checks import CHECKS, RESTART_CHECKS, is_well
+from sprawl.admin.operations.doctor.examination import examine, examine_stop
+from sprawl.admin.operations.doctor.incidents import incidents_of
+from sprawl.admin.operations.doctor.secret import SECRET_CHANGED
+from sprawl.admin.operations.errors import UNHEALTHY, USAGE
+from sprawl.admin.operations.listings import describe_cluster
 from sprawl.admin.options import (
     NodeTarget,
     Output,
@@ -27,15 +33,9 @@ from sprawl.admin.options import (
 from sprawl.admin.output import Cells, all_cells, flat_rows, visible
 from sprawl.admin.session import run
 from sprawl.admin.target import Target
-from sprawl.contract.diagnosis import DoctorCheck, Finding, Level, Subject, SubjectType
-from sprawl.contract.fields import with_fields
-from sprawl.contract.restore import RestoredPartitionRow, RestoreReport
-from sprawl.operations.doctor.checks import CHECKS, RESTART_CHECKS, is_well
-from sprawl.operations.doctor.examination import examine, examine_stop
-from sprawl.operations.doctor.incidents import incidents_of
-from sprawl.operations.doctor.secret import SECRET_CHANGED
-from sprawl.operations.errors import UNHEALTHY, USAGE
-from sprawl.operations.listings import describe_cluster
+from sprawl.base.contract.diagnosis import DoctorCheck, Finding, Level, Subject, SubjectType
+from sprawl.base.contract.fields import with_fields
+from sprawl.base.contract.restore import RestoredPartitionRow, RestoreReport
 
 app = CommandSet()
 
@@ -173,8 +173,8 @@ def cluster_restore(
     """
     from sprawl.admin.cluster_restore import RestoreRequest, restore
     from sprawl.admin.tier_access import in_store
-    from sprawl.config.identity import SECRET_FILE
-    from sprawl.objects.urls import typed_url
+    from sprawl.base.config.identity import SECRET_FILE
+    from sprawl.base.objects.urls import typed_url
 
     request = RestoreRequest(
         posixpath.abspath(data_dir),

@@ -11,13 +11,13 @@ import click
 from sprawl.admin import completion
 from sprawl.admin.declarations import Argument, CommandSet, Option
 from sprawl.admin.errors import fail
+from sprawl.admin.operations.configs import alter_settings, dead_letter_problem, describe_settings
+from sprawl.admin.operations.errors import USAGE
 from sprawl.admin.options import DryRun, OutputOption, settings_in, show_rows
 from sprawl.admin.session import run
 from sprawl.admin.target import Target
 from sprawl.admin.unread_warnings import warn_of_unread
-from sprawl.config.share_groups import DEAD_LETTER_QUEUE
-from sprawl.operations.configs import alter_settings, dead_letter_problem, describe_settings
-from sprawl.operations.errors import USAGE
+from sprawl.base.config.share_groups import DEAD_LETTER_QUEUE
 
 app = CommandSet()
 

@@ -7,10 +7,10 @@ from typing import Annotated
 import click
 
 from sprawl.admin.declarations import Argument, CommandSet
+from sprawl.admin.operations.cluster.features import list_features, set_levels
 from sprawl.admin.options import OutputOption, Yes, levels_in, listed, show_rows
 from sprawl.admin.session import run
 from sprawl.admin.target import Target
-from sprawl.operations.features import list_features, set_levels
 
 app = CommandSet()
 

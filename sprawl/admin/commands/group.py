@@ -18,14 +18,28 @@ from msgspec import UNSET
 from sprawl.admin import completion
 from sprawl.admin.declarations import Argument, CommandSet, Option
 from sprawl.admin.errors import fail
+from sprawl.admin.operations.errors import USAGE
+from sprawl.admin.operations.groups.cures import until_moving
+from sprawl.admin.operations.groups.groups import delete_groups, describe_group, list_members, list_share_groups
+from sprawl.admin.operations.groups.pausing import (
+    LIVE_EFFECT,
+    LIVE_SECONDS,
+    RELEASE_SECONDS,
+    GroupControl,
+    must_stand_still,
+)
+from sprawl.admin.operations.groups.seeking import Aim, forget_topics, seek_to, undo_seek
+from sprawl.admin.operations.groups.skipping import MOST_SKIPPED, STOP_FIRST, skip_records
+from sprawl.admin.operations.listings import list_groups
+from sprawl.admin.operations.offsets import EARLIEST, LATEST, Partition
 from sprawl.admin.options import NodeTarget, OutputOption, Watch, Yes, for_people, listed, show_rows, shown_again
 from sprawl.admin.output import Cells, Output, all_cells, say, show, visible
 from sprawl.admin.session import ask, run
 from sprawl.admin.target import Target
 from sprawl.admin.times import age_text, change, counts_text, lasted, typed_ms, typed_seconds, utc
-from sprawl.contract.cures import CureKind, CureOptions, CurePlan, SkippedOffsets
-from sprawl.contract.deliveries import PartitionDeliveries, WaitingRecord
-from sprawl.contract.groups import (
+from sprawl.base.contract.cures import CureKind, CureOptions, CurePlan, SkippedOffsets
+from sprawl.base.contract.deliveries import PartitionDeliveries, WaitingRecord
+from sprawl.base.contract.groups import (
     ConsumedPartition,
     GroupDescription,
     Rebalance,
@@ -34,22 +48,8 @@ from sprawl.contract.groups import (
     SharedPartition,
     SkippedRecord,
 )
-from sprawl.contract.partitions import NamedPartition
-from sprawl.contract.pauses import LONGEST_PAUSE_SECONDS, PauseOptions, PauseStatus
-from sprawl.operations.cures import until_moving
-from sprawl.operations.errors import USAGE
-from sprawl.operations.groups import delete_groups, describe_group, list_members, list_share_groups
-from sprawl.operations.listings import list_groups
-from sprawl.operations.offsets import EARLIEST, LATEST, Partition
-from sprawl.operations.pausing import (
-    LIVE_EFFECT,
-    LIVE_SECONDS,
-    RELEASE_SECONDS,
-    GroupControl,
-    must_stand_still,
-)
-from sprawl.operations.seeking import Aim, forget_topics, seek_to, undo_seek
-from sprawl.operations.skipping import MOST_SKIPPED, STOP_FIRST, skip_records
+from sprawl.base.contract.partitions import NamedPartition
+from sprawl.base.contract.pauses import LONGEST_PAUSE_SECONDS, PauseOptions, PauseStatus
 
 if TYPE_CHECKING:
     from sprawl.admin.session import Session

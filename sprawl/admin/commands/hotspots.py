@@ -3,11 +3,17 @@
 from __future__ import annotations
 
 from sprawl.admin.declarations import CommandSet
+from sprawl.admin.operations.cluster.hotspots import (
+    HOTSPOTS_ROUTE,
+    cause_notes,
+    closing_notes,
+    course_chart,
+    hotspot_cells,
+)
 from sprawl.admin.options import NodeTarget, OutputOption, for_people, show
 from sprawl.admin.output import print_table, say, visible
 from sprawl.admin.session import ask
-from sprawl.contract.hotspots import ClusterHotspots
-from sprawl.operations.hotspots import HOTSPOTS_ROUTE, cause_notes, closing_notes, course_chart, hotspot_cells
+from sprawl.base.contract.hotspots import ClusterHotspots
 
 app = CommandSet()
 

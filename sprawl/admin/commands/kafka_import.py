@@ -10,6 +10,8 @@ import click
 from sprawl.admin.declarations import CommandSet, Option
 from sprawl.admin.errors import fail, fail_by
 from sprawl.admin.kafka_logs import look_into
+from sprawl.admin.operations.access.renaming import check_new_name
+from sprawl.admin.operations.errors import USAGE, ClusterRefusedError
 from sprawl.admin.options import (
     LOCAL,
     Bootstrap,
@@ -24,9 +26,7 @@ from sprawl.admin.options import (
 )
 from sprawl.admin.session import run
 from sprawl.admin.topic_import import LEFT_OUT, ImportRequest, commit_offsets, examined, imported, offsets_in
-from sprawl.contract.local_commands import ImportedPartition
-from sprawl.operations.errors import USAGE, ClusterRefusedError
-from sprawl.operations.renaming import check_new_name
+from sprawl.base.contract.local_commands import ImportedPartition
 
 if TYPE_CHECKING:
     from sprawl.admin.session import Session

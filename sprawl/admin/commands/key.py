@@ -12,18 +12,18 @@ from sprawl.admin.command_line import bytes_of
 from sprawl.admin.commands.record import Separator, Topic, reader_of, schemas_for
 from sprawl.admin.declarations import CommandSet, Option
 from sprawl.admin.errors import CommandExit, fail, wrong_usage
+from sprawl.admin.operations.errors import NOT_FOUND, PARTIAL, UNHEALTHY, USAGE
+from sprawl.admin.operations.records.key_search import KeyRecords, KeySearch, KeySurvey
+from sprawl.admin.operations.records.record_lines import LineFormat, write_line
+from sprawl.admin.operations.records.record_reading import refusal_for
 from sprawl.admin.options import LOCAL, Bootstrap, Http, OutputOption, Timeout, Yes, for_people, show_rows, target
 from sprawl.admin.output import Cells, all_cells, visible
 from sprawl.admin.schema_settings import RegistryOption, registry_for
 from sprawl.admin.session import Session, run
 from sprawl.admin.times import utc
-from sprawl.contract.records import KeyCopy, KeyErasure
-from sprawl.operations.errors import NOT_FOUND, PARTIAL, UNHEALTHY, USAGE
-from sprawl.operations.key_search import KeyRecords, KeySearch, KeySurvey
-from sprawl.operations.record_lines import LineFormat, write_line
-from sprawl.operations.record_reading import refusal_for
-from sprawl.reading.left_out import LeftOut
-from sprawl.schemas.exact_json import bytes_of_json
+from sprawl.base.contract.records import KeyCopy, KeyErasure
+from sprawl.base.schemas.exact_json import bytes_of_json
+from sprawl.broker.reading.left_out import LeftOut
 
 app: Final = CommandSet()
 _CHECKED: Final = {
@@ -118,7 +118,7 @@ def topic_erase(
 
     Example: `sprawl-admin topic erase customers --key c77 --yes`
     """
-    from sprawl.operations.key_erasure import ErasureStep, erase_key  # `topic --help` imports this module
+    from sprawl.admin.operations.records.key_erasure import ErasureStep, erase_key  # `topic --help` imports this module
 
     if check and yes:
         fail("Choose one of --check and --yes.", USAGE)

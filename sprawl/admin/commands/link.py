@@ -15,15 +15,16 @@ from msgspec.structs import asdict
 
 from sprawl.admin.declarations import Argument, CommandSet, Option
 from sprawl.admin.errors import CommandExit, fail
+from sprawl.admin.operations.errors import PARTIAL, UNHEALTHY, USAGE
 from sprawl.admin.options import NodeTarget, OutputOption, Yes, for_people, report, settings_in, show, show_rows
 from sprawl.admin.output import Cells, flat_rows, say, visible
 from sprawl.admin.session import ask
 from sprawl.admin.times import utc
-from sprawl.config.named_files import read_file
-from sprawl.contract.diagnosis import some_names
-from sprawl.contract.fields import with_fields
-from sprawl.contract.link_findings import LinkAspect, LinkFindingRow, MoveStep, RecordRange, outcomes_of
-from sprawl.contract.links import (
+from sprawl.base.config.named_files import read_file
+from sprawl.base.contract.diagnosis import some_names
+from sprawl.base.contract.fields import with_fields
+from sprawl.base.contract.link_findings import LinkAspect, LinkFindingRow, MoveStep, RecordRange, outcomes_of
+from sprawl.base.contract.links import (
     LinkChanges,
     LinkDetails,
     LinkName,
@@ -41,8 +42,7 @@ from sprawl.contract.links import (
     TopicsToVerify,
     VerificationReport,
 )
-from sprawl.links.client_file import link_settings_of
-from sprawl.operations.errors import PARTIAL, UNHEALTHY, USAGE
+from sprawl.features.links.client_file import link_settings_of
 
 _SIDES: Final = {
     "source": "read at the source",

@@ -11,6 +11,8 @@ import click
 from sprawl.admin import completion
 from sprawl.admin.declarations import Argument, CommandSet, Option
 from sprawl.admin.errors import fail
+from sprawl.admin.operations.errors import USAGE
+from sprawl.admin.operations.topics.partitions import describe_partition, elect, list_partitions, move, moves, plan_move
 from sprawl.admin.options import (
     Confirmed,
     NodeTarget,
@@ -27,11 +29,9 @@ from sprawl.admin.output import all_cells
 from sprawl.admin.session import ask, run
 from sprawl.admin.target import Target
 from sprawl.admin.times import utc
-from sprawl.contract.balancer import BusyPartition, ClusterForecast
-from sprawl.contract.partitions import NamedPartition, ReplicaPlan
-from sprawl.contract.topics import LocatedSegment
-from sprawl.operations.errors import USAGE
-from sprawl.operations.partitions import describe_partition, elect, list_partitions, move, moves, plan_move
+from sprawl.base.contract.balancer import BusyPartition, ClusterForecast
+from sprawl.base.contract.partitions import NamedPartition, ReplicaPlan
+from sprawl.base.contract.topics import LocatedSegment
 
 if TYPE_CHECKING:
     from sprawl.admin.session import Session

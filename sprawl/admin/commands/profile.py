@@ -11,10 +11,10 @@ import click
 from sprawl.admin.client_settings import BadSettings, Profiles, client_settings, load, read_settings, save
 from sprawl.admin.declarations import Argument, CommandSet, Option
 from sprawl.admin.errors import fail, wrong_usage
+from sprawl.admin.operations.errors import CONFLICT, NOT_FOUND
 from sprawl.admin.options import OutputOption, show_rows
 from sprawl.admin.target import profiles_path
-from sprawl.contract.local_commands import ListedProfile
-from sprawl.operations.errors import CONFLICT, NOT_FOUND
+from sprawl.base.contract.local_commands import ListedProfile
 
 app = CommandSet()
 Name = Annotated[str, Argument(help="The profile's name.")]

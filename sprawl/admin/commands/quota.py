@@ -9,12 +9,12 @@ import click
 from sprawl.admin import completion
 from sprawl.admin.declarations import CommandSet, Option
 from sprawl.admin.errors import fail
+from sprawl.admin.operations.access.users import alter_quota, delete_quota, list_quotas
+from sprawl.admin.operations.errors import USAGE
 from sprawl.admin.options import DryRun, OutputOption, Watch, Yes, listed, settings_in, show_rows
 from sprawl.admin.session import run
 from sprawl.admin.target import Target
-from sprawl.contract.quotas import ListedQuota
-from sprawl.operations.errors import USAGE
-from sprawl.operations.users import alter_quota, delete_quota, list_quotas
+from sprawl.base.contract.quotas import ListedQuota
 
 if TYPE_CHECKING:
     from sprawl.admin.session import Session

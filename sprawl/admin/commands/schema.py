@@ -13,12 +13,13 @@ from msgspec import structs
 
 from sprawl.admin.declarations import Argument, CommandSet, Option
 from sprawl.admin.errors import CommandExit, fail
+from sprawl.admin.operations.errors import UNHEALTHY, USAGE
 from sprawl.admin.options import LOCAL, Bootstrap, Http, Output, OutputOption, Timeout, for_people, show_one, show_rows
 from sprawl.admin.registry_client import RegistryClient
 from sprawl.admin.schema_settings import RegistryOption
-from sprawl.config.named_files import read_file
-from sprawl.config.text_files import EncodingError, decode_text
-from sprawl.contract.subjects import (
+from sprawl.base.config.named_files import read_file
+from sprawl.base.config.text_files import EncodingError, decode_text
+from sprawl.base.contract.subjects import (
     CompatibilityAnswer,
     ListedSchema,
     RegisteredVersion,
@@ -27,7 +28,6 @@ from sprawl.contract.subjects import (
     SchemaDraft,
     SubjectReference,
 )
-from sprawl.operations.errors import UNHEALTHY, USAGE
 
 app = CommandSet()
 Subject = Annotated[str, Argument(help="Such as `orders-value`: TOPIC-value or TOPIC-key.")]

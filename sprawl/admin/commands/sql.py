@@ -11,11 +11,11 @@ from msgspec import UNSET
 
 from sprawl.admin.declarations import CommandSet, Option
 from sprawl.admin.errors import CommandExit
+from sprawl.admin.operations.errors import PARTIAL
 from sprawl.admin.options import NodeTarget, Output, OutputOption, chosen, for_people, show_rows
 from sprawl.admin.output import visible
 from sprawl.admin.session import ask
-from sprawl.contract.sql import SqlRequest, SqlResult, SqlTopic
-from sprawl.operations.errors import PARTIAL
+from sprawl.base.contract.sql import SqlRequest, SqlResult, SqlTopic
 
 _SECONDS: Final = 120.0
 """Longer than a node works on a query."""

@@ -9,13 +9,13 @@ from typing import Annotated
 from sprawl.admin import completion
 from sprawl.admin.declarations import Argument, CommandSet, Option
 from sprawl.admin.errors import fail
+from sprawl.admin.operations.errors import USAGE
 from sprawl.admin.options import LOCAL, Bootstrap, OutputOption, Timeout, show_one, target
 from sprawl.admin.schema_settings import RegistryOption, registry_for
 from sprawl.admin.session import run
-from sprawl.config.tables import can_write_tables, column_problem
-from sprawl.contract.local_commands import WrittenTable
+from sprawl.base.config.tables import can_write_tables, column_problem
+from sprawl.base.contract.local_commands import WrittenTable
 from sprawl.extras import why_unavailable
-from sprawl.operations.errors import USAGE
 
 app = CommandSet()
 
@@ -89,8 +89,8 @@ def table_run(
     if not can_write_tables():
         fail(f"{why_unavailable('table', 'tables')}.", USAGE)
     from sprawl.admin.table_writing import write_table
-    from sprawl.tables.conversion import TableMode
-    from sprawl.tables.table_writer import WriterSettings
+    from sprawl.features.tables.conversion import TableMode
+    from sprawl.features.tables.writer.table_writer import WriterSettings
 
     if mode not in list(TableMode):
         fail(f"{mode}: a mode is {', '.join(TableMode)}.", USAGE)

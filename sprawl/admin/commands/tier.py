@@ -11,6 +11,9 @@ import click
 
 from sprawl.admin.declarations import Argument, CommandSet, Option
 from sprawl.admin.errors import CommandExit, fail_by
+from sprawl.admin.operations.configs import setting_of
+from sprawl.admin.operations.errors import NOT_FOUND, UNHEALTHY, ClusterRefusedError
+from sprawl.admin.operations.topics.tiered import list_tiered, topic_tiers
 from sprawl.admin.options import (
     DropProtection,
     NodeTarget,
@@ -26,16 +29,13 @@ from sprawl.admin.options import (
 from sprawl.admin.output import Cells, flat_rows, for_people
 from sprawl.admin.session import run
 from sprawl.admin.target import Target
-from sprawl.contract.tiers import BucketSummary, TierFinding, TrashReason
-from sprawl.contract.topics import TopicTiers
-from sprawl.operations.configs import setting_of
-from sprawl.operations.errors import NOT_FOUND, UNHEALTHY, ClusterRefusedError
-from sprawl.operations.tiered import list_tiered, topic_tiers
-from sprawl.runtime.durations import moment_text
+from sprawl.base.contract.tiers import BucketSummary, TierFinding, TrashReason
+from sprawl.base.contract.topics import TopicTiers
+from sprawl.base.runtime.durations import moment_text
 
 if TYPE_CHECKING:
     from sprawl.admin.session import Session
-    from sprawl.tiers.verify_bucket import BucketReport
+    from sprawl.broker.tiers.restore.verify_bucket import BucketReport
 
 app = CommandSet()
 
@@ -102,7 +102,7 @@ def tier_verify(
     Example: `sprawl-admin tier verify --from s3://bucket/prefix --deep`
     """
     from sprawl.admin.tier_access import in_store
-    from sprawl.tiers.verify_bucket import verify
+    from sprawl.broker.tiers.restore.verify_bucket import verify
 
     url = from_ or run(where, _url)
     with byte_progress("reading", shown=deep) as update:
@@ -141,7 +141,7 @@ def tier_trash(where: Target, from_: _From = "", output: OutputOption = None) ->
     Example: `sprawl-admin tier trash --from s3://bucket/prefix`
     """
     from sprawl.admin.tier_access import in_store
-    from sprawl.tiers.trash_reading import read_trash, trash_rows
+    from sprawl.broker.tiers.restore.trash_reading import read_trash, trash_rows
 
     show_rows(trash_rows(in_store(from_ or run(where, _url), lambda store, _: read_trash(store))), output)
 
@@ -169,7 +169,7 @@ def tier_undelete(
     from sprawl.admin.tier_access import in_store
     from sprawl.admin.tier_undelete import check_protection, download, notes_of_topic, offsets_in
     from sprawl.admin.topic_import import ImportRequest, examined, imported
-    from sprawl.tiers.trash_reading import read_trash, trash_rows
+    from sprawl.broker.tiers.restore.trash_reading import read_trash, trash_rows
 
     url = from_ or run(where, _url)
     name = name or f"{topic}-undeleted"
@@ -226,7 +226,7 @@ def tier_release(where: Target, from_: _From = "", yes: Yes = False, output: Out
     Example: `sprawl-admin tier release --from s3://bucket/prefix --yes`
     """
     from sprawl.admin.tier_access import in_store
-    from sprawl.tiers.verify_bucket import release_former_objects
+    from sprawl.broker.tiers.restore.verify_bucket import release_former_objects
 
     kept = in_store(from_ or run(where, _url), lambda store, _: release_former_objects(store, execute=yes))
     show_rows(kept, output)

@@ -12,6 +12,24 @@ import click
 from sprawl.admin import completion
 from sprawl.admin.declarations import Argument, CommandSet, Option
 from sprawl.admin.errors import CommandExit, fail
+from sprawl.admin.operations.access.renaming import check_new_name
+from sprawl.admin.operations.errors import PARTIAL, USAGE
+from sprawl.admin.operations.listings import list_topics
+from sprawl.admin.operations.records.dead_letters import LetterSource, plan_redrive, read_letters, redrive
+from sprawl.admin.operations.records.record_reading import StartPosition
+from sprawl.admin.operations.topics.partitions import set_replicas
+from sprawl.admin.operations.topics.topic_description import full_description
+from sprawl.admin.operations.topics.topics import (
+    add_partitions,
+    create_topic,
+    delete_topics,
+    kept_topics,
+    plan_delete,
+    plan_purge,
+    purge_topics,
+    trim,
+    undo_notes,
+)
 from sprawl.admin.options import (
     DropProtection,
     DryRun,
@@ -32,28 +50,10 @@ from sprawl.admin.session import ask, run
 from sprawl.admin.target import Target
 from sprawl.admin.times import age_text, lasted, utc
 from sprawl.admin.unread_warnings import warn_of_unread
-from sprawl.contract.deleted_topics import DELETED_TOPICS, KeptTopic, UndeletedTopic, UndeleteOptions
-from sprawl.contract.deliveries import DueRecords, ListedLetter, ReturnedLetter
-from sprawl.contract.diagnosis import some_names
-from sprawl.contract.topics import WANTED_REPLICAS, GrowingTopic, GrowthOrder, NamedTopic, NewTopic
-from sprawl.operations.dead_letters import LetterSource, plan_redrive, read_letters, redrive
-from sprawl.operations.errors import PARTIAL, USAGE
-from sprawl.operations.listings import list_topics
-from sprawl.operations.partitions import set_replicas
-from sprawl.operations.record_reading import StartPosition
-from sprawl.operations.renaming import check_new_name
-from sprawl.operations.topic_description import full_description
-from sprawl.operations.topics import (
-    add_partitions,
-    create_topic,
-    delete_topics,
-    kept_topics,
-    plan_delete,
-    plan_purge,
-    purge_topics,
-    trim,
-    undo_notes,
-)
+from sprawl.base.contract.deleted_topics import DELETED_TOPICS, KeptTopic, UndeletedTopic, UndeleteOptions
+from sprawl.base.contract.deliveries import DueRecords, ListedLetter, ReturnedLetter
+from sprawl.base.contract.diagnosis import some_names
+from sprawl.base.contract.topics import WANTED_REPLICAS, GrowingTopic, GrowthOrder, NamedTopic, NewTopic
 
 if TYPE_CHECKING:
     from sprawl.admin.session import Session

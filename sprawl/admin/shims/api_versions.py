@@ -8,8 +8,8 @@ import click
 
 from sprawl.admin.session import Session, run
 from sprawl.admin.shims.flags import parser, target_of
-from sprawl.config.listeners import address
-from sprawl.wire.client import VersionRange
+from sprawl.base.config.listeners import address
+from sprawl.base.wire.client import VersionRange
 from sprawl_protocol.api import ApiKey
 from sprawl_protocol.messages import REQUESTS
 

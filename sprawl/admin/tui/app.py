@@ -21,6 +21,9 @@ from textual.widgets import Input
 
 from sprawl.admin.client_settings import BadSettings, client_settings, load
 from sprawl.admin.commands.profile import profiles_file
+from sprawl.admin.operations.errors import ClusterRefusedError, NoAnswerError
+from sprawl.admin.operations.records.record_schemas import RecordSchemas
+from sprawl.admin.operations.records.topic_registry import schemas_of
 from sprawl.admin.options import target_of
 from sprawl.admin.output import CONTROL_ESCAPES
 from sprawl.admin.schema_settings import registry_of_profile
@@ -32,13 +35,10 @@ from sprawl.admin.tui.view import ClusterAccess, View, ViewContent
 from sprawl.admin.tui.views.brokers import BrokersView
 from sprawl.admin.tui.views.groups import GroupsView
 from sprawl.admin.tui.views.topics import TopicsView
-from sprawl.operations.errors import ClusterRefusedError, NoAnswerError
-from sprawl.operations.record_schemas import RecordSchemas
-from sprawl.operations.topic_registry import schemas_of
-from sprawl.runtime.real import RealRuntime
-from sprawl.runtime.tasks import cancel_all
-from sprawl.schemas.errors import SchemaError
-from sprawl.schemas.settings import RegistrySettings
+from sprawl.base.runtime.real import RealRuntime
+from sprawl.base.runtime.tasks import cancel_all
+from sprawl.base.schemas.errors import SchemaError
+from sprawl.base.schemas.settings import RegistrySettings
 
 T = TypeVar("T")
 

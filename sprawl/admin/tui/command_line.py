@@ -14,6 +14,7 @@ from textual.message import Message
 from textual.suggester import Suggester
 from textual.widgets import Input, Static
 
+from sprawl.admin.operations.cluster.hotspots import HOTSPOTS_ROUTE
 from sprawl.admin.tui.view import View
 from sprawl.admin.tui.views.alerts import ALERTS, AlertsView
 from sprawl.admin.tui.views.balancer import FORECAST, BalancerView, ForecastView
@@ -27,7 +28,6 @@ from sprawl.admin.tui.views.messages import MessagesView
 from sprawl.admin.tui.views.partitions import SEGMENTS, PartitionsView, SegmentsView, TiersView
 from sprawl.admin.tui.views.pulse import DoctorView, EventsView, ProfilesView, PulseView, QuorumView
 from sprawl.admin.tui.views.topics import ConfigsView, TopicsView
-from sprawl.operations.hotspots import HOTSPOTS_ROUTE
 from sprawl_protocol.api import ApiKey
 
 Known = Mapping[str, Sequence[str]]

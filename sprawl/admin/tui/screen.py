@@ -16,12 +16,12 @@ from textual.events import Key
 from textual.screen import Screen
 from textual.widgets import Input, Sparkline, Static
 
+from sprawl.admin.operations.errors import ClusterRefusedError
 from sprawl.admin.tui.command_line import CommandLine, Known
 from sprawl.admin.tui.dialogs import Agree, Filled, Keys, Question
 from sprawl.admin.tui.listing import Listing, Row
 from sprawl.admin.tui.table import TONES, Table
 from sprawl.admin.tui.view import Change, Form, Plan, Plot, Turn, View, ViewContent
-from sprawl.operations.errors import ClusterRefusedError
 
 if TYPE_CHECKING:
     from sprawl.admin.tui.app import AdminApp

@@ -14,18 +14,18 @@ from collections.abc import Awaitable, Callable, Container, Mapping, Sequence
 from contextlib import suppress
 from typing import Final, Generic, TypeVar
 
+from sprawl.admin.operations.cluster.hotspots import HOTSPOTS_ROUTE
+from sprawl.admin.operations.doctor.examination import facts_of
+from sprawl.admin.operations.doctor.facts import Facts
+from sprawl.admin.operations.errors import ClusterRefusedError
+from sprawl.admin.operations.groups.group_lags import GroupLagSummary, known_verdicts, lags_of, read_by_groups
+from sprawl.admin.operations.groups.groups import marker_ends
+from sprawl.admin.operations.layout import Placed, layout, leaders
+from sprawl.admin.operations.listings import active_brokers
+from sprawl.admin.operations.offsets import EARLIEST, LATEST, Partition, by_topic, known_offsets
 from sprawl.admin.session import Session
-from sprawl.contract.hotspots import ClusterHotspots
-from sprawl.contract.verdicts import Verdict
-from sprawl.operations.doctor.examination import facts_of
-from sprawl.operations.doctor.facts import Facts
-from sprawl.operations.errors import ClusterRefusedError
-from sprawl.operations.group_lags import GroupLagSummary, known_verdicts, lags_of, read_by_groups
-from sprawl.operations.groups import marker_ends
-from sprawl.operations.hotspots import HOTSPOTS_ROUTE
-from sprawl.operations.layout import Placed, layout, leaders
-from sprawl.operations.listings import active_brokers
-from sprawl.operations.offsets import EARLIEST, LATEST, Partition, by_topic, known_offsets
+from sprawl.base.contract.hotspots import ClusterHotspots
+from sprawl.base.contract.verdicts import Verdict
 
 T = TypeVar("T")
 

@@ -11,13 +11,13 @@ from dataclasses import dataclass, field
 from typing import ClassVar
 
 from sprawl.admin.http_api import A
+from sprawl.admin.operations.groups.group_lags import GroupLagSummary
+from sprawl.admin.operations.layout import Placed
+from sprawl.admin.operations.offsets import Partition
+from sprawl.admin.operations.records.record_schemas import RecordSchemas
 from sprawl.admin.session import Session
 from sprawl.admin.tui.listing import Column, Row, Tone, header
 from sprawl.admin.tui.survey import Survey
-from sprawl.operations.group_lags import GroupLagSummary
-from sprawl.operations.layout import Placed
-from sprawl.operations.offsets import Partition
-from sprawl.operations.record_schemas import RecordSchemas
 
 
 @dataclass(frozen=True, slots=True)

@@ -13,6 +13,7 @@ from zlib import crc32
 
 import numpy as np
 
+from sprawl.cluster.metadata.image import TopicIdPartition
 from sprawl.intelligence.balancer.cluster import NOBODY
 from sprawl.intelligence.balancer.move_journal import BalancerMove, MoveForecast, MoveJournal
 from sprawl.intelligence.balancer.moves import BalancePlan, Goal, HoldReason, MoveKind, PlannedMove
@@ -20,7 +21,6 @@ from sprawl.intelligence.balancer.policy import BalancingPolicy, PolicySettings
 from sprawl.intelligence.balancer.remedies import remedy_for
 from sprawl.intelligence.balancer.survey import ClusterSurvey, renumbered
 from sprawl.intelligence.forecast.grid import HORIZON_MINUTES, Mask
-from sprawl.metadata.image import TopicIdPartition
 
 _REMEMBERED_MS: Final = 2 * 3_600_000
 """Age up to which a move influences the next ones."""

@@ -10,11 +10,11 @@ from collections.abc import Iterable, Mapping
 from dataclasses import asdict, dataclass, replace
 from typing import Any, Final
 
-from sprawl.controller.controller import Controller
-from sprawl.controller.elections import Election, ElectionType, Reassignment, find
-from sprawl.events.event_log import EventLog
+from sprawl.broker.events.event_log import EventLog
+from sprawl.cluster.controller.controller import Controller
+from sprawl.cluster.controller.elections import Election, ElectionType, Reassignment, find
+from sprawl.cluster.metadata.image import MetadataImage, Move
 from sprawl.intelligence.balancer.moves import Goal, MoveKind
-from sprawl.metadata.image import MetadataImage, Move
 from sprawl_protocol.errors import ApiError, ErrorCode
 
 MOVED: Final = "balance"

@@ -12,8 +12,8 @@ from dataclasses import dataclass
 from statistics import median
 from typing import Final
 
-from sprawl.contract.loads import NodeLoad
-from sprawl.reporting.fullness import record_latency
+from sprawl.base.contract.loads import NodeLoad
+from sprawl.base.reporting.fullness import record_latency
 
 SAMPLE_SECONDS: Final = 10.0
 """Nodes measure their figures so often."""

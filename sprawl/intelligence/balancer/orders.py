@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from sprawl.contract.balancer import (
+from sprawl.base.contract.balancer import (
     BalancedNode,
     BalancerState,
     MadeMoves,
@@ -16,8 +16,8 @@ from sprawl.contract.balancer import (
     SizeAdvice,
     WaitingPlan,
 )
-from sprawl.contract.calls import NoQuery
-from sprawl.security.access import CLUSTER, Authorizer, Operation, Requester, check_access
+from sprawl.base.contract.calls import NoQuery
+from sprawl.base.security.access import CLUSTER, Authorizer, Operation, Requester, check_access
 
 if TYPE_CHECKING:
     from sprawl.intelligence.balancer.move_journal import BalancerMove

@@ -23,11 +23,11 @@ from typing import TYPE_CHECKING, Final
 
 import numpy as np
 
+from sprawl.cluster.metadata.image import TopicIdPartition
 from sprawl.intelligence.balancer.cluster import FOLLOWER, Candidates, ClusterArrays
 from sprawl.intelligence.balancer.moves import Goal, MoveKind
 from sprawl.intelligence.forecast.grid import Array, Integers
 from sprawl.intelligence.forecast.trees import UPPER
-from sprawl.metadata.image import TopicIdPartition
 
 if TYPE_CHECKING:
     from sprawl.intelligence.load.costs import LoadCosts

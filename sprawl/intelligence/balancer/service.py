@@ -17,22 +17,22 @@ from collections.abc import Awaitable, Callable, Iterable
 from dataclasses import dataclass, field, replace
 from typing import TYPE_CHECKING, Final
 
-from sprawl.calls.node_calls import NodeCalls
-from sprawl.config.balance import BalancerMode
-from sprawl.contract.calls import NoQuery
-from sprawl.contract.loads import LOAD
-from sprawl.controller.brokers import RAMP, setting_of, weight_of
-from sprawl.controller.controller import Controller
-from sprawl.events.event_log import EventLog
-from sprawl.healing.healing_service import disks_of
+from sprawl.base.config.balance import BalancerMode
+from sprawl.base.contract.calls import NoQuery
+from sprawl.base.contract.loads import LOAD
+from sprawl.base.runtime import Runtime
+from sprawl.base.runtime.late_imports import import_in_thread
+from sprawl.base.wire.client import ClientError
+from sprawl.broker.events.event_log import EventLog
+from sprawl.broker.healing.healing_service import disks_of
+from sprawl.broker.internal_topics.common_topic import TopicDependencies
+from sprawl.cluster.calls.node_calls import NodeCalls
+from sprawl.cluster.controller.brokers import RAMP, setting_of, weight_of
+from sprawl.cluster.controller.controller import Controller
+from sprawl.cluster.metadata.addresses import host_label
+from sprawl.cluster.metadata.image import CLUSTER_WIDE, LOAD_TOPIC, BrokerImage, ConfigKind, Move
+from sprawl.cluster.metadata.settings import ClusterSettings
 from sprawl.intelligence.balancer.node_watch import SAMPLE_SECONDS, NodeWatch, PlanVerdict
-from sprawl.internal_topics.common_topic import TopicDependencies
-from sprawl.metadata.addresses import host_label
-from sprawl.metadata.image import CLUSTER_WIDE, LOAD_TOPIC, BrokerImage, ConfigKind, Move
-from sprawl.metadata.settings import ClusterSettings
-from sprawl.runtime import Runtime
-from sprawl.runtime.late_imports import import_in_thread
-from sprawl.wire.client import ClientError
 from sprawl_protocol.errors import ApiError, ErrorCode
 
 if TYPE_CHECKING:  # imported later, because other nodes need neither these modules nor NumPy
@@ -41,7 +41,7 @@ if TYPE_CHECKING:  # imported later, because other nodes need neither these modu
     from sprawl.intelligence.balancer.projection import Outlook
     from sprawl.intelligence.balancer.survey import ClusterSurvey, NodeFacts
 
-log = logging.getLogger(__name__)
+log = logging.getLogger("sprawl.intelligence.balancer.service")
 
 CAPACITY: Final = "sprawl.capacity.network.bytes"
 PAUSED: Final = "sprawl.balancer.paused"

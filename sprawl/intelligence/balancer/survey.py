@@ -13,14 +13,14 @@ from uuid import UUID
 
 import numpy as np
 
-from sprawl.controller.slow_disks import stepped_aside
-from sprawl.healing.healing_service import NodeDisk
+from sprawl.broker.healing.healing_service import NodeDisk
+from sprawl.cluster.controller.slow_disks import stepped_aside
+from sprawl.cluster.metadata.image import BrokerImage, MetadataImage, Move, PartitionImage, TopicIdPartition
 from sprawl.intelligence.balancer.cluster import NOBODY, ClusterArrays
 from sprawl.intelligence.balancer.moves import Goal
 from sprawl.intelligence.balancer.projection import Expected, NodeResource, Outlook
 from sprawl.intelligence.forecast.grid import Array, Integers, Mask
 from sprawl.intelligence.load.costs import BYTES_IN
-from sprawl.metadata.image import BrokerImage, MetadataImage, Move, PartitionImage, TopicIdPartition
 
 _ENOUGH: Final = 0.5
 """Part of the partitions that must be in the outlook for it to describe nodes."""

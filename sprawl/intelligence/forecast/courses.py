@@ -10,12 +10,12 @@ from typing import Final
 
 import numpy as np
 
-from sprawl.contract.hotspots import LEAST_HOT, ForecastStep, HotspotSource, LoadCourse, LoadMeasure, LoadRise
+from sprawl.base.contract.hotspots import LEAST_HOT, ForecastStep, HotspotSource, LoadCourse, LoadMeasure, LoadRise
+from sprawl.cluster.metadata.image import TopicIdPartition
 from sprawl.intelligence.forecast import hotspots
 from sprawl.intelligence.forecast.grid import HORIZON_MINUTES, MAIN_HORIZONS, Array, Grid
 from sprawl.intelligence.forecast.judge import ForecastSource, LoadForecast
 from sprawl.intelligence.forecast.messages import Expectation, NotedPartition
-from sprawl.metadata.image import TopicIdPartition
 
 SHOWN_STEPS: Final = 36
 _MOST: Final = 30

@@ -13,7 +13,8 @@ from typing import Final
 
 import numpy as np
 
-from sprawl.contract.hotspots import LoadMeasure
+from sprawl.base.contract.hotspots import LoadMeasure
+from sprawl.cluster.metadata.image import TopicIdPartition
 from sprawl.intelligence.forecast import messages, shipped
 from sprawl.intelligence.forecast.baselines import BaselineKind
 from sprawl.intelligence.forecast.courses import SHOWN_STEPS, EndedWarnings, PartitionCourses, one_rise_each
@@ -34,12 +35,11 @@ from sprawl.intelligence.forecast.messages import (
 from sprawl.intelligence.forecast.online import Online
 from sprawl.intelligence.forecast.trees import Trees, TreesUnavailableError, load_library
 from sprawl.intelligence.load.report import MINUTE_MS, LoadReport, parse
-from sprawl.metadata.image import TopicIdPartition
 from sprawl_protocol.batches import headers
 from sprawl_protocol.errors import ProtocolError
 from sprawl_protocol.records import check_crc, records_of
 
-log = logging.getLogger(__name__)
+log = logging.getLogger("sprawl.intelligence.forecast.forecaster")
 
 _FEWEST: Final = 64
 _NOBODY: Final = -1

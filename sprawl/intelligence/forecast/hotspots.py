@@ -12,7 +12,7 @@ from typing import Final
 
 import numpy as np
 
-from sprawl.contract.hotspots import MOST_HOT, HotspotReason, HotspotRecord
+from sprawl.base.contract.hotspots import MOST_HOT, HotspotReason, HotspotRecord
 from sprawl.intelligence.forecast.grid import Array, Grid, Mask
 
 RISE: Final = 1.25

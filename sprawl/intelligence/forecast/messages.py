@@ -16,9 +16,9 @@ from uuid import UUID
 import msgspec
 import numpy as np
 
-from sprawl.contract.hotspots import HotspotRecord, LoadCourse, LoadRise
+from sprawl.base.contract.hotspots import HotspotRecord, LoadCourse, LoadRise
+from sprawl.cluster.metadata.image import TopicIdPartition
 from sprawl.intelligence.forecast.grid import Array
-from sprawl.metadata.image import TopicIdPartition
 
 
 @dataclass(frozen=True, slots=True)

@@ -12,14 +12,14 @@ from collections.abc import AsyncIterator, Iterator
 from functools import partial
 from typing import Final
 
+from sprawl.base.runtime import File, Runtime
 from sprawl.intelligence.load.report import HOUR
-from sprawl.runtime import File, Runtime
 from sprawl_protocol.batches import check_crc, headers, read_header
 from sprawl_protocol.compression import Codec
 from sprawl_protocol.errors import ProtocolError
 from sprawl_protocol.records import Record, build_batch, records_of
 
-log = logging.getLogger(__name__)
+log = logging.getLogger("sprawl.intelligence.load.diary")
 
 DIRECTORY: Final = "loads"
 _SUFFIX: Final = ".reports"

@@ -8,10 +8,10 @@ from typing import TYPE_CHECKING, Final
 
 from msgspec import UNSET
 
-from sprawl.contract.balancer import ClusterForecast, ForeseenPartition, RowLimit
+from sprawl.base.contract.balancer import ClusterForecast, ForeseenPartition, RowLimit
+from sprawl.base.security.access import CLUSTER, Authorizer, Operation, Requester, check_access
+from sprawl.cluster.metadata.image import MetadataImage
 from sprawl.intelligence.load_monitor import LoadMonitor
-from sprawl.metadata.image import MetadataImage
-from sprawl.security.access import CLUSTER, Authorizer, Operation, Requester, check_access
 
 if TYPE_CHECKING:
     from sprawl.intelligence.balancer.projection import Outlook

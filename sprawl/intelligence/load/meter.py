@@ -15,8 +15,8 @@ from dataclasses import dataclass, field
 from typing import Final, NamedTuple, Protocol
 from uuid import UUID
 
-from sprawl.metadata.image import TopicIdPartition
-from sprawl.runtime.turns import TURN
+from sprawl.base.runtime.turns import TURN
+from sprawl.cluster.metadata.image import TopicIdPartition
 
 Lags = Mapping[TopicIdPartition, int]
 """Largest lag of any group, in records. Partitions without a group are missing."""

@@ -13,9 +13,9 @@ from uuid import UUID
 
 import numpy as np
 
+from sprawl.cluster.metadata.image import MetadataImage
 from sprawl.intelligence.load.costs import BATCHES, BYTES_IN, CostFit, CostModel, NodeMinute, work_from
 from sprawl.intelligence.load.report import LoadReport
-from sprawl.metadata.image import MetadataImage
 
 _OPEN_MINUTES: Final = 2
 """Minutes for which further reports may still arrive."""

@@ -19,9 +19,9 @@ from sprawl_protocol.errors import ProtocolError
 from sprawl_protocol.records import records_of
 
 if TYPE_CHECKING:
+    from sprawl.cluster.metadata.image import MetadataImage
     from sprawl.intelligence.balancer.projection import Outlook
     from sprawl.intelligence.load.present import Present
-    from sprawl.metadata.image import MetadataImage
 
 
 STEP_MINUTES: Final = 10
@@ -29,7 +29,7 @@ KEPT_MINUTES: Final = 25 * 60
 
 Past = Mapping[str, Sequence[tuple[float, float]]]
 """Seconds ago and usage, by resource. The values can only be compared with each other."""
-log = logging.getLogger(__name__)
+log = logging.getLogger("sprawl.intelligence.load.picture")
 SEEN_MS: Final = KEPT_MINUTES * MINUTE_MS
 """Age up to which reports are read."""
 _PRESENT_MINUTES: Final = HOUR + 10

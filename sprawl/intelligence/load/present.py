@@ -3,7 +3,7 @@
 The resulting `Outlook` expects the load to stay as it is. A partition missing from its leader's last report has no
 load. Partitions whose leader has not reported for a while, or that were never reported, are left out.
 
-As its CPU usage, a node reports how full it is (`reporting/fullness.py`). `costs` converts traffic to that usage.
+As its CPU usage, a node reports how full it is (`base/reporting/fullness.py`). `costs` converts traffic to that usage.
 """
 
 from __future__ import annotations
@@ -16,6 +16,8 @@ from typing import Final
 
 import numpy as np
 
+from sprawl.base.reporting.producer_traffic import BATCH_BYTES, REQUEST_BYTES
+from sprawl.cluster.metadata.image import MetadataImage, TopicIdPartition
 from sprawl.intelligence.balancer.moves import Goal
 from sprawl.intelligence.balancer.projection import Expected, Outlook
 from sprawl.intelligence.forecast.grid import HORIZON_MINUTES, Array
@@ -23,8 +25,6 @@ from sprawl.intelligence.forecast.messages import Expectation
 from sprawl.intelligence.load.costs import LoadCosts
 from sprawl.intelligence.load.node_minutes import NodeMinutes
 from sprawl.intelligence.load.report import MINUTE_MS, LoadReport
-from sprawl.metadata.image import MetadataImage, TopicIdPartition
-from sprawl.reporting.producer_traffic import BATCH_BYTES, REQUEST_BYTES
 
 LATE_MINUTES: Final = 3
 """Time without reports after which the load of a busy node is unknown."""

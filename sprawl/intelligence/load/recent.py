@@ -5,17 +5,17 @@ from __future__ import annotations
 import logging
 from typing import TYPE_CHECKING
 
-from sprawl.calls.node_calls import NodeCalls
-from sprawl.contract.balancer import RECENT_LOAD
-from sprawl.contract.calls import NoQuery
+from sprawl.base.contract.balancer import RECENT_LOAD
+from sprawl.base.contract.calls import NoQuery
+from sprawl.base.security.access import CLUSTER, Authorizer, Operation, Requester, check_access
+from sprawl.cluster.calls.node_calls import NodeCalls
 from sprawl.intelligence.load.report import parse
 from sprawl.intelligence.load_monitor import LoadMonitor
-from sprawl.security.access import CLUSTER, Authorizer, Operation, Requester, check_access
 
 if TYPE_CHECKING:
     from sprawl.intelligence.balancer.projection import Outlook
 
-log = logging.getLogger(__name__)
+log = logging.getLogger("sprawl.intelligence.load.recent")
 
 
 class RecentLoad:

@@ -15,16 +15,16 @@ from asyncio.tasks import sleep
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Final
 
-from sprawl.config.broker import BrokerConfig
-from sprawl.controller.brokers import WEIGHT, weight_of
-from sprawl.controller.controller import Controller
-from sprawl.events.event_log import EventLog
+from sprawl.base.config.broker import BrokerConfig
+from sprawl.base.runtime import Runtime
+from sprawl.base.wire.client import ClientError
+from sprawl.broker.events.event_log import EventLog
+from sprawl.cluster.controller.brokers import WEIGHT, weight_of
+from sprawl.cluster.controller.controller import Controller
+from sprawl.cluster.metadata.image import ConfigKind
+from sprawl.cluster.metadata.settings import ClusterSettings
+from sprawl.cluster.raft.quorum import MetadataQuorum
 from sprawl.intelligence.scaling.steps import CallCommand, DrainNode, ForgetNode, KeepNode, Nodes, Steps
-from sprawl.metadata.image import ConfigKind
-from sprawl.metadata.settings import ClusterSettings
-from sprawl.raft.quorum import MetadataQuorum
-from sprawl.runtime import Runtime
-from sprawl.wire.client import ClientError
 from sprawl_protocol.errors import ApiError
 
 if TYPE_CHECKING:
@@ -32,7 +32,7 @@ if TYPE_CHECKING:
     from sprawl.intelligence.load.picture import Past
     from sprawl.intelligence.scaling.advice import Advice, Sizing
 
-log = logging.getLogger(__name__)
+log = logging.getLogger("sprawl.intelligence.scaling.service")
 
 ADVICE: Final = "scale-advice"
 STEP: Final = "scale"

@@ -10,8 +10,8 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
-from sprawl.config.broker import BrokerConfig
-from sprawl.config.members import handover, members_of
+from sprawl.base.config.broker import BrokerConfig
+from sprawl.base.config.members import handover, members_of
 from sprawl.server.data_directory import prepare, prepare_all, read_secret
 from sprawl.server.supervisor import NODE
 

@@ -13,8 +13,8 @@ from typing import Final
 
 from sprawl.admin.session import connected
 from sprawl.admin.target import Target
+from sprawl.base.runtime.pauses import set_within
 from sprawl.intelligence.forecast.trees import TreesUnavailableError, load_library
-from sprawl.runtime.pauses import set_within
 from sprawl.server.demo.nodes import FIRST_NODES, DemoNodes
 from sprawl.server.demo.shop import Shop
 from sprawl.server.demo.story import SETTINGS, DemoError, DemoStory, Narrator

@@ -12,12 +12,12 @@ from itertools import count
 from typing import Final
 from zlib import crc32
 
-from sprawl.operations.cluster_queries import ClusterQueries
-from sprawl.operations.errors import ClusterRefusedError
-from sprawl.operations.offsets import Partition
-from sprawl.operations.record_lines import RecordLine
-from sprawl.operations.record_reading import Reader
-from sprawl.operations.record_writing import Writer
+from sprawl.admin.operations.cluster_queries import ClusterQueries
+from sprawl.admin.operations.errors import ClusterRefusedError
+from sprawl.admin.operations.offsets import Partition
+from sprawl.admin.operations.records.record_lines import RecordLine
+from sprawl.admin.operations.records.record_reading import Reader
+from sprawl.admin.operations.records.record_writing import Writer
 from sprawl_protocol.compression import Codec
 
 TOPICS: Final = ("orders", "clicks")

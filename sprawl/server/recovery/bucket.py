@@ -1,7 +1,8 @@
 """Reads the bucket for `recover-quorum`, because the cluster may have gone on without the survivors.
 
 The recovery uses newer segments, journals and schemas of the topics that the survivors know. It cannot use newer
-metadata. That is an obstacle, which the operator may accept: the objects then stay (`tiers/former_objects.py`).
+metadata. That is an obstacle, which the operator may accept: the objects then stay
+(`broker/tiers/bucket/former_objects.py`).
 """
 
 from __future__ import annotations
@@ -12,27 +13,36 @@ from functools import partial
 from typing import Final
 from uuid import UUID
 
-from sprawl.contract.diagnosis import some_names
-from sprawl.metadata.cluster_state import STATE_TOPICS, AfterRestore
-from sprawl.metadata.deleted_topics import find_kept
-from sprawl.metadata.image import MetadataImage, TopicIdPartition
-from sprawl.metadata.own_settings import topic_settings
-from sprawl.metadata.recoveries import LEADER_EPOCHS_SKIPPED, recoveries_of
-from sprawl.objects.errors import NotFound
-from sprawl.objects.probe import Marker, read_marker, refuse_other_cluster
-from sprawl.objects.store import ObjectStore
-from sprawl.runtime import Runtime
-from sprawl.tiers.backup import CLUSTER, NODE, TIER, BackedPartition, BackedSegment, ClusterBody, TierBody, section_key
-from sprawl.tiers.backup_pages import compare_page, list_backed
-from sprawl.tiers.backup_reading import Backup, read_backup
-from sprawl.tiers.backups import cluster_body
-from sprawl.tiers.catalog import Catalog, SegmentState
-from sprawl.tiers.catalog_repair import better_chain, chain_of, chain_records, journal_records
-from sprawl.tiers.former_objects import former_backup
-from sprawl.tiers.records import TierRecord
-from sprawl.tiers.restorable import Restorable, read_restorable
-from sprawl.tiers.restore_adoption import inherit, uncover_journals
-from sprawl.tiers.segments import LOG, MANIFEST, TierSegment, object_name, page_name
+from sprawl.base.contract.diagnosis import some_names
+from sprawl.base.objects.errors import NotFound
+from sprawl.base.objects.probe import Marker, read_marker, refuse_other_cluster
+from sprawl.base.objects.store import ObjectStore
+from sprawl.base.runtime import Runtime
+from sprawl.broker.tiers.backup.backup import (
+    CLUSTER,
+    NODE,
+    TIER,
+    BackedPartition,
+    BackedSegment,
+    ClusterBody,
+    TierBody,
+    section_key,
+)
+from sprawl.broker.tiers.backup.backup_pages import compare_page, list_backed
+from sprawl.broker.tiers.backup.backup_reading import Backup, read_backup
+from sprawl.broker.tiers.bucket.former_objects import former_backup
+from sprawl.broker.tiers.catalog.catalog import Catalog, SegmentState
+from sprawl.broker.tiers.catalog.records import TierRecord
+from sprawl.broker.tiers.catalog.segments import LOG, MANIFEST, TierSegment, object_name, page_name
+from sprawl.broker.tiers.restore.catalog_repair import better_chain, chain_of, chain_records, journal_records
+from sprawl.broker.tiers.restore.restorable import Restorable, read_restorable
+from sprawl.broker.tiers.restore.restore_adoption import inherit, uncover_journals
+from sprawl.broker.tiers.upload.backups import cluster_body
+from sprawl.cluster.metadata.cluster_state import STATE_TOPICS, AfterRestore
+from sprawl.cluster.metadata.deleted_topics import find_kept
+from sprawl.cluster.metadata.image import MetadataImage, TopicIdPartition
+from sprawl.cluster.metadata.own_settings import topic_settings
+from sprawl.cluster.metadata.recoveries import LEADER_EPOCHS_SKIPPED, recoveries_of
 
 _NOT_IN_BUCKET: Final = {name for name, item in STATE_TOPICS.items() if item.after_restore is not AfterRestore.RESTORED}
 

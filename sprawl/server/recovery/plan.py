@@ -1,6 +1,6 @@
 """Makes the stopped nodes of one machine the cluster, after the loss of a majority of the voters.
 
-In: their data directories, and the bucket. Out: a plan (`controller/survivors.py` and `logs.py` decide), and
+In: their data directories, and the bucket. Out: a plan (`cluster/controller/survivors.py` and `logs.py` decide), and
 on request changed logs and a new metadata snapshot.
 
 The node with the newest metadata becomes the only voter, and adds the others once they run. Its snapshot is the one
@@ -15,36 +15,41 @@ from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Final
 
-from sprawl.contract.diagnosis import some_names
-from sprawl.controller.survivors import (
+from sprawl.base.contract.diagnosis import some_names
+from sprawl.base.objects.errors import StoreError
+from sprawl.base.objects.store import ObjectStore
+from sprawl.base.objects.urls import BadUrl
+from sprawl.base.runtime import Runtime
+from sprawl.broker.tiers.backup.backup import BadBackup
+from sprawl.broker.tiers.catalog.manifest import BadSegment
+from sprawl.cluster.controller.survivors import (
     PartitionFate,
     SurvivingPartition,
     Survivors,
     partitions_crc32c,
     recovered_image,
 )
-from sprawl.metadata.addresses import peer_address
-from sprawl.metadata.delta import apply
-from sprawl.metadata.image import (
+from sprawl.cluster.metadata.addresses import peer_address
+from sprawl.cluster.metadata.delta import apply
+from sprawl.cluster.metadata.image import (
     TIER_TOPIC,
     MetadataImage,
     TopicIdPartition,
 )
-from sprawl.metadata.kept_settings import InheritedDefaults, cluster_defaults, defaults_by_broker
-from sprawl.metadata.recoveries import ClusterRecovery, above_lost_producers, above_lost_schemas, new_recovery_id
-from sprawl.metadata.snapshots import Snapshot
-from sprawl.metadata.voters import Address, ReplicaKey, Voters
-from sprawl.objects.errors import StoreError
-from sprawl.objects.store import ObjectStore
-from sprawl.objects.urls import BadUrl
-from sprawl.runtime import Runtime
+from sprawl.cluster.metadata.kept_settings import InheritedDefaults, cluster_defaults, defaults_by_broker
+from sprawl.cluster.metadata.recoveries import (
+    ClusterRecovery,
+    above_lost_producers,
+    above_lost_schemas,
+    new_recovery_id,
+)
+from sprawl.cluster.metadata.snapshots import Snapshot
+from sprawl.cluster.metadata.voters import Address, ReplicaKey, Voters
 from sprawl.server.recovery.bucket import SurvivingBucket
 from sprawl.server.recovery.logs import RecoveredLogs
 from sprawl.server.recovery.stopped_nodes import RecoveryRefusedError, StoppedNode
-from sprawl.storage.damage_notes import lost_records, was_damage_found
-from sprawl.storage.directories import partition_directories
-from sprawl.tiers.backup import BadBackup
-from sprawl.tiers.manifest import BadSegment
+from sprawl.storage.files.damage_notes import lost_records, was_damage_found
+from sprawl.storage.files.directories import partition_directories
 from sprawl_protocol.identifiers import text_of
 
 _NO_URL: Final = "the bucket may have more than this machine, but its URL is unknown: add --set sprawl.tier.url=URL"

@@ -8,31 +8,31 @@ from dataclasses import dataclass, replace
 from typing import Final
 from uuid import UUID
 
-from sprawl.config.broker import BrokerConfig
-from sprawl.config.identity import LOCK_FILE, Identity, identity_in, open_kept_twice
-from sprawl.config.topics import Durability, TopicConfig
-from sprawl.controller.survivors import (
+from sprawl.base.config.broker import BrokerConfig
+from sprawl.base.config.identity import LOCK_FILE, Identity, identity_in, open_kept_twice
+from sprawl.base.config.topics import Durability, TopicConfig
+from sprawl.base.runtime import Runtime, SmallState
+from sprawl.cluster.controller.survivors import (
     image_before_failed_stop,
 )
-from sprawl.metadata.features import check_features
-from sprawl.metadata.image import (
+from sprawl.cluster.metadata.features import check_features
+from sprawl.cluster.metadata.image import (
     METADATA_TOPIC,
     METADATA_TOPIC_ID,
     MetadataImage,
     TopicIdPartition,
     TopicImage,
 )
-from sprawl.metadata.own_settings import topic_settings
-from sprawl.metadata.settings import ClusterSettings
-from sprawl.metadata.snapshots import MetadataSnapshotId, Snapshot, write_snapshot
-from sprawl.metadata.voters import NOBODY, QuorumState, ReplicaKey, Voters, keep, state_in
+from sprawl.cluster.metadata.own_settings import topic_settings
+from sprawl.cluster.metadata.settings import ClusterSettings
+from sprawl.cluster.metadata.snapshots import MetadataSnapshotId, Snapshot, write_snapshot
+from sprawl.cluster.metadata.voters import NOBODY, QuorumState, ReplicaKey, Voters, keep, state_in
+from sprawl.cluster.raft.history import MetadataHistory
+from sprawl.cluster.raft.last_contact import last_contact_ms
+from sprawl.cluster.raft.metadata_log import DamagedMetadataError, MetadataLog, metadata_topic_config
 from sprawl.node.node import GIVEN_UP_KEY, RECOVERING_KEY, SETTINGS_KEY, power_failed
-from sprawl.raft.history import MetadataHistory
-from sprawl.raft.last_contact import last_contact_ms
-from sprawl.raft.metadata_log import DamagedMetadataError, MetadataLog, metadata_topic_config
-from sprawl.runtime import Runtime, SmallState
-from sprawl.storage.directory_stamps import forget_stamps
-from sprawl.storage.log import Log
+from sprawl.storage.files.directory_stamps import forget_stamps
+from sprawl.storage.log.log import Log
 from sprawl.storage.manager import LogManager, logs_to_restore
 from sprawl_protocol.identifiers import uuid_of
 

@@ -7,13 +7,13 @@ from typing import Any, cast
 
 import pytest
 
+from sprawl.admin.operations.errors import ClusterRefusedError
 from sprawl.admin.tui.listing import Tone
 from sprawl.admin.tui.view import ClusterAccess
 from sprawl.admin.tui.views.alerts import AlertsView
-from sprawl.contract.alerts import Alert
-from sprawl.operations.errors import ClusterRefusedError
+from sprawl.base.contract.alerts import Alert
 from sprawl_protocol.messages import DescribeClusterBroker, DescribeClusterResponse
-from tests.alerts.staged import alert_of
+from tests.node.alerts.staged import alert_of
 
 ALERT = alert_of("SprawlDiskFull")
 

@@ -11,7 +11,7 @@ from sprawl.admin.times import change, stood_still, summary
 from sprawl.admin.tui.view import ClusterAccess
 from sprawl.admin.tui.views.groups import RebalancesView
 from sprawl.admin.tui.views.partitions import SegmentsView
-from sprawl.contract.groups import Rebalance, RebalanceMember, RebalanceOutcome
+from sprawl.base.contract.groups import Rebalance, RebalanceMember, RebalanceOutcome
 
 NOW = 1_766_000_000_000
 MINUTE = 60_000

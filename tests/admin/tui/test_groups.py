@@ -7,16 +7,16 @@ from unittest.mock import AsyncMock
 
 import pytest
 
+from sprawl.admin.operations.groups.group_lags import Read, lags_of
+from sprawl.admin.operations.groups.groups import GroupMembers, GroupPosition, GroupProgress
 from sprawl.admin.tui.listing import Tone
 from sprawl.admin.tui.views import groups
-from sprawl.contract.cures import Cure, CuredPartition, CureOptions, CurePlan
-from sprawl.contract.diagnosis import Level
-from sprawl.contract.groups import LagRow
-from sprawl.contract.pauses import GroupPause, PauseOptions, PauseStatus
-from sprawl.contract.verdicts import GroupMemberChange, MemberChangeKind, VerdictKind
-from sprawl.operations.group_lags import Read, lags_of
-from sprawl.operations.groups import GroupMembers, GroupPosition, GroupProgress
-from tests.alerts.staged import verdict_of
+from sprawl.base.contract.cures import Cure, CuredPartition, CureOptions, CurePlan
+from sprawl.base.contract.diagnosis import Level
+from sprawl.base.contract.groups import LagRow
+from sprawl.base.contract.pauses import GroupPause, PauseOptions, PauseStatus
+from sprawl.base.contract.verdicts import GroupMemberChange, MemberChangeKind, VerdictKind
+from tests.node.alerts.staged import verdict_of
 
 
 async def test_the_worst_group_comes_first():

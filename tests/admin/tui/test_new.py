@@ -12,10 +12,10 @@ from textual.widgets import Input
 from sprawl.admin.client_settings import Profiles, save
 from sprawl.admin.commands.profile import profiles_file
 from sprawl.admin.tui.dialogs import Agree, Filled, Question
-from sprawl.schemas.settings import registry_settings
+from sprawl.base.schemas.settings import registry_settings
 from sprawl.testing import Cluster
 from tests.admin.tui.pilot import Hands, screens
-from tests.schemas.loopback_registry import loopback_registry
+from tests.base.schemas.loopback_registry import loopback_registry
 
 
 @pytest.fixture(scope="module")

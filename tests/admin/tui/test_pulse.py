@@ -6,10 +6,10 @@ from uuid import UUID
 
 import pytest
 
+from sprawl.admin.operations.layout import Placed
 from sprawl.admin.tui.listing import Row, Tone, header
 from sprawl.admin.tui.view import OneRowView
 from sprawl.admin.tui.views.pulse import health_note
-from sprawl.operations.layout import Placed
 from sprawl.testing import Cluster
 from sprawl_protocol.messages import DescribeClusterBroker
 from tests.admin.tui.pilot import screens

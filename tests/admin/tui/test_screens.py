@@ -8,12 +8,12 @@ import pytest
 from click.testing import CliRunner
 
 from sprawl.admin import cli
+from sprawl.admin.operations.errors import USAGE
+from sprawl.admin.operations.groups.seeking import seek
+from sprawl.admin.operations.records.record_lines import RecordLine
+from sprawl.admin.operations.records.record_writing import Writer
 from sprawl.admin.tui.command_line import NAMES, CommandLine, offered
 from sprawl.admin.tui.dialogs import Agree, Question
-from sprawl.operations.errors import USAGE
-from sprawl.operations.record_lines import RecordLine
-from sprawl.operations.record_writing import Writer
-from sprawl.operations.seeking import seek
 from sprawl.testing import Cluster
 from sprawl_protocol.compression import Codec
 from tests.admin.tui.pilot import Hands, screens

@@ -7,11 +7,11 @@ from typing import cast
 
 import pytest
 
+from sprawl.admin.operations.errors import ClusterRefusedError
 from sprawl.admin.session import Session
 from sprawl.admin.tui import survey
 from sprawl.admin.tui.survey import Kept
-from sprawl.operations.errors import ClusterRefusedError
-from tests.groups.fakes import on_virtual_time
+from tests.broker.groups.fakes import on_virtual_time
 
 FIRST, SECOND = cast("Session", object()), cast("Session", object())
 

@@ -12,11 +12,11 @@ from random import Random
 from typing import Final
 from uuid import UUID
 
-from sprawl.config.broker import BrokerConfig
-from sprawl.contract.pauses import GroupPause
-from sprawl.groups import records as group_records
-from sprawl.groups.consumer.members import CurrentAssignment, MemberDetails, MemberState, ResolvedRegex
-from sprawl.groups.consumer.records import (
+from sprawl.base.config.broker import BrokerConfig
+from sprawl.base.contract.pauses import GroupPause
+from sprawl.broker.groups import records as group_records
+from sprawl.broker.groups.consumer.members import CurrentAssignment, MemberDetails, MemberState, ResolvedRegex
+from sprawl.broker.groups.consumer.records import (
     CurrentRecord,
     GroupEpochRecord,
     MemberRecord,
@@ -24,24 +24,24 @@ from sprawl.groups.consumer.records import (
     TargetEpochRecord,
     TargetRecord,
 )
-from sprawl.groups.history import DelayPeak, GroupHistory, HistoryRecord, TopicHistory
-from sprawl.groups.offsets import CommittedOffset
-from sprawl.groups.records import GroupRecord, GroupsRecord, OffsetRecord, PauseRecord, StoredPause
-from sprawl.groups.requests import Instant, StoredGroup, StoredMember
-from sprawl.groups.settings import GroupSettings
-from sprawl.groups.shard import Shard
-from sprawl.groups.state_records import GroupEpoch, TargetEpoch
-from sprawl.groups.subscription import assigned_partitions, topics_of
-from sprawl.metadata.image import MetadataImage
-from sprawl.transactions import records as transaction_records
-from sprawl.transactions.metadata import (
+from sprawl.broker.groups.coordinator.shard import Shard
+from sprawl.broker.groups.history import DelayPeak, GroupHistory, HistoryRecord, TopicHistory
+from sprawl.broker.groups.offsets import CommittedOffset
+from sprawl.broker.groups.records import GroupRecord, GroupsRecord, OffsetRecord, PauseRecord, StoredPause
+from sprawl.broker.groups.requests import Instant, StoredGroup, StoredMember
+from sprawl.broker.groups.settings import GroupSettings
+from sprawl.broker.groups.state_records import GroupEpoch, TargetEpoch
+from sprawl.broker.groups.subscription import assigned_partitions, topics_of
+from sprawl.broker.transactions import records as transaction_records
+from sprawl.broker.transactions.metadata import (
     TransactionMetadata,
     TransactionPartition,
     TransactionProtocol,
     TransactionStatus,
 )
-from sprawl.transactions.records import TransactionRecord
-from sprawl.transactions.state_machine import TransactionStateMachine
+from sprawl.broker.transactions.records import TransactionRecord
+from sprawl.broker.transactions.state_machine import TransactionStateMachine
+from sprawl.cluster.metadata.image import MetadataImage
 from sprawl_protocol.errors import ProtocolError
 from sprawl_protocol.messages import (
     ConsumerProtocolAssignment,

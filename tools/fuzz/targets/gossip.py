@@ -6,12 +6,13 @@ from random import Random
 from typing import Final
 from uuid import UUID
 
-from sprawl.gossip import digest
-from sprawl.gossip.digest import Digest, HotPartition
-from sprawl.gossip.envelope import Envelope, PacketRefused
-from sprawl.gossip.lifeguard import SwimSettings
-from sprawl.gossip.members import GossipMember, Peer, Rumour, State, about
-from sprawl.gossip.packets import (
+from sprawl.base.security.cluster_secrets import ClusterSecrets
+from sprawl.cluster.gossip import digest
+from sprawl.cluster.gossip.digest import Digest, HotPartition
+from sprawl.cluster.gossip.envelope import Envelope, PacketRefused
+from sprawl.cluster.gossip.lifeguard import SwimSettings
+from sprawl.cluster.gossip.members import GossipMember, Peer, Rumour, State, about
+from sprawl.cluster.gossip.packets import (
     DigestNote,
     GossipMessage,
     GossipSnapshot,
@@ -21,8 +22,7 @@ from sprawl.gossip.packets import (
     encode,
     encode_snapshot,
 )
-from sprawl.gossip.swim import Swim
-from sprawl.security.cluster_secrets import ClusterSecrets
+from sprawl.cluster.gossip.swim import Swim
 from sprawl_protocol.errors import ProtocolError
 from tools.fuzz.verdicts import FuzzTarget
 

@@ -17,15 +17,15 @@ from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption,
 from cryptography.x509.oid import NameOID
 from joserfc.jwk import KeySet, OKPKey
 
-from sprawl.config.access import BearerRules
-from sprawl.security.bearer_tokens import InvalidToken, keys_in, token_in, verify
-from sprawl.security.certificate_principals import PrincipalRefused, subject_of
-from sprawl.security.cluster_secrets import ClusterSecrets
-from sprawl.security.key_stores import KeyStoreError, read_key_store, read_trust_store
-from sprawl.security.logins import LoginRefused, PlainExchange
-from sprawl.security.peers import PeerClientHandshake, PeerIdentity, PeerRefused, PeerServerHandshake
-from sprawl.security.scram import ScramMechanism, ScramServer, credential_of, salted_password, unknown_user
-from sprawl.wire.sasl import Credentials, Scram
+from sprawl.base.config.access import BearerRules
+from sprawl.base.security.bearer_tokens import InvalidToken, keys_in, token_in, verify
+from sprawl.base.security.certificate_principals import PrincipalRefused, subject_of
+from sprawl.base.security.cluster_secrets import ClusterSecrets
+from sprawl.base.security.key_stores import KeyStoreError, read_key_store, read_trust_store
+from sprawl.base.security.logins import LoginRefused, PlainExchange
+from sprawl.base.security.peers import PeerClientHandshake, PeerIdentity, PeerRefused, PeerServerHandshake
+from sprawl.base.security.scram import ScramMechanism, ScramServer, credential_of, salted_password, unknown_user
+from sprawl.base.wire.sasl import Credentials, Scram
 from tools.fuzz.targets.batches import NOW_MS, run
 from tools.fuzz.verdicts import FuzzTarget
 

@@ -8,7 +8,7 @@ from random import Random
 from typing import Any, Final, NoReturn
 from zlib import crc32
 
-from sprawl.wire.dispatch import Dispatcher, Hangup, RequestContext
+from sprawl.base.wire.dispatch import Dispatcher, Hangup, RequestContext
 from sprawl_protocol.asking import frame_request
 from sprawl_protocol.errors import ApiError, ErrorCode, ProtocolError
 from sprawl_protocol.framing import FrameReader, parse_request_header

@@ -6,9 +6,9 @@ from random import Random
 from typing import Final
 from uuid import UUID
 
-from sprawl.metadata.delta import DeltaError, apply
-from sprawl.metadata.image import ConfigKind, MetadataImage
-from sprawl.metadata.records import (
+from sprawl.cluster.metadata.delta import DeltaError, apply
+from sprawl.cluster.metadata.image import ConfigKind, MetadataImage
+from sprawl.cluster.metadata.records import (
     RECORDS,
     AccessControlEntryRecord,
     BrokerEndpoint,
@@ -29,7 +29,7 @@ from sprawl.metadata.records import (
     data_batch,
     read_batches,
 )
-from sprawl.metadata.snapshots import MetadataSnapshotId, Snapshot, read_snapshot, write_snapshot
+from sprawl.cluster.metadata.snapshots import MetadataSnapshotId, Snapshot, read_snapshot, write_snapshot
 from sprawl_protocol.messages import LeaderChangeMessage, VotersRecord
 from tools.arbitrary_messages import message
 from tools.fuzz.targets.batches import NOW_MS, with_checksums

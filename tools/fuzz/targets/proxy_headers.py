@@ -7,7 +7,7 @@ from ipaddress import ip_address
 from random import Random
 from typing import Final
 
-from sprawl.wire.proxy_protocol import MAX_HEADER_BYTES, V2_SIGNATURE, parse_proxy_header
+from sprawl.base.wire.proxy_protocol import MAX_HEADER_BYTES, V2_SIGNATURE, parse_proxy_header
 from sprawl_protocol.errors import ProtocolError
 from tools.fuzz.verdicts import FuzzTarget
 

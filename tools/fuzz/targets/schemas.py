@@ -6,13 +6,13 @@ import json
 from random import Random
 from typing import Any, Final
 
-from sprawl.registry.formats import parse_schema
-from sprawl.schemas.avro import AvroCodec
-from sprawl.schemas.errors import SchemaError
-from sprawl.schemas.framing import Framed
-from sprawl.schemas.json_schema_patterns import pattern_matcher
-from sprawl.schemas.protobuf import ProtobufCodec
-from sprawl.schemas.record_filter import FilterError, RecordFilter
+from sprawl.base.schemas.avro import AvroCodec
+from sprawl.base.schemas.errors import SchemaError
+from sprawl.base.schemas.framing import Framed
+from sprawl.base.schemas.json_schema_patterns import pattern_matcher
+from sprawl.base.schemas.protobuf import ProtobufCodec
+from sprawl.base.schemas.record_filter import FilterError, RecordFilter
+from sprawl.broker.registry.formats import parse_schema
 from tools.fuzz.verdicts import FuzzTarget
 
 _TREE: Final = {

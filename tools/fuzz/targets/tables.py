@@ -6,11 +6,11 @@ import json
 from random import Random
 from typing import Any, Final
 
-from sprawl.schemas.errors import SchemaError
-from sprawl.tables.conversion import KnownSchema, TableMode
-from sprawl.tables.record_columns import RecordColumns
-from sprawl.tables.table_columns import NEW_TABLE
-from sprawl.tables.values import FEW_VALUES, ValueColumns
+from sprawl.base.schemas.errors import SchemaError
+from sprawl.features.tables.conversion import KnownSchema, TableMode
+from sprawl.features.tables.converter.record_columns import RecordColumns
+from sprawl.features.tables.converter.values import FEW_VALUES, ValueColumns
+from sprawl.features.tables.table_columns import NEW_TABLE
 from tools.fuzz.verdicts import FuzzTarget
 
 _USUAL: Final = b'{"id":1,"name":"Ada","amount":1.5,"on":true,"tags":["a"],"who":{"age":3},"none":null}'

@@ -19,11 +19,11 @@ from opentelemetry.proto.metrics.v1.metrics_pb2 import (
 )
 from opentelemetry.proto.resource.v1.resource_pb2 import Resource
 
-from sprawl.client_metrics.otlp import read_metrics
-from sprawl.client_metrics.service import ClientPush
-from sprawl.collectors.client_metrics import ClientMetrics, count_left_out
-from sprawl.config.telemetry import CLIENT_ATTRIBUTES
-from sprawl.reporting.metrics import Registry
+from sprawl.base.config.telemetry import CLIENT_ATTRIBUTES
+from sprawl.base.reporting.metrics import Registry
+from sprawl.broker.client_metrics.otlp import read_metrics
+from sprawl.broker.client_metrics.service import ClientPush
+from sprawl.node.collectors.client_metrics import ClientMetrics, count_left_out
 from sprawl_protocol.errors import ProtocolError
 from tools.fuzz.verdicts import FuzzTarget
 

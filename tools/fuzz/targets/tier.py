@@ -11,16 +11,12 @@ from uuid import UUID
 
 from crc32c import crc32c
 
-from sprawl.diskless.objects import BadJournalObject, JournalHeader, JournalPart
-from sprawl.events.event_log import event_in
-from sprawl.intelligence.load import report
-from sprawl.intelligence.load.meter import Carried
-from sprawl.objects.errors import StoreError
-from sprawl.objects.probe import Marker
-from sprawl.operations.events import parsed_event
-from sprawl.storage.producers import ProducerStates
-from sprawl.storage.transactions import TransactionIndexEntry
-from sprawl.tiers.backup import (
+from sprawl.admin.operations.cluster.events import parsed_event
+from sprawl.base.objects.errors import StoreError
+from sprawl.base.objects.probe import Marker
+from sprawl.broker.diskless.objects import BadJournalObject, JournalHeader, JournalPart
+from sprawl.broker.events.event_log import event_in
+from sprawl.broker.tiers.backup.backup import (
     BackedPartition,
     BackedSegment,
     BackedTopic,
@@ -33,13 +29,17 @@ from sprawl.tiers.backup import (
     Section,
     TierBody,
 )
-from sprawl.tiers.backup_reading import body_of
-from sprawl.tiers.catalog import Catalog, Entry, SegmentState
-from sprawl.tiers.catalogs import Catalogs
-from sprawl.tiers.manifest import BadSegment, Chunk, Manifest, Origin
-from sprawl.tiers.records import RecordKind, TierRecord
-from sprawl.tiers.segments import TierSegment
-from sprawl.tiers.snapshot import CatalogPart, SnapshotPart, join
+from sprawl.broker.tiers.backup.backup_reading import body_of
+from sprawl.broker.tiers.catalog.catalog import Catalog, Entry, SegmentState
+from sprawl.broker.tiers.catalog.catalogs import Catalogs
+from sprawl.broker.tiers.catalog.manifest import BadSegment, Chunk, Manifest, Origin
+from sprawl.broker.tiers.catalog.records import RecordKind, TierRecord
+from sprawl.broker.tiers.catalog.segments import TierSegment
+from sprawl.broker.tiers.catalog.snapshot import CatalogPart, SnapshotPart, join
+from sprawl.intelligence.load import report
+from sprawl.intelligence.load.meter import Carried
+from sprawl.storage.files.producers import ProducerStates
+from sprawl.storage.files.transactions import TransactionIndexEntry
 from sprawl_protocol.records import Record, build_batch, read_header, stamp
 from sprawl_protocol.transaction_markers import TransactionMarker, build_marker
 from tools.fuzz.targets.batches import NOW_MS

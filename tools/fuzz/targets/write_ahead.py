@@ -5,7 +5,7 @@ from __future__ import annotations
 from random import Random
 from typing import Final
 
-from sprawl.storage.write_ahead_frames import LapName, LoggedBatches, Synced, pack_frame, read_laps
+from sprawl.storage.wal.write_ahead_frames import LapName, LoggedBatches, Synced, pack_frame, read_laps
 from tools.fuzz.verdicts import FuzzTarget
 
 _LAP: Final = LapName(1, b"saltsalt", 0)

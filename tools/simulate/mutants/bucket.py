@@ -17,21 +17,21 @@ MUTANTS: Final = (
     _bug(
         "restore-forgets-defaults",
         "forget_retention",
-        "sprawl.tiers.restore_directory:restored_settings",
+        "sprawl.broker.tiers.restore.restore_directory:restored_settings",
         "records += defaults.records",
         "pass",
     ),
     _bug(
         "bucket-gets-no-stamps",
         "revert_single_node",
-        "sprawl.tiers.fence:BucketFence._compare_stamp",
+        "sprawl.broker.tiers.bucket.fence:BucketFence._compare_stamp",
         "stamps.newest not in (None, known)",
         "known is None",
     ),
     _bug(
         "peers-keep-no-stamps",
         "revert_voter",
-        "sprawl.storage.directory_stamps:DirectoryStamps.advance",
+        "sprawl.storage.files.directory_stamps:DirectoryStamps.advance",
         "dict(self.witnessed)",
         "{}",
         tiered=False,
@@ -39,7 +39,7 @@ MUTANTS: Final = (
     _bug(
         "clone-seeks-no-original",
         "start_clone",
-        "sprawl.node.stamps_feature:refuse_running_original",
+        "sprawl.node.wiring.stamps_feature:refuse_running_original",
         "stamps.running_at is None",
         "True",
         tiered=False,
@@ -47,14 +47,14 @@ MUTANTS: Final = (
     _bug(
         "restore-needs-the-marker",
         "expire_marker",
-        "sprawl.tiers.backup_reading:owner_of",
+        "sprawl.broker.tiers.backup.backup_reading:owner_of",
         "await newest_backed_cluster(store)",
         "''",
     ),
     _bug(
         "any-node-may-join",
         "join_without_tier",
-        "sprawl.node.tiers_feature:TiersFeature.check_may_join",
+        "sprawl.node.wiring.tiers_feature:TiersFeature.check_may_join",
         "not others or not tiered",
         "True",
     ),
@@ -63,11 +63,15 @@ MUTANTS: Final = (
     _bug(
         "first-upload-sets-the-moment",
         "lose_first_upload",
-        "sprawl.tiers.restore_moment:find_moment",
+        "sprawl.broker.tiers.restore.restore_moment:find_moment",
         "topics_without_backup(plan)",
         "backup.left_out",
     ),
     _bug(
-        "segments-skip-the-trash", "delete_by_a_bug", "sprawl.tiers.trash:SegmentTrash.discard", "note is None", "True"
+        "segments-skip-the-trash",
+        "delete_by_a_bug",
+        "sprawl.broker.tiers.bucket.trash:SegmentTrash.discard",
+        "note is None",
+        "True",
     ),
 )

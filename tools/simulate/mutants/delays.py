@@ -9,7 +9,7 @@ from tools.simulate.mutants.worlds import FAILOVERS, OF_COORDINATORS, SMALL
 from tools.simulate.planting import Mutant
 
 _DELAYS: Final = {**SMALL, "workloads": ("records", "delays")}
-_COPIER: Final = "sprawl.delays.copy_producer:CopyProducer"
+_COPIER: Final = "sprawl.features.delays.copy_producer:CopyProducer"
 _SLOW_COPIER: Final = Mutant(
     "",
     f"{_COPIER}.commit",
@@ -23,7 +23,7 @@ _SLOW_COPIER: Final = Mutant(
 MUTANTS: Final = (
     Mutant(
         "delayed-record-skipped-because-it-is-overdue",
-        "sprawl.delays.copy_plan:CopyPlan.learn",
+        "sprawl.features.delays.copy_plan:CopyPlan.learn",
         "elif record.offset >= progress.read:",
         "elif record.offset < 0:",
         world=_DELAYS,

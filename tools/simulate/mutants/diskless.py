@@ -11,21 +11,21 @@ from tools.simulate.planting import Mutant
 _DISKLESS: Final = {**SMALL, "partitions": 3, "diskless": True}
 _TAKEOVERS: Final = {**FAILOVERS, "workloads": ("records",), "diskless": True}
 _OF_MOVES: Final = (FaultKind.MOVES, FaultKind.KILL)
-_SHORT_JOURNALS: Final = Mutant("", "sprawl.diskless.writer:JournalWriter._keep", ">= _TOGETHER", ">= 2")
+_SHORT_JOURNALS: Final = Mutant("", "sprawl.broker.diskless.writer:JournalWriter._keep", ">= _TOGETHER", ">= 2")
 """A node deletes its objects in small groups, and so more often."""
 _SLOW_SEALERS: Final = Mutant(
     "",
-    "sprawl.diskless.tails:seal",
+    "sprawl.broker.diskless.tails:seal",
     "number = await _probable_end(",
     "await asyncio.sleep(6); number = await _probable_end(",
     also=Mutant(
         "",
-        "sprawl.diskless.partitions:DisklessPartitions._will_leave",
+        "sprawl.broker.diskless.partitions:DisklessPartitions._will_leave",
         "return owner is not None and",
         "return False and",
         also=Mutant(
             "",
-            "sprawl.diskless.partitions:DisklessPartitions._leave",
+            "sprawl.broker.diskless.partitions:DisklessPartitions._leave",
             "until = await writer.settled()",
             "return; until = 0",
             also=_SHORT_JOURNALS,
@@ -35,22 +35,28 @@ _SLOW_SEALERS: Final = Mutant(
 """New leaders seal the journals of nodes that are alive, and take long for it. This is no bug."""
 _OFTEN_SWEPT: Final = Mutant(
     "",
-    "sprawl.diskless.partitions:DisklessPartitions.sweep",
+    "sprawl.broker.diskless.partitions:DisklessPartitions.sweep",
     "await sleep(self._sweep_seconds)",
     "await asyncio.sleep(1)",
     also=Mutant(
-        "", "sprawl.diskless.tails:sweep", "now_ms - found.newest_ms < grace_ms", "now_ms - found.newest_ms < 1000"
+        "",
+        "sprawl.broker.diskless.tails:sweep",
+        "now_ms - found.newest_ms < grace_ms",
+        "now_ms - found.newest_ms < 1000",
     ),
 )
 _LATE_CATALOGS: Final = Mutant(
-    "", "sprawl.tiers.topic:TierTopic._follow", "await client.find()", "await sleep(1); await client.find()"
+    "",
+    "sprawl.broker.tiers.catalog.topic:TierTopic._follow",
+    "await client.find()",
+    "await sleep(1); await client.find()",
 )
 _OF_JOURNALS: Final = (FaultKind.KILL, FaultKind.PAUSE, FaultKind.ELECT, FaultKind.STORE_BAD, FaultKind.ISOLATION)
 
 MUTANTS: Final = (
     Mutant(
         "answer-before-the-object-is-stored",
-        "sprawl.diskless.writer:JournalWriter._acknowledge",
+        "sprawl.broker.diskless.writer:JournalWriter._acknowledge",
         "if not await asyncio.shield(putting):",
         "if False:",
         kinds=(FaultKind.PAUSE,),
@@ -58,15 +64,15 @@ MUTANTS: Final = (
     ),
     Mutant(
         "takeover-without-a-seal",
-        "sprawl.diskless.partitions:DisklessPartitions._sealed",
+        "sprawl.broker.diskless.partitions:DisklessPartitions._sealed",
         "seal(self._store, journal)",
-        "__import__('sprawl.diskless.tails', fromlist=['x'])._probable_end(self._store, journal, 0, 0)",
+        "__import__('sprawl.broker.diskless.tails', fromlist=['x'])._probable_end(self._store, journal, 0, 0)",
         kinds=(FaultKind.PAUSE,),
         world=_TAKEOVERS,
     ),
     Mutant(
         "seal-in-the-own-journal",
-        "sprawl.diskless.partitions:DisklessPartitions._sealed",
+        "sprawl.broker.diskless.partitions:DisklessPartitions._sealed",
         "seal(self._store, journal)",
         "seal(self._store, self.writer.journal)",
         kinds=_OF_JOURNALS,
@@ -74,7 +80,7 @@ MUTANTS: Final = (
     ),
     Mutant(
         "records-taken-before-the-tail-is-stored",
-        "sprawl.diskless.tail_copy:TailCopy.finish",
+        "sprawl.broker.diskless.tail_copy:TailCopy.finish",
         "await self._replica.until_durable()\n    if",
         "pass\n    if",
         kinds=_OF_JOURNALS,
@@ -82,7 +88,7 @@ MUTANTS: Final = (
     ),
     Mutant(
         "journal-object-deleted-before-its-segment-is-finished",
-        "sprawl.tiers.journal_catalog:JournalCatalog.needs",
+        "sprawl.broker.tiers.journal_catalog:JournalCatalog.needs",
         "return tail.section == section and",
         "return False and",
         kinds=(FaultKind.PAUSE,),
@@ -90,7 +96,7 @@ MUTANTS: Final = (
     ),
     Mutant(
         "producers-of-the-tail-forgotten",
-        "sprawl.diskless.tail_copy:TailCopy.finish",
+        "sprawl.broker.diskless.tail_copy:TailCopy.finish",
         "log = self._replica.log",
         "log = self._replica.log; log.producers.clear()",
         kinds=(FaultKind.ISOLATION,),
@@ -98,7 +104,7 @@ MUTANTS: Final = (
     ),
     Mutant(
         "tail-not-copied",
-        "sprawl.diskless.partitions:DisklessPartitions._lead",
+        "sprawl.broker.diskless.partitions:DisklessPartitions._lead",
         "if standing.section:",
         "if False:",
         kinds=_OF_JOURNALS,
@@ -106,7 +112,7 @@ MUTANTS: Final = (
     ),
     Mutant(
         "answers-before-those-of-earlier-objects",
-        "sprawl.diskless.writer:JournalWriter._store_object",
+        "sprawl.broker.diskless.writer:JournalWriter._store_object",
         "self.latency = clock.monotonic() - began",
         "[each.log.flusher.stored(part.end_offset) for part, each in zip(wanted.header.parts, wanted.sections)]",
         kinds=(FaultKind.STORE_BAD,),
@@ -114,7 +120,7 @@ MUTANTS: Final = (
     ),
     Mutant(
         "object-put-again-under-the-next-number",
-        "sprawl.diskless.writer:JournalWriter._put_soon",
+        "sprawl.broker.diskless.writer:JournalWriter._put_soon",
         "self._store.put(key,",
         "self._store.put(key_of(self.journal, wanted.header.number + len(puts)),",
         kinds=_OF_JOURNALS,
@@ -122,7 +128,7 @@ MUTANTS: Final = (
     ),
     Mutant(
         "any-object-taken-for-the-own",
-        "sprawl.diskless.writer:JournalWriter._store_object",
+        "sprawl.broker.diskless.writer:JournalWriter._store_object",
         "own = await self._is_own(key, wanted)",
         "own = True",
         kinds=(FaultKind.PAUSE,),
@@ -130,7 +136,7 @@ MUTANTS: Final = (
     ),
     Mutant(
         "own-object-taken-for-a-seal",
-        "sprawl.diskless.writer:JournalWriter._store_object",
+        "sprawl.broker.diskless.writer:JournalWriter._store_object",
         "own = await self._is_own(key, wanted)",
         "own = False",
         kinds=_OF_JOURNALS,
@@ -138,19 +144,22 @@ MUTANTS: Final = (
     ),
     Mutant(
         "takeover-by-an-outdated-catalog",
-        "sprawl.tiers.journal_catalog:JournalCatalog.claim",
+        "sprawl.broker.tiers.journal_catalog:JournalCatalog.claim",
         "await self._write(key, leader_epoch, RecordKind.CLAIM)",
         "pass",
         kinds=(FaultKind.MOVES,),
         world={**_TAKEOVERS, "rhythm": (0.5, 0.7), "partitions": 1},
         also=Mutant(
-            "", "sprawl.tiers.catalog:Catalog._journal", "if record.replaces != self.tail.section:", "if False:"
+            "",
+            "sprawl.broker.tiers.catalog.catalog:Catalog._journal",
+            "if record.replaces != self.tail.section:",
+            "if False:",
         ),
         beside=_LATE_CATALOGS,
     ),
     Mutant(
         "clients-served-before-the-section-is-named",
-        "sprawl.diskless.partitions:DisklessPartitions._lead",
+        "sprawl.broker.diskless.partitions:DisklessPartitions._lead",
         "await self._catalog.name_section(key, epoch, section.name, standing.section)",
         "asyncio.get_running_loop().call_later(3, self._spawn, "
         "self._catalog.name_section(key, epoch, section.name, standing.section), 'name')",
@@ -159,7 +168,7 @@ MUTANTS: Final = (
     ),
     Mutant(
         "start-not-read-after-a-seal",
-        "sprawl.diskless.tails:seal",
+        "sprawl.broker.diskless.tails:seal",
         "if await first_number(store, journal) <= number:",
         "if True:",
         kinds=(FaultKind.MOVES,),
@@ -171,11 +180,11 @@ MUTANTS: Final = (
             "settings": {"sprawl.tier.delete.grace.ms": "4000"},
         },
         beside=_SLOW_SEALERS,
-        also=Mutant("", "sprawl.diskless.tails:_refuse_loss", "if last > end and", "if False and"),
+        also=Mutant("", "sprawl.broker.diskless.tails:_refuse_loss", "if last > end and", "if False and"),
     ),
     Mutant(
         "journal-objects-deleted-before-start-is-raised",
-        "sprawl.diskless.writer:JournalWriter.trim",
+        "sprawl.broker.diskless.writer:JournalWriter.trim",
         "await raise_start(self._store, self.journal, gone[-1].end)",
         "pass",
         kinds=(FaultKind.PAUSE,),
@@ -184,7 +193,7 @@ MUTANTS: Final = (
     ),
     Mutant(
         "seal-deleted-with-its-journal",
-        "sprawl.diskless.tails:_sweep_journal",
+        "sprawl.broker.diskless.tails:_sweep_journal",
         "rest = [key for key in rest if key != key_of(journal, end)]",
         "pass",
         kinds=(FaultKind.PAUSE,),
@@ -193,7 +202,7 @@ MUTANTS: Final = (
     ),
     Mutant(
         "deleted-records-come-back",
-        "sprawl.diskless.tail_copy:TailCopy.finish",
+        "sprawl.broker.diskless.tail_copy:TailCopy.finish",
         "if self._standing.log_start > log.log_start_offset:",
         "if False:",
         kinds=_OF_MOVES,
@@ -201,7 +210,7 @@ MUTANTS: Final = (
     ),
     Mutant(
         "restore-without-segments-that-are-newer-than-the-backup",
-        "sprawl.tiers.restorable:read_restorable",
+        "sprawl.broker.tiers.restore.restorable:read_restorable",
         "find_later_segments(store, backup, segments)",
         "find_later_segments(store, backup, {})",
         story="restore",

@@ -7,7 +7,7 @@ from typing import Final
 from tools.simulate.mutants.worlds import OF_LEADERS
 from tools.simulate.planting import Mutant
 
-_STEPS: Final = "sprawl.erasure.cluster_search:search_steps"
+_STEPS: Final = "sprawl.features.erasure.cluster_search:search_steps"
 _WORLD: Final = {"workloads": ("erasure",), "nodes": 3, "diskless": False, "layout": None, "pause": 0.5}
 
 
@@ -21,7 +21,7 @@ MUTANTS: Final = (
     _bug("check-leaves-the-write-ahead-log", _STEPS, "dict.fromkeys(nodes, numbers)", "{}", tiered=False),
     _bug(
         "check-takes-silence-for-clean",
-        "sprawl.erasure.cluster_search:ClusterKeySearch._ask",
+        "sprawl.features.erasure.cluster_search:ClusterKeySearch._ask",
         'self._result.unsearched.append(f"node',
         'str(f"node',
         tiered=False,

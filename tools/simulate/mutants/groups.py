@@ -8,7 +8,7 @@ from tools.simulate.faults import FaultKind, SimulatedFault
 from tools.simulate.mutants.worlds import FAILOVERS, NEVER_DESERTED, OF_COORDINATORS, SMALL
 from tools.simulate.planting import Mutant
 
-_PROOF: Final = "sprawl.partitions.leader_proof:LeaderProof"
+_PROOF: Final = "sprawl.broker.partitions.leader_proof:LeaderProof"
 _TASKS: Final = {**SMALL, "workloads": ("records", "streams"), "partitions": 4}
 _SHARES: Final = {**SMALL, "workloads": ("records", "share-group"), "partitions": 2}
 _LONG_SPLIT: Final = SimulatedFault(8.0, 25.0, FaultKind.SPLIT, 1)
@@ -17,7 +17,7 @@ _LONG_SPLIT: Final = SimulatedFault(8.0, 25.0, FaultKind.SPLIT, 1)
 MUTANTS: Final = (
     Mutant(
         "late-commit-undoes-a-move",
-        "sprawl.groups.pauses:check_late_commit",
+        "sprawl.broker.groups.coordinator.pauses:check_late_commit",
         "not stored.has_moved",
         "True",
         world={"workloads": ()},
@@ -25,7 +25,7 @@ MUTANTS: Final = (
     ),
     Mutant(
         "failover-forgets-a-pause",
-        "sprawl.groups.shard:Shard.replay",
+        "sprawl.broker.groups.coordinator.shard:Shard.replay",
         "self.apply_pause(record)",
         "pass",
         world={"workloads": (), "twists": {"failover in a pause": True}},
@@ -33,7 +33,7 @@ MUTANTS: Final = (
     ),
     Mutant(
         "resumed-group-skips-to-latest",
-        "sprawl.groups.start_offsets:GroupStartOffsets.needs_hold",
+        "sprawl.broker.groups.coordinator.start_offsets:GroupStartOffsets.needs_hold",
         "self._group is not None",
         "False",
         world={"workloads": ()},
@@ -41,7 +41,7 @@ MUTANTS: Final = (
     ),
     Mutant(
         "abandoned-pause-never-ends",
-        "sprawl.groups.pause_shell:GroupPauseShell._end_state_if_due",
+        "sprawl.broker.groups.coordinator.pause_shell:GroupPauseShell._end_state_if_due",
         "now_ms >= stored.pause.until",
         "False",
         world={"workloads": ()},
@@ -49,18 +49,21 @@ MUTANTS: Final = (
     ),
     Mutant(
         "offset-commit-before-replication",
-        "sprawl.coordinators.journal:CoordinatorJournal._write_next",
+        "sprawl.broker.coordinators.journal:CoordinatorJournal._write_next",
         "await append.commit.wait()",
         "pass",
         also=Mutant(
-            "", "sprawl.coordinators.journal:CoordinatorJournal._append_at_once", "if commit.settled and", "if True or"
+            "",
+            "sprawl.broker.coordinators.journal:CoordinatorJournal._append_at_once",
+            "if commit.settled and",
+            "if True or",
         ),
         kinds=(FaultKind.SPLIT,),
         world={**FAILOVERS, "workloads": ("stale-answers",)},
     ),
     Mutant(
         "offsets-read-before-they-are-all-known",
-        "sprawl.internal_topics.keyed_log:KeyedLog.established",
+        "sprawl.broker.internal_topics.keyed_log:KeyedLog.established",
         "await source.until_established()",
         "pass",
         kinds=(FaultKind.KILL,),
@@ -68,14 +71,14 @@ MUTANTS: Final = (
     ),
     Mutant(
         "task-given-before-it-is-given-up",
-        "sprawl.groups.streams.state:StreamsGroupState.may_run",
+        "sprawl.broker.groups.streams.state:StreamsGroupState.may_run",
         "return not running and self.may_copy(task, member_id)",
         "return True",
         world={**_TASKS, "faults": (), "pause": 0.5},
     ),
     Mutant(
         "share-state-not-stored",
-        "sprawl.share.led_share_partition:LedSharePartition._write",
+        "sprawl.broker.share.led_share_partition:LedSharePartition._write",
         "await self._states.write(self.key, self._state_epoch, update)",
         "pass",
         kinds=OF_COORDINATORS,

@@ -7,11 +7,14 @@ from typing import Final
 from tools.simulate.mutants.worlds import NEVER_DESERTED
 from tools.simulate.planting import Mutant
 
-_FETCHER: Final = "sprawl.links.fetcher:MirrorFetcher"
-_FORWARDER: Final = "sprawl.links.writes.forwarder:WriteForwarder"
-_ANSWER_CONFIRMED: Final = "sprawl.links.writes.mirror_writes:MirrorWrites.answer_confirmed"
+_FETCHER: Final = "sprawl.features.links.fetcher:MirrorFetcher"
+_FORWARDER: Final = "sprawl.features.links.writes.forwarder:WriteForwarder"
+_ANSWER_CONFIRMED: Final = "sprawl.features.links.writes.mirror_writes:MirrorWrites.answer_confirmed"
 _UNCHECKED_END: Final = Mutant(
-    "", "sprawl.links.homes.promoting_leader:PromotingLeader._check_end", "if broker is not None and", "if 1 or"
+    "",
+    "sprawl.features.links.homes.promoting_leader:PromotingLeader._check_end",
+    "if broker is not None and",
+    "if 1 or",
 )
 """Removes the second guard against records that only the source has."""
 _LOSES_RECORDS: Final = {"unclean": True, "low_epochs": False, "workloads": ()}
@@ -21,7 +24,7 @@ _AMBUSHED: Final = {**_MOVES, "seconds": 0, "partitions": 1, "latency": 0.003, "
 MUTANTS: Final = (
     Mutant(
         "epoch-not-raised",
-        "sprawl.links.follower:LinkFollower._locate_some",
+        "sprawl.features.links.follower:LinkFollower._locate_some",
         "> self.mirrors[key].partition.leader_epoch",
         "> 2**31",
         story="link",
@@ -45,7 +48,7 @@ MUTANTS: Final = (
     ),
     Mutant(
         "offsets-copied-without-a-limit",
-        "sprawl.links.group_offsets:offsets_to_copy",
+        "sprawl.features.links.group_offsets:offsets_to_copy",
         "committed if committed.offset <= end else",
         "committed if True else",
         story="link",
@@ -53,7 +56,7 @@ MUTANTS: Final = (
     ),
     Mutant(
         "held-records-appended-before-the-last-read",
-        "sprawl.links.homes.promoting_leader:PromotingLeader.prepare",
+        "sprawl.features.links.homes.promoting_leader:PromotingLeader.prepare",
         "last = await self._catch_up(key, mirror)",
         "last = partition.high_watermark",
         also=_UNCHECKED_END,
@@ -62,7 +65,7 @@ MUTANTS: Final = (
     ),
     Mutant(
         "home-changed-before-the-replicas-have-everything",
-        "sprawl.links.homes.promoting_leader:PromotingLeader._catch_up",
+        "sprawl.features.links.homes.promoting_leader:PromotingLeader._catch_up",
         "while partition.high_watermark < end",
         "while partition.log.log_end_offset < end",
         also=_UNCHECKED_END,
@@ -71,7 +74,7 @@ MUTANTS: Final = (
     ),
     Mutant(
         "unanswered-request-forgotten",
-        "sprawl.links.homes.promoting_leader:PromotingLeader.prepare",
+        "sprawl.features.links.homes.promoting_leader:PromotingLeader.prepare",
         "await self._forwarder.answered(partition)",
         "pass",
         story="move",
@@ -103,7 +106,7 @@ MUTANTS: Final = (
     ),
     Mutant(
         "producers-unknown-after-the-way-back",
-        "sprawl.links.writes.way_back:WayBack.plan",
+        "sprawl.features.links.writes.way_back:WayBack.plan",
         "header.producer_id >= 0 and offset != self._refused_at",
         "False",
         story="move",
@@ -111,7 +114,7 @@ MUTANTS: Final = (
     ),
     Mutant(
         "offsets-of-transactions-sent-back",
-        "sprawl.links.group_offsets:offsets_to_send",
+        "sprawl.features.links.group_offsets:offsets_to_send",
         "if commits_in_transactions(here)",
         "if False",
         story="move",
@@ -119,7 +122,7 @@ MUTANTS: Final = (
     ),
     Mutant(
         "share-group-not-copied",
-        "sprawl.links.group_follower:GroupFollower._commit_here",
+        "sprawl.features.links.group_follower:GroupFollower._commit_here",
         "reset_share_offsets(name, starts)",
         "reset_share_offsets(name, {})",
         story="move",
@@ -127,7 +130,7 @@ MUTANTS: Final = (
     ),
     Mutant(
         "ids-from-0",
-        "sprawl.links.changes:create_link",
+        "sprawl.features.links.changes:create_link",
         "if image.next_producer_id < RANGE",
         "if False",
         story="move",
@@ -135,7 +138,7 @@ MUTANTS: Final = (
     ),
     Mutant(
         "group-with-members-overwritten",
-        "sprawl.links.group_offsets:offsets_to_copy",
+        "sprawl.features.links.group_offsets:offsets_to_copy",
         "if here.had_members or reads_here",
         "if False",
         story="link",
@@ -143,7 +146,7 @@ MUTANTS: Final = (
     ),
     Mutant(
         "marker-missing-after-failover",
-        "sprawl.links.homes.open_transactions:_abort",
+        "sprawl.features.links.homes.open_transactions:_abort",
         "if not markers",
         "if True",
         story="link",

@@ -10,7 +10,7 @@ from tools.simulate.machines import MachineLayout
 from tools.simulate.mutants.worlds import SMALL
 from tools.simulate.planting import Mutant
 
-_COMPARISON: Final = "sprawl.gossip.sync_times:DiskComparison"
+_COMPARISON: Final = "sprawl.cluster.gossip.sync_times:DiskComparison"
 _ONLY_LIMPS: Final = {
     **SMALL,
     "pause": 0.5,
@@ -27,7 +27,7 @@ _LATE_MACHINES: Final = {**SMALL, "layout": MachineLayout((3, 1, 1), late=True)}
 MUTANTS: Final = (
     Mutant(
         "voters-stay-on-the-first-machine",
-        "sprawl.controller.voter_changes:next_voters",
+        "sprawl.cluster.controller.voter_changes:next_voters",
         "coming = choice.better_than(movable)",
         "pass",
         kinds=(FaultKind.RESET,),
@@ -35,7 +35,7 @@ MUTANTS: Final = (
     ),
     Mutant(
         "crowded-replicas-stay",
-        "sprawl.healing.healing:Healing._crowded",
+        "sprawl.broker.healing.healing:Healing._crowded",
         "if homes == self._spread_over:",
         "if True:",
         kinds=(FaultKind.MOVE,),
@@ -64,21 +64,21 @@ MUTANTS: Final = (
     ),
     Mutant(
         "slow-node-leaves-below-min-isr",
-        "sprawl.controller.slow_disks:without_slow",
+        "sprawl.cluster.controller.slow_disks:without_slow",
         "(*well, *needed)",
         "tuple(well)",
         world=_SLOW_CONTROLLER,
     ),
     Mutant(
         "slow-follower-joins-at-once",
-        "sprawl.partitions.isr_keeper:IsrKeeper._eligible",
+        "sprawl.broker.partitions.isr_keeper:IsrKeeper._eligible",
         "broker in self._slow and",
         "False and",
         world=_SLOW_CONTROLLER,
     ),
     Mutant(
         "slow-controller-stays",
-        "sprawl.node.disks_feature:DisksFeature._watch",
+        "sprawl.node.wiring.disks_feature:DisksFeature._watch",
         "await self._resign_as_controller()",
         "pass",
         world=_SLOW_CONTROLLER,

@@ -22,15 +22,17 @@ _PAGED: Final = {
 
 def _bug(name: str, where: str, old: str, new: str) -> Mutant:
     """A restore leaves the bucket as the only copy."""
-    return Mutant(name, f"sprawl.tiers.{where}", old, new, kinds=(FaultKind.RESET,), world=_PAGED, story="restore")
+    return Mutant(
+        name, f"sprawl.broker.tiers.{where}", old, new, kinds=(FaultKind.RESET,), world=_PAGED, story="restore"
+    )
 
 
 MUTANTS: Final = (
-    _bug("sweep-ignores-pages", "pages:PageReader.has", "if page is None:", "if True:"),
-    _bug("page-lacks-a-segment", "pages:page_of", "pack_page(segments)", "pack_page(segments[-1:])"),
+    _bug("sweep-ignores-pages", "catalog.pages:PageReader.has", "if page is None:", "if True:"),
+    _bug("page-lacks-a-segment", "catalog.pages:page_of", "pack_page(segments)", "pack_page(segments[-1:])"),
     _bug(
         "backup-lacks-pages",
-        "backups:Catalogued.in_bucket",
+        "upload.backups:Catalogued.in_bucket",
         "self._catalogs[key].chain",
         "[entry for entry in self._catalogs[key].chain if not entry.segment.paged]",
     ),

@@ -8,7 +8,7 @@ from tools.simulate.faults import FaultKind
 from tools.simulate.mutants.worlds import FAILOVERS, SMALL
 from tools.simulate.planting import Mutant
 
-_RAFT: Final = "sprawl.raft.raft:Raft"
+_RAFT: Final = "sprawl.cluster.raft.raft:Raft"
 _MANY_PROPOSALS: Final = {**SMALL, "workloads": ("records", "recreated")}
 """Topics come and go, so that the quorum's leader always has something to commit, also while it is cut off."""
 _QUORUM: Final = {**FAILOVERS, "workloads": ("records", "recreated"), "partitions": 1}
@@ -18,7 +18,7 @@ _FAILING_WRITES: Final = {**_QUORUM, "rhythm": (2, 3)}
 MUTANTS: Final = (
     Mutant(
         "applied-before-it-is-encoded",
-        "sprawl.raft.proposals:Proposals._enqueue",
+        "sprawl.cluster.raft.proposals:Proposals._enqueue",
         "encoded = encode_proposal(records, controls)",
         "before = self.proposed; self.proposed = image_after(before, records, controls, offset=0, epoch=0); "
         "encoded = encode_proposal(records, controls); self.proposed = before",
@@ -27,7 +27,7 @@ MUTANTS: Final = (
     ),
     Mutant(
         "controller-stays-after-a-failed-write",
-        "sprawl.raft.quorum:MetadataQuorum.append_failed",
+        "sprawl.cluster.raft.quorum:MetadataQuorum.append_failed",
         "self._resign_after(problem)",
         "pass",
         kinds=(FaultKind.FAILING_WRITE,),
@@ -35,7 +35,7 @@ MUTANTS: Final = (
     ),
     Mutant(
         "vote-not-kept",
-        "sprawl.raft.replica:QuorumReplica._keep",
+        "sprawl.cluster.raft.replica:QuorumReplica._keep",
         "keep(self._state, state)",
         "pass",
         kinds=(FaultKind.RIVALS,),
@@ -59,7 +59,7 @@ MUTANTS: Final = (
     ),
     Mutant(
         "committed-by-a-minority",
-        "sprawl.raft.raft:QuorumFetching.held_by_majority",
+        "sprawl.cluster.raft.raft:QuorumFetching.held_by_majority",
         "held[voters.majority - 1]",
         "held[0]",
         kinds=(FaultKind.ISOLATION, FaultKind.SPLIT),
@@ -83,16 +83,18 @@ MUTANTS: Final = (
     ),
     Mutant(
         "metadata-fetched-before-it-is-durable",
-        "sprawl.raft.following:Follower._append",
+        "sprawl.cluster.raft.following:Follower._append",
         "await self._while_mending(self._sync())",
         "pass",
-        also=Mutant("", "sprawl.raft.following:Follower._request", "replica.log.durable_offset >= end_offset", "True"),
+        also=Mutant(
+            "", "sprawl.cluster.raft.following:Follower._request", "replica.log.durable_offset >= end_offset", "True"
+        ),
         kinds=(FaultKind.SLOW_DISK,),
         world={**_QUORUM, "rhythm": (4, 1)},
     ),
     Mutant(
         "a-single-voter-will-do",
-        "sprawl.controller.voter_changes:next_voters",
+        "sprawl.cluster.controller.voter_changes:next_voters",
         "size = max(here, min(_FEWEST, wanted_size(len(registered), limit)))",
         "size = here",
         kinds=(FaultKind.CRASH,),

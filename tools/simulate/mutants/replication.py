@@ -16,11 +16,11 @@ from tools.simulate.mutants.worlds import (
 )
 from tools.simulate.planting import Mutant
 
-_PARTITION: Final = "sprawl.partitions.partition:Partition"
-_WAITING: Final = "sprawl.partitions.waiting:WaitingRoom"
-_INSYNC: Final = "sprawl.partitions.insync:InSync"
-_FETCHER: Final = "sprawl.partitions.fetcher:ReplicaFetcher"
-_DELTA: Final = "sprawl.metadata.delta:_Delta"
+_PARTITION: Final = "sprawl.broker.partitions.partition:Partition"
+_WAITING: Final = "sprawl.broker.partitions.waiting:WaitingRoom"
+_INSYNC: Final = "sprawl.broker.partitions.insync:InSync"
+_FETCHER: Final = "sprawl.broker.partitions.fetcher:ReplicaFetcher"
+_DELTA: Final = "sprawl.cluster.metadata.delta:_Delta"
 _ALL_NEEDED: Final = {**FAILOVERS, "settings": {**QUICK_SETTINGS, "min.insync.replicas": "3"}}
 """A replica of an internal topic stays eligible when it leaves the in-sync replicas."""
 _QUESTIONED: Final = {
@@ -100,7 +100,7 @@ MUTANTS: Final = (
     ),
     Mutant(
         "lease-from-refused-connections",
-        "sprawl.controller.lifecycle:BrokerLifecycle._heartbeat",
+        "sprawl.cluster.controller.lifecycle:BrokerLifecycle._heartbeat",
         'log.debug("the controller did not answer a heartbeat, retrying: %s", problem)',
         "self._confirm(self._clock.monotonic())",
         kinds=(FaultKind.REJECT,),
@@ -108,7 +108,7 @@ MUTANTS: Final = (
     ),
     Mutant(
         "coordinator-answers-without-a-proof",
-        "sprawl.coordinators.led_partitions:LedPartitions.proofs",
+        "sprawl.broker.coordinators.led_partitions:LedPartitions.proofs",
         "return proofs",
         "return []",
         kinds=(FaultKind.REJECT,),
@@ -116,7 +116,7 @@ MUTANTS: Final = (
     ),
     Mutant(
         "end-of-the-log-without-a-proof",
-        "sprawl.handlers.log_offsets:_refuse_unless_proven",
+        "sprawl.broker.handlers.log_offsets:_refuse_unless_proven",
         "if refusal is not None:",
         "if False:",
         kinds=(FaultKind.REJECT,),
@@ -132,7 +132,7 @@ MUTANTS: Final = (
     ),
     Mutant(
         "coordinator-replaced-during-its-lease",
-        "sprawl.controller.handover:Handovers._ask",
+        "sprawl.cluster.controller.handover:Handovers._ask",
         "await sleep(max(lease_ends - loop.time(), 0.0))",
         "pass",
         kinds=(FaultKind.COORDINATORS,),
@@ -180,7 +180,7 @@ MUTANTS: Final = (
     ),
     Mutant(
         "read-of-the-uncommitted",
-        "sprawl.handlers.fetch:ConsumerFetch.look_at",
+        "sprawl.broker.handlers.fetch:ConsumerFetch.look_at",
         "else replica.high_watermark",
         "else partition.log.log_end_offset",
         kinds=(FaultKind.SPLIT,),
@@ -229,7 +229,7 @@ MUTANTS: Final = (
     ),
     Mutant(
         "divergence-not-told",
-        "sprawl.handlers.fetch:_diverged",
+        "sprawl.broker.handlers.fetch:_diverged",
         "if epoch == place.last_fetched_epoch and end_offset >= place.fetch_offset:",
         "if True:",
         kinds=(FaultKind.SPLIT,),
@@ -245,7 +245,7 @@ MUTANTS: Final = (
     ),
     Mutant(
         "only-the-first-leader-epoch-is-noted",
-        "sprawl.storage.epochs:LeaderEpochs.assign",
+        "sprawl.storage.files.epochs:LeaderEpochs.assign",
         "if epoch <= self.latest:",
         "if self._entries:",
         kinds=(FaultKind.SPLIT,),
@@ -261,7 +261,7 @@ MUTANTS: Final = (
     ),
     Mutant(
         "isr-change-on-stale-knowledge",
-        "sprawl.controller.isr_changes:_check_standing",
+        "sprawl.cluster.controller.isr_changes:_check_standing",
         "if request.partition_epoch < partition.partition_epoch:",
         "if False:",
         kinds=(FaultKind.LINK,),
@@ -269,7 +269,7 @@ MUTANTS: Final = (
     ),
     Mutant(
         "unclean-election",
-        "sprawl.controller.leadership:_leader",
+        "sprawl.cluster.controller.leadership:_leader",
         "for candidates in (in_sync, eligible):",
         "for candidates in (in_sync, eligible, members):",
         kinds=(FaultKind.DOMINO,),
@@ -277,7 +277,7 @@ MUTANTS: Final = (
     ),
     Mutant(
         "wiped-disk-still-in-sync",
-        "sprawl.controller.brokers:register",
+        "sprawl.cluster.controller.brokers:register",
         "leadership.disk_lost(image, request.id, rules_of)",
         "[]",
         kinds=(FaultKind.WIPE,),

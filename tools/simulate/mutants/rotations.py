@@ -7,8 +7,8 @@ from typing import Final
 
 from tools.simulate.planting import Mutant
 
-_SECRETS: Final = "sprawl.security.cluster_secrets:ClusterSecrets"
-_FEATURE: Final = "sprawl.node.secret_feature:SecretFeature"
+_SECRETS: Final = "sprawl.base.security.cluster_secrets:ClusterSecrets"
+_FEATURE: Final = "sprawl.node.wiring.secret_feature:SecretFeature"
 _SEARCH: Final = "sprawl.node.peer_addresses:PeerSearch"
 _of_secret = partial(Mutant, story="secret", world={"workloads": (), "nodes": 3})
 _of_addresses = partial(Mutant, story="addresses", world={"workloads": (), "nodes": 3, "way": "absent", "behind": True})

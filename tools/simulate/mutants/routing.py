@@ -8,10 +8,10 @@ from typing import Final
 from tools.simulate.pairs import scenes
 from tools.simulate.planting import Mutant
 
-_RELAY: Final = "sprawl.any_node.relay:_Relay"
-_PRODUCE: Final = "sprawl.any_node.produce:AnyNodeProduce"
-_RECEIVING: Final = "sprawl.wire.connection:Connection.buffer_updated"
-_RIGHTS: Final = "sprawl.node.rights_feature:RightsFeature"
+_RELAY: Final = "sprawl.broker.any_node.relay:_Relay"
+_PRODUCE: Final = "sprawl.broker.any_node.produce:AnyNodeProduce"
+_RECEIVING: Final = "sprawl.base.wire.connection:Connection.buffer_updated"
+_RIGHTS: Final = "sprawl.node.wiring.rights_feature:RightsFeature"
 _UNCHECKED_TEXT: Final = Mutant(
     "",
     "sprawl_protocol.text:decode_string",
@@ -31,7 +31,7 @@ _BY_SCENE: Final[dict[scenes.Scene, list[Mutant]]] = {
         ),
         Mutant(
             "odd-name-ends-relay",
-            "sprawl.wire.pipeline:Pipeline._start_next",
+            "sprawl.base.wire.pipeline:Pipeline._start_next",
             "connection.context.relayed is None",
             "True",
             beside=_UNCHECKED_TEXT,
@@ -41,11 +41,14 @@ _BY_SCENE: Final[dict[scenes.Scene, list[Mutant]]] = {
     scenes.backlog: [
         Mutant("slow-transfer-times-out", f"{_RELAY}._watch", "client.received_bytes == received_before", "True"),
         Mutant(
-            "pieces-delay-news", "sprawl.any_node.leader_sessions:LeaderSession._load_piece", "pieces.ask", "news.ask"
+            "pieces-delay-news",
+            "sprawl.broker.any_node.leader_sessions:LeaderSession._load_piece",
+            "pieces.ask",
+            "news.ask",
         ),
         Mutant(
             "leader-ignores-window",
-            "sprawl.pending.pending_fetch:PendingFetch.read_slowly",
+            "sprawl.broker.pending.pending_fetch:PendingFetch.read_slowly",
             "self.context.has_window and read.size",
             "False",
         ),
@@ -53,7 +56,7 @@ _BY_SCENE: Final[dict[scenes.Scene, list[Mutant]]] = {
     scenes.slow_readers: [
         Mutant(
             "piece-without-reservation",
-            "sprawl.any_node.pieces:PieceReservation.reserve",
+            "sprawl.broker.any_node.pieces:PieceReservation.reserve",
             "(self._turn, self._records)",
             "()",
         ),
@@ -61,7 +64,7 @@ _BY_SCENE: Final[dict[scenes.Scene, list[Mutant]]] = {
     scenes.pausing_consumers: [
         Mutant(
             "response-leaves-without-pieces",
-            "sprawl.any_node.fetch:AnyNodeFetch._allowance",
+            "sprawl.broker.any_node.fetch:AnyNodeFetch._allowance",
             "left > _SHORTEST_WAIT",
             "False",
         ),
@@ -84,7 +87,9 @@ _BY_SCENE: Final[dict[scenes.Scene, list[Mutant]]] = {
         Mutant("rights-need-controller", f"{_RIGHTS}._metadata_offset", "return -1", "return None"),
     ],
     scenes.named_brokers: [
-        Mutant("java-sees-one-broker", "sprawl.routing.endpoints:Endpoints.routes", "shown | reachable", "shown"),
+        Mutant(
+            "java-sees-one-broker", "sprawl.broker.routing.endpoints:Endpoints.routes", "shown | reachable", "shown"
+        ),
     ],
 }
 MUTANTS: Final = tuple(

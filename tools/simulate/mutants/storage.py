@@ -23,7 +23,7 @@ _BUSY_LOGS: Final = {
 MUTANTS: Final = (
     Mutant(
         "sound-directory-is-refused-as-a-copy",
-        "sprawl.storage.directory_stamps:DirectoryStamps._store",
+        "sprawl.storage.files.directory_stamps:DirectoryStamps._store",
         "self._path, wanted.pack()",
         "self._path, self._stored.pack()",
         kinds=(FaultKind.CRASH,),
@@ -31,7 +31,7 @@ MUTANTS: Final = (
     ),
     Mutant(
         "records-expire-by-a-wrong-clock",
-        "sprawl.runtime.clock:Clock.expiry_ms",
+        "sprawl.base.runtime.clock:Clock.expiry_ms",
         "return 0 if self._doubts(wall_ms) else wall_ms",
         "return self.wall_ms()",
         kinds=(FaultKind.CLOCK,),
@@ -47,7 +47,7 @@ MUTANTS: Final = (
     ),
     Mutant(
         "no-dedup",
-        "sprawl.storage.producers:ProducerStates.check",
+        "sprawl.storage.files.producers:ProducerStates.check",
         "if known is None:",
         "if True:",
         kinds=(FaultKind.SPLIT,),
@@ -55,16 +55,16 @@ MUTANTS: Final = (
     ),
     Mutant(
         "no-sync",
-        "sprawl.storage.syncing:LogSync._go_on",
+        "sprawl.storage.log.syncing:LogSync._go_on",
         "active.file.sync()",
         "asyncio.sleep(0)",
         kinds=(FaultKind.SPLIT,),
         world=FAILOVERS,
-        also=Mutant("", "sprawl.storage.syncing:LogSync._sync_all", "await active.file.sync()", "pass"),
+        also=Mutant("", "sprawl.storage.log.syncing:LogSync._sync_all", "await active.file.sync()", "pass"),
     ),
     Mutant(
         "durable-before-the-sync",
-        "sprawl.storage.flusher:LogFlusher._settle",
+        "sprawl.storage.log.flusher:LogFlusher._settle",
         "self._direct_offset = self._tail.written_offset",
         "log.mark_durable(log.written_offset); log.owner.log_advanced()",
         kinds=(FaultKind.BLACKOUT, FaultKind.SLOW_DISK),
@@ -72,7 +72,7 @@ MUTANTS: Final = (
     ),
     Mutant(
         "failed-sync-believed",
-        "sprawl.storage.syncing:LogSync._synced",
+        "sprawl.storage.log.syncing:LogSync._synced",
         "work.exception()) is not None:",
         "work.exception()) is not None and not isinstance(error, OSError):",
         kinds=(FaultKind.FAILING_SYNC,),
@@ -80,7 +80,7 @@ MUTANTS: Final = (
     ),
     Mutant(
         "failed-sync-not-written-again",
-        "sprawl.storage.recovery:_Recovery._make_stable",
+        "sprawl.storage.log.recovery:_Recovery._make_stable",
         "await segment.file.rewrite(begin)",
         "pass",
         kinds=(FaultKind.FAILING_SYNC,),
@@ -88,7 +88,7 @@ MUTANTS: Final = (
     ),
     Mutant(
         "epochs-that-wrote-nothing-stay",
-        "sprawl.storage.epochs:LeaderEpochs.assign",
+        "sprawl.storage.files.epochs:LeaderEpochs.assign",
         "while self._entries and self._entries[-1][0] > epoch and self._entries[-1][1] >= start_offset:",
         "while False:",
         kinds=(FaultKind.SUCCESSION,),
@@ -96,7 +96,7 @@ MUTANTS: Final = (
     ),
     Mutant(
         "what-was-cut-stays-in-memory",
-        "sprawl.storage.log:Log.end_at",
+        "sprawl.storage.log.log:Log.end_at",
         "self.tail.truncate(offset)",
         "pass",
         kinds=(FaultKind.PAUSE,),

@@ -16,7 +16,7 @@ _SLOW_MARKERS: Final = {**_TRANSACTIONS, "latency": 0.01}
 _OFTEN_COMPACTED: Final = {**_TRANSACTIONS, "limits": LowLimits(last_epoch=5, snapshot_bytes=300)}
 _LATE_VERIFICATION: Final = Mutant(
     "",
-    "sprawl.partitions.transaction_verification:TransactionGuard._ask",
+    "sprawl.broker.partitions.transaction_verification:TransactionGuard._ask",
     "return refused",
     "await asyncio.sleep(0.2); return refused",
 )
@@ -25,7 +25,7 @@ _LATE_VERIFICATION: Final = Mutant(
 MUTANTS: Final = (
     Mutant(
         "late-marker-ends-a-later-transaction",
-        "sprawl.transactions.markers:MarkerFence.check",
+        "sprawl.broker.transactions.markers:MarkerFence.check",
         "if 0 <= sender_epoch <",
         "if 0 > sender_epoch >",
         kinds=(FaultKind.CLOCK,),
@@ -33,7 +33,7 @@ MUTANTS: Final = (
     ),
     Mutant(
         "sequence-of-an-aborted-batch-is-a-duplicate",
-        "sprawl.storage.producer_state:Producer.sent_before_abort",
+        "sprawl.storage.files.producer_state:Producer.sent_before_abort",
         "return any(",
         "return False and any(",
         kinds=(FaultKind.CLOCK,),
@@ -41,7 +41,7 @@ MUTANTS: Final = (
     ),
     Mutant(
         "stable-offset-is-inclusive",
-        "sprawl.storage.log:Log.last_stable_offset",
+        "sprawl.storage.log.log:Log.last_stable_offset",
         "return max(unstable, self.log_start_offset)",
         "return max(unstable, self.log_start_offset) + 1",
         kinds=OF_COORDINATORS,
@@ -49,7 +49,7 @@ MUTANTS: Final = (
     ),
     Mutant(
         "stable-offset-before-the-marker-is-replicated",
-        "sprawl.storage.transactions:UnstableTransactions._find_first",
+        "sprawl.storage.files.transactions:UnstableTransactions._find_first",
         "if self._ended and (",
         "if False and (",
         kinds=OF_COORDINATORS,
@@ -57,7 +57,7 @@ MUTANTS: Final = (
     ),
     Mutant(
         "aborted-transactions-of-the-disk-for-records-of-the-tier",
-        "sprawl.partitions.unified_log:UnifiedLog.read",
+        "sprawl.broker.partitions.unified_log:UnifiedLog.read",
         "if read.size or read.next_offset == offset:",
         "if read.size or read.next_offset == offset:\n            self._add_aborted(read, offset)",
         kinds=OF_COORDINATORS,
@@ -65,37 +65,37 @@ MUTANTS: Final = (
     ),
     Mutant(
         "repeated-marker-refused",
-        "sprawl.storage.producers:ProducerStates.check_marker",
+        "sprawl.storage.files.producers:ProducerStates.check_marker",
         "stale = known.transaction_start >= 0 and producer_epoch != _LARGEST_EPOCH",
         "stale = True",
         kinds=(FaultKind.RESET,),
         world=_SLOW_MARKERS,
-        also=Mutant("", "sprawl.transactions.markers:needs_no_marker", "in _ENDED", "is ErrorCode.NONE"),
+        also=Mutant("", "sprawl.broker.transactions.markers:needs_no_marker", "in _ENDED", "is ErrorCode.NONE"),
     ),
     Mutant(
         "commit-after-a-timeout-refused-as-a-repetition",
-        "sprawl.transactions.state_machine:_check_repeated",
+        "sprawl.broker.transactions.state_machine:_check_repeated",
         "if commit:",
         "if False:",
         world=_SILENT,
     ),
     Mutant(
         "commit-after-a-timeout-acknowledged",
-        "sprawl.transactions.state_machine:_check_repeated",
+        "sprawl.broker.transactions.state_machine:_check_repeated",
         "if current.status is _COMPLETED[commit]:",
         "if True:",
         world=_SILENT,
     ),
     Mutant(
         "old-producer-id-after-its-last-epoch",
-        "sprawl.transactions.shard:TransactionShard.end_transaction",
+        "sprawl.broker.transactions.shard:TransactionShard.end_transaction",
         "return metadata.next_identity",
         "return metadata.identity",
         world={**_TRANSACTIONS, "faults": (), "seconds": 10},
     ),
     Mutant(
         "stale-verification-accepted",
-        "sprawl.partitions.transaction_verification:Verifications.ended",
+        "sprawl.broker.partitions.transaction_verification:Verifications.ended",
         "del self._by_producer[producer_id]",
         "pass",
         kinds=OF_COORDINATORS,
@@ -104,7 +104,7 @@ MUTANTS: Final = (
     ),
     Mutant(
         "repeated-batch-blocks-its-transaction",
-        "sprawl.partitions.transaction_verification:Verifications.check",
+        "sprawl.broker.partitions.transaction_verification:Verifications.check",
         "if known:",
         "if False:",
         kinds=OF_COORDINATORS,
@@ -112,7 +112,7 @@ MUTANTS: Final = (
     ),
     Mutant(
         "transactions-not-verified",
-        "sprawl.partitions.transaction_verification:TransactionGuard.admit",
+        "sprawl.broker.partitions.transaction_verification:TransactionGuard.admit",
         "verification.verified = code is ErrorCode.NONE",
         "verification.verified = True",
         kinds=OF_COORDINATORS,
@@ -120,7 +120,7 @@ MUTANTS: Final = (
     ),
     Mutant(
         "offsets-of-open-transactions-trimmed",
-        "sprawl.coordinators.journal:CoordinatorJournal._begin_snapshot",
+        "sprawl.broker.coordinators.journal:CoordinatorJournal._begin_snapshot",
         "min(open_since, self._log.end_offset(self.partition))",
         "self._log.end_offset(self.partition)",
         kinds=OF_COORDINATORS,
@@ -128,7 +128,7 @@ MUTANTS: Final = (
     ),
     Mutant(
         "offset-stays-pending-after-its-marker",
-        "sprawl.groups.offsets:TransactionalOffsets.end",
+        "sprawl.broker.groups.offsets:TransactionalOffsets.end",
         "if not producers:",
         "if False:",
         kinds=OF_COORDINATORS,
@@ -136,7 +136,7 @@ MUTANTS: Final = (
     ),
     Mutant(
         "decided-transaction-forgotten-with-its-coordinator",
-        "sprawl.transactions.shard:TransactionShard.loaded",
+        "sprawl.broker.transactions.shard:TransactionShard.loaded",
         "self._follow_up(transactional_id, self._machines[transactional_id].metadata)",
         "pass",
         kinds=OF_COORDINATORS,
@@ -144,7 +144,7 @@ MUTANTS: Final = (
     ),
     Mutant(
         "deleted-topic-loses-its-markers",
-        "sprawl.transactions.markers:MarkerSender._route",
+        "sprawl.broker.transactions.markers:MarkerSender._route",
         "kept.append(partition)",
         "deleted.append(partition)",
         kinds=(FaultKind.KILL,),
@@ -152,7 +152,7 @@ MUTANTS: Final = (
     ),
     Mutant(
         "next-coordinator-forgets-owed-markers",
-        "sprawl.transactions.owed_markers:OwedMarkers.replay",
+        "sprawl.broker.transactions.owed_markers:OwedMarkers.replay",
         "if decision is None:",
         "if True:",
         kinds=(FaultKind.KILL,),

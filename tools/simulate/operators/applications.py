@@ -13,10 +13,10 @@ from contextlib import suppress
 from itertools import count
 from typing import Any, Final, NamedTuple
 
-from sprawl.calls.node_calls import CallUser
-from sprawl.contract.schemas import RestRequest
-from sprawl.security.access import ANONYMOUS
-from sprawl.wire.client import ClientError
+from sprawl.base.contract.schemas import RestRequest
+from sprawl.base.security.access import ANONYMOUS
+from sprawl.base.wire.client import ClientError
+from sprawl.cluster.calls.node_calls import CallUser
 from sprawl_protocol import messages
 from sprawl_protocol.errors import ApiError
 from sprawl_protocol.records import Record, build_batch

@@ -15,10 +15,10 @@ from collections.abc import Callable, Coroutine, Sequence
 from contextlib import suppress
 from typing import Any, Final
 
-from sprawl.contract.nodes import StopAnswer, StopVerdict
-from sprawl.controller.leadership import all_partitions
-from sprawl.controller.stop_grants import GRANT_SECONDS, STOP_SECONDS
-from sprawl.node.stops_feature import StopsFeature
+from sprawl.base.contract.nodes import StopAnswer, StopVerdict
+from sprawl.cluster.controller.leadership import all_partitions
+from sprawl.cluster.controller.stop_grants import GRANT_SECONDS, STOP_SECONDS
+from sprawl.node.wiring.stops_feature import StopsFeature
 from tools.history.ledger import HistoryError
 from tools.simulate.cluster import DIRECTORY, SimulatedMember
 from tools.simulate.operators.world import OperatorStory, OperatorWorld, Step

@@ -9,14 +9,14 @@ from contextlib import suppress
 from functools import partial
 from typing import Final
 
-from sprawl.metadata.image import ConfigKind
-from sprawl.objects.probe import MARKER
-from sprawl.objects.store import ObjectStore
-from sprawl.tiers.backup import BadBackup
-from sprawl.tiers.backup_reading import read_backup
-from sprawl.tiers.segments import MANIFEST, ROOT
-from sprawl.tiers.trash_reading import read_trash, trashed_batches
-from sprawl.wire.client import ClientError
+from sprawl.base.objects.probe import MARKER
+from sprawl.base.objects.store import ObjectStore
+from sprawl.base.wire.client import ClientError
+from sprawl.broker.tiers.backup.backup import BadBackup
+from sprawl.broker.tiers.backup.backup_reading import read_backup
+from sprawl.broker.tiers.catalog.segments import MANIFEST, ROOT
+from sprawl.broker.tiers.restore.trash_reading import read_trash, trashed_batches
+from sprawl.cluster.metadata.image import ConfigKind
 from sprawl_protocol.messages import (
     IncrementalAlterConfigsRequest,
     IncrementalAlterConfigsRequestAlterableConfig,
@@ -59,13 +59,13 @@ _MONTH_MS: Final = 30 * 86_400_000
 _DELETING_BUGS: Final = (
     Mutant(
         "retention of another topic",
-        "sprawl.tiers.archiver:Archiver._log_start",
+        "sprawl.broker.tiers.upload.archiver:Archiver._log_start",
         "return min(start, ",
         f"return min(catalog.end_offset if here.topic == '{_ARCHIVE}' else start, ",
     ),
     Mutant(
         "segments above the log's start",
-        "sprawl.tiers.archiver:Archiver._is_deletable",
+        "sprawl.broker.tiers.upload.archiver:Archiver._is_deletable",
         "return self._is_given_up or",
         f"return self.partition.topic == '{_ARCHIVE}' or",
     ),
@@ -234,7 +234,7 @@ async def lose_first_upload(world: OperatorWorld) -> None:
         await _until_backed_up(world)
         slow = Mutant(
             "slow upload",
-            "sprawl.tiers.archiver:Archiver._copy",
+            "sprawl.broker.tiers.upload.archiver:Archiver._copy",
             "async with",
             f"await asyncio.sleep(60 * (self.partition.topic == '{_ARCHIVE}'))\n    async with",
         )

@@ -12,10 +12,11 @@ from abc import ABC, abstractmethod
 from contextlib import suppress
 from typing import Final, TypeVar
 
-from sprawl.client.topic_client import LATEST
-from sprawl.contract.calls import NodeCall
-from sprawl.contract.groups import OneGroup
-from sprawl.contract.pauses import (
+from sprawl.admin.operations.groups.seeking import commit_request
+from sprawl.base.client.topic_client import LATEST
+from sprawl.base.contract.calls import NodeCall
+from sprawl.base.contract.groups import OneGroup
+from sprawl.base.contract.pauses import (
     MOVE_PAUSED,
     PAUSE_GROUP,
     PAUSE_STATUS,
@@ -27,11 +28,10 @@ from sprawl.contract.pauses import (
     PauseStatus,
     ResumeQuery,
 )
-from sprawl.groups.records import TOPIC as GROUPS_TOPIC
-from sprawl.groups.start_offsets import RESET_SECONDS
-from sprawl.groups.subscription import assigned_partitions
-from sprawl.operations.seeking import commit_request
-from sprawl.wire.client import ClientError
+from sprawl.base.wire.client import ClientError
+from sprawl.broker.groups.coordinator.start_offsets import RESET_SECONDS
+from sprawl.broker.groups.records import TOPIC as GROUPS_TOPIC
+from sprawl.broker.groups.subscription import assigned_partitions
 from sprawl_protocol.errors import ApiError, ErrorCode
 from sprawl_protocol.messages import (
     ConsumerGroupHeartbeatRequest,

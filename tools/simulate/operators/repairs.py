@@ -10,13 +10,13 @@ from contextlib import suppress
 from typing import Any, Final, TypeVar
 
 from sprawl.admin.cluster_restore import RestoreRequest, restore
-from sprawl.config.broker import BrokerConfig
-from sprawl.config.identity import SECRET_FILE
-from sprawl.contract.restore import RestoreReport
-from sprawl.controller.survivors import PartitionFate
-from sprawl.objects.errors import StoreError
-from sprawl.objects.store import ObjectStore
-from sprawl.runtime import Runtime
+from sprawl.base.config.broker import BrokerConfig
+from sprawl.base.config.identity import SECRET_FILE
+from sprawl.base.contract.restore import RestoreReport
+from sprawl.base.objects.errors import StoreError
+from sprawl.base.objects.store import ObjectStore
+from sprawl.base.runtime import Runtime
+from sprawl.cluster.controller.survivors import PartitionFate
 from sprawl.server.recover_quorum import recover_nodes
 from sprawl.server.recovery.plan import RecoveryPlan
 from sprawl.server.recovery.stopped_nodes import RecoveryRefusedError

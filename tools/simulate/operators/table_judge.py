@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from sprawl.objects.deletion import without_history
-from sprawl.objects.store import ObjectStore
-from sprawl.runtime import Runtime
-from sprawl.tables.former_tables import table_names
-from sprawl.tables.topic_table import Lake
+from sprawl.base.objects.deletion import without_history
+from sprawl.base.objects.store import ObjectStore
+from sprawl.base.runtime import Runtime
+from sprawl.features.tables.former_tables import table_names
+from sprawl.features.tables.iceberg.topic_table import Lake
 from tools.history.ledger import HistoryError
 from tools.simulate.objects import Bucket, InMemory
 from tools.simulate.tables import rows_of

@@ -10,7 +10,7 @@ from collections.abc import Awaitable, Callable
 from random import Random
 from typing import Any, Final
 
-from sprawl.security.access import Operation
+from sprawl.base.security.access import Operation
 from sprawl_protocol import messages
 from sprawl_protocol.asking import frame_request
 from sprawl_protocol.errors import ErrorCode

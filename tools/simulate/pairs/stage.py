@@ -9,9 +9,9 @@ from dataclasses import dataclass, field
 from random import Random
 from typing import Any, Final, TypeVar
 
+from sprawl.base.runtime.tasks import cancel_all
+from sprawl.base.security.access import Operation, ResourceType
 from sprawl.node.services import Services
-from sprawl.runtime.tasks import cancel_all
-from sprawl.security.access import Operation, ResourceType
 from sprawl_protocol import messages
 from tools.simulate.cluster import PORT, SimulatedCluster, SimulatedMember
 from tools.simulate.pairs.users import PASSWORD, PairedUser, TopicPartition

@@ -8,9 +8,9 @@ from collections.abc import Callable, Sequence
 from math import inf
 from typing import Any, Final
 
-from sprawl.runtime import Runtime
-from sprawl.wire.client import ClientError, KafkaClient
-from sprawl.wire.sasl import Credentials, prove
+from sprawl.base.runtime import Runtime
+from sprawl.base.wire.client import ClientError, KafkaClient
+from sprawl.base.wire.sasl import Credentials, prove
 from sprawl_protocol import messages
 from sprawl_protocol.errors import ErrorCode
 from sprawl_protocol.message import Request

@@ -14,10 +14,10 @@ from contextlib import contextmanager
 from dataclasses import dataclass, replace
 from typing import Final
 
-from sprawl.config.cluster import ReplicaSelector
-from sprawl.runtime.own_past import AGREEMENT_MS
-from sprawl.runtime.tasks import cancel_all
-from sprawl.tiers.segments import PAGES
+from sprawl.base.config.cluster import ReplicaSelector
+from sprawl.base.runtime.own_past import AGREEMENT_MS
+from sprawl.base.runtime.tasks import cancel_all
+from sprawl.broker.tiers.catalog.segments import PAGES
 from sprawl_protocol.messages import AlterPartitionRequest
 from tools.simulate.clients import (
     CLIENT_TIMEOUT,

@@ -13,7 +13,7 @@ from functools import partial
 from itertools import product
 from typing import Final
 
-from sprawl.wire.client import ClientError
+from sprawl.base.wire.client import ClientError
 from tools.simulate.clients import TOPIC, ClientLinks, create
 from tools.simulate.cluster import SimulatedCluster
 from tools.simulate.faults import FaultKind, Nemesis, schedule
@@ -58,7 +58,7 @@ _KINDS: Final = (
 )
 _ROUND_TRIPS: Final = (0.03, 0.0, 0.03, 0.1, 0.25)
 _UNCLEAN: Final = {"unclean.leader.election.enable": "true"}
-_NO_MARGIN: Final = Mutant("", "sprawl.links.changes:_ahead_of", "+ EPOCHS_AHEAD", "+ 0")
+_NO_MARGIN: Final = Mutant("", "sprawl.features.links.changes:_ahead_of", "+ EPOCHS_AHEAD", "+ 0")
 """Each election at the source needs a new leader epoch at the copy. This is no bug."""
 
 

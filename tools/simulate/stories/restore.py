@@ -6,12 +6,12 @@ import asyncio
 from typing import Final
 
 from sprawl.admin.cluster_restore import RestoreRequest, restore
-from sprawl.contract.restore import RestoreReport
-from sprawl.objects.opening import OpenStore
-from sprawl.objects.store import ObjectStore
-from sprawl.runtime.tasks import cancel_all
-from sprawl.tiers.backup import BadBackup
-from sprawl.tiers.backup_reading import read_backup
+from sprawl.base.contract.restore import RestoreReport
+from sprawl.base.objects.opening import OpenStore
+from sprawl.base.objects.store import ObjectStore
+from sprawl.base.runtime.tasks import cancel_all
+from sprawl.broker.tiers.backup.backup import BadBackup
+from sprawl.broker.tiers.backup.backup_reading import read_backup
 from tools.history.ledger import HistoryError
 from tools.simulate.cluster import DIRECTORY
 from tools.simulate.losses import promise_of_restore

@@ -7,16 +7,16 @@ from collections.abc import Callable
 from contextlib import suppress
 from typing import Final
 
-from sprawl.config.identity import SECRET_FILE, new_secret, secrets_in
-from sprawl.links.changes import create_link
-from sprawl.metadata.addresses import peer_address
-from sprawl.metadata.link_settings import stored_link
-from sprawl.operations.doctor.kinds import ProblemKind
-from sprawl.operations.doctor.secret import SECRET_CHANGED, SECRET_TO_REMOVE, check_secret
-from sprawl.security.cluster_secrets import ClusterSecrets
-from sprawl.security.peers import PeerIdentity
-from sprawl.wire.client import ClientError
-from sprawl.wire.peers import PeerConnections
+from sprawl.admin.operations.doctor.kinds import ProblemKind
+from sprawl.admin.operations.doctor.secret import SECRET_CHANGED, SECRET_TO_REMOVE, check_secret
+from sprawl.base.config.identity import SECRET_FILE, new_secret, secrets_in
+from sprawl.base.security.cluster_secrets import ClusterSecrets
+from sprawl.base.security.peers import PeerIdentity
+from sprawl.base.wire.client import ClientError
+from sprawl.base.wire.peers import PeerConnections
+from sprawl.cluster.metadata.addresses import peer_address
+from sprawl.cluster.metadata.link_settings import stored_link
+from sprawl.features.links.changes import create_link
 from sprawl_protocol.messages import ApiVersionsRequest, ApiVersionsResponse
 from tools.simulate.cluster import CLUSTER_ID, DIRECTORY, PORT, SimulatedCluster, SimulatedMember
 from tools.simulate.links import names_of

@@ -6,7 +6,7 @@ import asyncio
 from random import Random
 from typing import Final
 
-from sprawl.wire.sasl import Credentials
+from sprawl.base.wire.sasl import Credentials
 from tools.simulate.clients import NamesWithLogin
 from tools.simulate.cluster import SimulatedMember
 from tools.simulate.links import names_of

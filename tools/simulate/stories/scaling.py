@@ -10,10 +10,10 @@ from functools import partial
 from typing import Final
 from unittest.mock import patch
 
-from sprawl.controller.brokers import weight_of
-from sprawl.metadata.image import ConfigKind, MetadataImage
-from sprawl.reporting.fullness import UsedCapacity
-from sprawl.wire.client import ClientError
+from sprawl.base.reporting.fullness import UsedCapacity
+from sprawl.base.wire.client import ClientError
+from sprawl.cluster.controller.brokers import weight_of
+from sprawl.cluster.metadata.image import ConfigKind, MetadataImage
 from sprawl_protocol.errors import ApiError
 from tools.simulate.cluster import SimulatedCluster, SimulatedMember
 from tools.simulate.links import names_of

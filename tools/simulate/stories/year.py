@@ -18,19 +18,21 @@ from dataclasses import replace
 from typing import Any, Final
 from unittest.mock import patch
 
-from sprawl.groups import rebalance_history
-from sprawl.metadata import settings as topic_settings
+from sprawl.base.objects.store import ObjectStore
+from sprawl.base.reporting import producer_traffic
+from sprawl.base.runtime import Runtime
+from sprawl.broker.groups import rebalance_history
+from sprawl.broker.partitions import manager
+from sprawl.broker.tiers.catalog import condensing
+from sprawl.broker.tiers.catalog.pages import PageReader
+from sprawl.broker.tiers.catalog.segments import objects_of
+from sprawl.broker.tiers.read import fetching, hot_segments, reading
+from sprawl.broker.tiers.upload import paging
+from sprawl.cluster.metadata import settings as topic_settings
+from sprawl.cluster.raft import last_contact, metadata_log
+from sprawl.features.tables.iceberg import lake_table, table_metadata
 from sprawl.node import node
-from sprawl.objects.store import ObjectStore
-from sprawl.partitions import manager
-from sprawl.raft import last_contact, metadata_log
-from sprawl.reporting import producer_traffic
-from sprawl.runtime import Runtime
-from sprawl.storage.tail import MemoryBudget
-from sprawl.tables import lake_table, table_metadata
-from sprawl.tiers import condensing, fetching, hot_segments, paging, reading
-from sprawl.tiers.pages import PageReader
-from sprawl.tiers.segments import objects_of
+from sprawl.storage.log.tail import MemoryBudget
 from tools.harness.waiting import eventually
 from tools.simulate.census import Census, count_bucket, count_node, growing
 from tools.simulate.clients import ClientLinks, Seen, SimulatedProducer, create

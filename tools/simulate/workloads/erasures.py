@@ -14,10 +14,10 @@ from typing import Final
 
 from pyarrow import parquet
 
-from sprawl.calls.node_calls import CallUser
-from sprawl.contract.stored_keys import KeyInFiles, StoredKeyQuery
-from sprawl.security.access import ANONYMOUS
-from sprawl.wire.client import ClientError
+from sprawl.base.contract.stored_keys import KeyInFiles, StoredKeyQuery
+from sprawl.base.security.access import ANONYMOUS
+from sprawl.base.wire.client import ClientError
+from sprawl.cluster.calls.node_calls import CallUser
 from sprawl_protocol.errors import ApiError
 from sprawl_protocol.records import Record
 from tools.history.ledger import HistoryError

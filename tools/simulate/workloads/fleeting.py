@@ -11,7 +11,7 @@ import asyncio
 from typing import Final
 from uuid import UUID
 
-from sprawl.wire.client import ClientError, KafkaClient
+from sprawl.base.wire.client import ClientError, KafkaClient
 from sprawl_protocol.errors import ErrorCode
 from sprawl_protocol.messages import (
     CreatableTopic,

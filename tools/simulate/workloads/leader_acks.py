@@ -10,7 +10,7 @@ from __future__ import annotations
 import asyncio
 from typing import Final
 
-from sprawl.wire.client import ClientError
+from sprawl.base.wire.client import ClientError
 from sprawl_protocol.messages import PartitionProduceData, ProduceRequest, ProduceResponse, TopicProduceData
 from sprawl_protocol.records import Record, build_batch
 from tools.history.entries import Entry

@@ -11,9 +11,9 @@ import json
 from collections.abc import Mapping
 from typing import Any, Final
 
-from sprawl.contract.schemas import RestRequest
-from sprawl.security.access import ANONYMOUS
-from sprawl.wire.client import ClientError
+from sprawl.base.contract.schemas import RestRequest
+from sprawl.base.security.access import ANONYMOUS
+from sprawl.base.wire.client import ClientError
 from sprawl_protocol.errors import ApiError
 from tools.history.ledger import HistoryError
 from tools.simulate.clients import PATIENCES_MS, PAUSE

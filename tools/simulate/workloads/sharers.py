@@ -14,8 +14,8 @@ from dataclasses import dataclass
 from typing import Any, Final, NamedTuple
 from uuid import UUID
 
-from sprawl.share.record_states import AcknowledgeType
-from sprawl.wire.client import ClientError, TimedOutError
+from sprawl.base.wire.client import ClientError, TimedOutError
+from sprawl.broker.share.record_states import AcknowledgeType
 from sprawl_protocol.errors import ErrorCode
 from sprawl_protocol.messages import (
     DescribeShareGroupOffsetsRequest,

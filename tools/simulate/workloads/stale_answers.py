@@ -12,7 +12,7 @@ from contextlib import suppress
 from functools import partial
 from typing import Final
 
-from sprawl.wire.client import ClientError, KafkaClient
+from sprawl.base.wire.client import ClientError, KafkaClient
 from sprawl_protocol.messages import (
     DescribeTransactionsRequest,
     DescribeTransactionsResponse,

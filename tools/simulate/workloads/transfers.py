@@ -13,7 +13,7 @@ from __future__ import annotations
 import asyncio
 from typing import Final
 
-from sprawl.transactions import state_machine
+from sprawl.broker.transactions import state_machine
 from sprawl_protocol.errors import ErrorCode
 from sprawl_protocol.messages import WriteTxnMarkersRequest
 from tools.history.ledger import HistoryError

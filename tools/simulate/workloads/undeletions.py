@@ -14,10 +14,10 @@ from functools import partial
 from typing import Any, Final, TypeVar
 from uuid import UUID
 
-from sprawl.calls.node_calls import CallUser
-from sprawl.contract.deleted_topics import UNDELETE_TOPIC, UndeleteQuery
-from sprawl.security.access import ANONYMOUS
-from sprawl.wire.client import ClientError, KafkaClient
+from sprawl.base.contract.deleted_topics import UNDELETE_TOPIC, UndeleteQuery
+from sprawl.base.security.access import ANONYMOUS
+from sprawl.base.wire.client import ClientError, KafkaClient
+from sprawl.cluster.calls.node_calls import CallUser
 from sprawl_protocol.errors import ApiError, ErrorCode
 from sprawl_protocol.messages import (
     DeleteTopicsRequest,

@@ -12,7 +12,7 @@ from collections.abc import Callable
 from contextlib import suppress
 from typing import Final
 
-from sprawl.wire.client import ClientError
+from sprawl.base.wire.client import ClientError
 from sprawl_protocol.batches import CONTROL, TRANSACTIONAL
 from sprawl_protocol.messages import PartitionData
 from sprawl_protocol.records import headers, records_of

@@ -6,14 +6,14 @@ import shlex
 from collections.abc import Iterable, Sequence
 from typing import Final
 
+from sprawl.admin.operations.cluster.alerts import alert_history, list_alerts, silence_alert, unknown_alerts
 from sprawl.admin.session import Session
 from sprawl.admin.times import lasted, local
 from sprawl.admin.tui.listing import Row, Tone, header
 from sprawl.admin.tui.view import Change, ClusterAccess, Note, OneRowView, Plan, Turn, View, ViewContent
 from sprawl.admin.tui.views.listed import ListedView
-from sprawl.contract.alerts import Alert
-from sprawl.contract.diagnosis import Level
-from sprawl.operations.alerts import alert_history, list_alerts, silence_alert, unknown_alerts
+from sprawl.base.contract.alerts import Alert
+from sprawl.base.contract.diagnosis import Level
 
 ALERTS: Final = "/v1/alerts"
 _LAST: Final = 500

@@ -5,13 +5,20 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Final
 
+from sprawl.admin.operations.errors import CONFLICT, ClusterRefusedError
 from sprawl.admin.times import local
 from sprawl.admin.tui.listing import Row, Tone, header
 from sprawl.admin.tui.survey import spark
 from sprawl.admin.tui.view import Change, ClusterAccess, Note, OneRowView, Plan, View, ViewContent
 from sprawl.admin.tui.views.partitions import PartitionsView
-from sprawl.contract.balancer import BalancerState, ClusterForecast, ForeseenPartition, MadeMoves, MoveRow, PlanApproval
-from sprawl.operations.errors import CONFLICT, ClusterRefusedError
+from sprawl.base.contract.balancer import (
+    BalancerState,
+    ClusterForecast,
+    ForeseenPartition,
+    MadeMoves,
+    MoveRow,
+    PlanApproval,
+)
 
 _HISTORY: Final = 200
 

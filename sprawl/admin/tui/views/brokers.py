@@ -5,17 +5,17 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Final
 
+from sprawl.admin.operations.cluster.brokers import check_drain, drain, resume, unregister
+from sprawl.admin.operations.cluster.drain_obstacles import is_drained
+from sprawl.admin.operations.errors import CONFLICT, ClusterRefusedError
+from sprawl.admin.operations.listings import list_brokers
+from sprawl.admin.operations.machines import known_machines
 from sprawl.admin.tui.listing import Row, Tone, header
 from sprawl.admin.tui.view import Change, ClusterAccess, Note, Plan, Turn, View, ViewContent, selected
 from sprawl.admin.tui.views.loads import LoadView
 from sprawl.admin.tui.views.partitions import PartitionsView
 from sprawl.admin.tui.views.topics import ConfigsView
-from sprawl.contract.brokers import BrokerRow
-from sprawl.operations.brokers import check_drain, drain, resume, unregister
-from sprawl.operations.drain_obstacles import is_drained
-from sprawl.operations.errors import CONFLICT, ClusterRefusedError
-from sprawl.operations.listings import list_brokers
-from sprawl.operations.machines import known_machines
+from sprawl.base.contract.brokers import BrokerRow
 
 
 class BrokersView(View):

@@ -12,6 +12,29 @@ from urllib.parse import quote
 
 from msgspec.structs import asdict
 
+from sprawl.admin.operations.configs import describe_settings
+from sprawl.admin.operations.errors import ClusterRefusedError
+from sprawl.admin.operations.groups.group_lags import GroupLagSummary, Read
+from sprawl.admin.operations.groups.groups import (
+    DEAD,
+    EMPTY,
+    SHARE,
+    GroupProgress,
+    delete_groups,
+    describe_group,
+    group_progress,
+    list_share_groups,
+    membership,
+    refuse_if_busy,
+)
+from sprawl.admin.operations.groups.pausing import (
+    LIVE_EFFECT,
+    LIVE_SECONDS,
+    GroupControl,
+    HttpPauseOrders,
+    must_stand_still,
+)
+from sprawl.admin.operations.groups.seeking import Aim, seek_to, targets
 from sprawl.admin.session import Session
 from sprawl.admin.times import (
     MINUTES,
@@ -29,31 +52,14 @@ from sprawl.admin.tui.view import Change, ClusterAccess, Note, OneRowView, Plan,
 from sprawl.admin.tui.views.letters import LettersView
 from sprawl.admin.tui.views.listed import ListedView
 from sprawl.admin.tui.views.messages import MessagesView, place_of
-from sprawl.config.share_groups import DEAD_LETTER_QUEUE
-from sprawl.contract.cures import Cure, CureKind, CureOptions, CurePlan
-from sprawl.contract.deliveries import DeliveryCount, PartitionDeliveries
-from sprawl.contract.diagnosis import Level, some_names
-from sprawl.contract.fields import with_fields
-from sprawl.contract.groups import LagRow, PlannedOffset, Rebalance, RebalanceOutcome
-from sprawl.contract.pauses import PauseOptions
-from sprawl.contract.verdicts import GroupMemberChange, MemberChangeKind, Verdict
-from sprawl.operations.configs import describe_settings
-from sprawl.operations.errors import ClusterRefusedError
-from sprawl.operations.group_lags import GroupLagSummary, Read
-from sprawl.operations.groups import (
-    DEAD,
-    EMPTY,
-    SHARE,
-    GroupProgress,
-    delete_groups,
-    describe_group,
-    group_progress,
-    list_share_groups,
-    membership,
-    refuse_if_busy,
-)
-from sprawl.operations.pausing import LIVE_EFFECT, LIVE_SECONDS, GroupControl, HttpPauseOrders, must_stand_still
-from sprawl.operations.seeking import Aim, seek_to, targets
+from sprawl.base.config.share_groups import DEAD_LETTER_QUEUE
+from sprawl.base.contract.cures import Cure, CureKind, CureOptions, CurePlan
+from sprawl.base.contract.deliveries import DeliveryCount, PartitionDeliveries
+from sprawl.base.contract.diagnosis import Level, some_names
+from sprawl.base.contract.fields import with_fields
+from sprawl.base.contract.groups import LagRow, PlannedOffset, Rebalance, RebalanceOutcome
+from sprawl.base.contract.pauses import PauseOptions
+from sprawl.base.contract.verdicts import GroupMemberChange, MemberChangeKind, Verdict
 
 _VERDICTS_SHOWN: Final = 2
 _ORDER_SECONDS: Final = 2.0

@@ -4,12 +4,18 @@ from __future__ import annotations
 
 from typing import Final
 
+from sprawl.admin.operations.cluster.hotspots import (
+    HOTSPOTS_ROUTE,
+    cause_notes,
+    closing_notes,
+    heat_strips,
+    hotspot_cells,
+)
 from sprawl.admin.output import visible
 from sprawl.admin.tui.listing import Row, Tone, header
 from sprawl.admin.tui.view import ClusterAccess, Note, View, ViewContent
 from sprawl.admin.tui.views.partitions import PartitionsView
-from sprawl.contract.hotspots import ClusterHotspots
-from sprawl.operations.hotspots import HOTSPOTS_ROUTE, cause_notes, closing_notes, heat_strips, hotspot_cells
+from sprawl.base.contract.hotspots import ClusterHotspots
 
 _PAST_STEPS: Final = 12
 

@@ -5,12 +5,19 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Final
 
+from sprawl.admin.operations.records.dead_letters import (
+    Letter,
+    LetterSource,
+    Return,
+    plan_redrive,
+    read_letters,
+    redrive,
+)
+from sprawl.admin.operations.records.record_reading import StartPosition
 from sprawl.admin.times import local
 from sprawl.admin.tui.listing import Row, having, header
 from sprawl.admin.tui.view import Change, ClusterAccess, Plan, View, ViewContent
 from sprawl.admin.tui.views.messages import MessageView, Shape, line_of
-from sprawl.operations.dead_letters import Letter, LetterSource, Return, plan_redrive, read_letters, redrive
-from sprawl.operations.record_reading import StartPosition
 
 _LAST: Final = 200
 """Number of letters per partition."""

@@ -12,18 +12,18 @@ from typing import Any, Final, Self
 
 from msgspec import structs
 
+from sprawl.admin.operations.access.acl_reasons import OPTIONS, Answer, explain, option, questions
+from sprawl.admin.operations.access.acls import EVERYTHING, THE_CLUSTER, Rule, What, create_acls, list_acls
+from sprawl.admin.operations.access.users import list_quotas, list_users
+from sprawl.admin.operations.cluster.features import list_features, set_levels
+from sprawl.admin.operations.errors import CONFLICT, ClusterRefusedError
+from sprawl.admin.operations.groups.transactions import list_transactions
 from sprawl.admin.session import Session
 from sprawl.admin.tui.listing import Cell, Row, Tone, header
 from sprawl.admin.tui.view import Change, ClusterAccess, Note, OneRowView, Plan, Turn, View, ViewContent
-from sprawl.contract.quotas import QUOTA_LIMITS
-from sprawl.operations.acl_reasons import OPTIONS, Answer, explain, option, questions
-from sprawl.operations.acls import EVERYTHING, THE_CLUSTER, Rule, What, create_acls, list_acls
-from sprawl.operations.errors import CONFLICT, ClusterRefusedError
-from sprawl.operations.features import list_features, set_levels
-from sprawl.operations.transactions import list_transactions
-from sprawl.operations.users import list_quotas, list_users
-from sprawl.security.access import Resource, word
-from sprawl.security.acl import ANY_HOST, Permission
+from sprawl.base.contract.quotas import QUOTA_LIMITS
+from sprawl.base.security.access import Resource, word
+from sprawl.base.security.acl import ANY_HOST, Permission
 
 
 class ListedView(View):

@@ -5,11 +5,11 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Final
 
+from sprawl.admin.operations.cluster.loads import client_name, costliest_clients, latency_caveat, list_loads
 from sprawl.admin.tui.listing import Row, Tone, header
 from sprawl.admin.tui.view import ClusterAccess, Note, OneRowView, Turn, View, ViewContent
-from sprawl.contract.loads import ClientLoadRow, LoadRow
-from sprawl.operations.loads import client_name, costliest_clients, latency_caveat, list_loads
-from sprawl.reporting.node_load import is_overloaded
+from sprawl.base.contract.loads import ClientLoadRow, LoadRow
+from sprawl.base.reporting.node_load import is_overloaded
 
 LOAD: Final = "/v1/load"
 

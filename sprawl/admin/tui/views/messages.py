@@ -14,16 +14,16 @@ from dataclasses import dataclass
 from itertools import islice
 from typing import Final
 
+from sprawl.admin.operations.errors import DENIED, NOT_FOUND, ClusterRefusedError
+from sprawl.admin.operations.layout import layout
+from sprawl.admin.operations.offsets import EARLIEST, LATEST, Partition
+from sprawl.admin.operations.records.record_lines import Content, RecordLine, one_line
+from sprawl.admin.operations.records.record_reading import Reader, StartPosition, begins
+from sprawl.admin.operations.records.record_writing import Writer
 from sprawl.admin.times import moment, typed_ms
 from sprawl.admin.tui.listing import Row, Tone, header
 from sprawl.admin.tui.view import Change, ClusterAccess, Form, FormEntry, Note, Plan, Turn, View, ViewContent
-from sprawl.operations.errors import DENIED, NOT_FOUND, ClusterRefusedError
-from sprawl.operations.layout import layout
-from sprawl.operations.offsets import EARLIEST, LATEST, Partition
-from sprawl.operations.record_lines import Content, RecordLine, one_line
-from sprawl.operations.record_reading import Reader, StartPosition, begins
-from sprawl.operations.record_writing import Writer
-from sprawl.schemas.framing import RecordPart, SchemaName
+from sprawl.base.schemas.framing import RecordPart, SchemaName
 from sprawl_protocol.compression import Codec
 from sprawl_protocol.primitives import Buffer
 from sprawl_protocol.records import Record

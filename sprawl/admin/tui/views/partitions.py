@@ -7,16 +7,16 @@ from collections.abc import Sequence
 from typing import Final, NamedTuple, Self
 from urllib.parse import quote
 
+from sprawl.admin.operations.errors import CONFLICT, NOT_FOUND, ClusterRefusedError
+from sprawl.admin.operations.layout import Placed
+from sprawl.admin.operations.topics.partitions import describe_partition, elect, move, placed_at, plan_move, state_of
+from sprawl.admin.operations.topics.tiered import ENABLED, list_tiered
 from sprawl.admin.times import lasted, local
 from sprawl.admin.tui.listing import Row, Tone, header, text_of
 from sprawl.admin.tui.view import Change, ClusterAccess, Note, Plan, Turn, View, ViewContent, selected
 from sprawl.admin.tui.views.messages import MessagesView
-from sprawl.contract.partitions import StoredReplica
-from sprawl.contract.topics import LocatedSegment, Tier
-from sprawl.operations.errors import CONFLICT, NOT_FOUND, ClusterRefusedError
-from sprawl.operations.layout import Placed
-from sprawl.operations.partitions import describe_partition, elect, move, placed_at, plan_move, state_of
-from sprawl.operations.tiered import ENABLED, list_tiered
+from sprawl.base.contract.partitions import StoredReplica
+from sprawl.base.contract.topics import LocatedSegment, Tier
 
 TONES = {"ok": Tone.PLAIN, "under-replicated": Tone.WARNING, "offline": Tone.BAD}
 

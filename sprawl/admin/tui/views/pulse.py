@@ -8,22 +8,22 @@ from typing import Final
 
 from sprawl.admin.client_settings import load
 from sprawl.admin.commands.profile import profiles_file
+from sprawl.admin.operations.cluster.events import events
+from sprawl.admin.operations.cluster.hotspots import record_text, when_text
+from sprawl.admin.operations.cluster.quorum import describe_quorum
+from sprawl.admin.operations.doctor.checks import diagnose
+from sprawl.admin.operations.doctor.incidents import incidents_of
+from sprawl.admin.operations.doctor.kinds import brokers_named
+from sprawl.admin.operations.errors import ClusterRefusedError
+from sprawl.admin.operations.layout import Placed, leaders
+from sprawl.admin.operations.listings import registered_brokers
 from sprawl.admin.tui.listing import Row, Tone, header
 from sprawl.admin.tui.survey import KEPT, spark
 from sprawl.admin.tui.view import ClusterAccess, Note, OneRowView, Plot, View, ViewContent
 from sprawl.admin.tui.views.partitions import PartitionsView
-from sprawl.contract.alerts import Alert
-from sprawl.contract.diagnosis import Finding, Level
-from sprawl.contract.hotspots import ClusterHotspots
-from sprawl.operations.doctor.checks import diagnose
-from sprawl.operations.doctor.incidents import incidents_of
-from sprawl.operations.doctor.kinds import brokers_named
-from sprawl.operations.errors import ClusterRefusedError
-from sprawl.operations.events import events
-from sprawl.operations.hotspots import record_text, when_text
-from sprawl.operations.layout import Placed, leaders
-from sprawl.operations.listings import registered_brokers
-from sprawl.operations.quorum import describe_quorum
+from sprawl.base.contract.alerts import Alert
+from sprawl.base.contract.diagnosis import Finding, Level
+from sprawl.base.contract.hotspots import ClusterHotspots
 from sprawl_protocol.messages import DescribeClusterBroker
 
 _HOTTEST: Final = 50

@@ -8,17 +8,17 @@ from collections import defaultdict
 from collections.abc import Mapping, Sequence
 from typing import Final
 
+from sprawl.admin.operations.configs import KINDS, alter_settings, describe_settings, setting_of
+from sprawl.admin.operations.errors import CONFLICT, ClusterRefusedError
+from sprawl.admin.operations.groups.unread import TopicReaders
+from sprawl.admin.operations.layout import Placed
+from sprawl.admin.operations.topics.partitions import set_replicas, state_of
+from sprawl.admin.operations.topics.topics import add_partitions, create_topic, delete_topics, plan_delete
 from sprawl.admin.tui.listing import Row, Tone, header, text_of
 from sprawl.admin.tui.view import Change, ClusterAccess, Form, FormEntry, Plan, Turn, View, ViewContent, selected
 from sprawl.admin.tui.views.messages import MessagesView, assignments, new_record
 from sprawl.admin.tui.views.partitions import TONES, PartitionsView
-from sprawl.contract.topics import NewTopic
-from sprawl.operations.configs import KINDS, alter_settings, describe_settings, setting_of
-from sprawl.operations.errors import CONFLICT, ClusterRefusedError
-from sprawl.operations.layout import Placed
-from sprawl.operations.partitions import set_replicas, state_of
-from sprawl.operations.topics import add_partitions, create_topic, delete_topics, plan_delete
-from sprawl.operations.unread import TopicReaders
+from sprawl.base.contract.topics import NewTopic
 
 _DELETION: Final = "delete.topic.enable"
 _NEW_TOPIC: Final = (

@@ -1,0 +1,7 @@
+"""Keeps `sprawl.api.declarations` importable, because a released manual showed it (decision 70)."""
+
+import sys
+
+from sprawl.server.api import declarations
+
+sys.modules[__name__] = declarations

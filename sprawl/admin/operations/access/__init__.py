@@ -1,0 +1,1 @@
+"""Operations on ACLs, SCRAM users and client quotas. Start with `acls.py`."""

@@ -1,0 +1,290 @@
+"""Explains access for `sprawl-admin acl explain` and the screen `security`: the decision, and the entry behind it.
+
+Asks the brokers for their entries (DescribeAcls) and for the settings that count, and decides by the rules of
+Kafka's authorizer. Changes nothing. Kafka does not reveal `super.users` and `allow.everyone.if.no.acl.found`. If the
+decision depends on them, the answer says so. It also names delay topics, through which a user reaches a topic
+without a right on it.
+"""
+
+from __future__ import annotations
+
+import ipaddress
+import shlex
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, replace
+from typing import Final
+
+from sprawl.admin.operations.access.acls import Rule, What, entries
+from sprawl.admin.operations.cluster_queries import ClusterQueries
+from sprawl.admin.operations.configs import settings_of, topic_settings
+from sprawl.admin.operations.errors import DENIED, USAGE, ClusterRefusedError
+from sprawl.base.config.delays import DELIVER_TO, target_of
+from sprawl.base.config.listeners import has_logins
+from sprawl.base.contract.access import ExplainedAccess
+from sprawl.base.security.access import (
+    CLUSTER,
+    GROUP_PREFIX,
+    OPERATIONS_ON,
+    Operation,
+    Resource,
+    ResourceType,
+    topic,
+    word,
+)
+from sprawl.base.security.acl import (
+    ANY_HOST,
+    ANY_NAME,
+    AccessQuestion,
+    AclEffect,
+    AclEntry,
+    Pattern,
+    Permission,
+    allowed,
+    effect_of,
+    matches_resource,
+)
+from sprawl_protocol.messages import DescribeAclsRequest, MetadataRequest, MetadataResponse
+
+OPTIONS: Final = {
+    ResourceType.TOPIC: "--topic",
+    ResourceType.GROUP: "--group",
+    ResourceType.TRANSACTIONAL_ID: "--txn",
+    ResourceType.CLUSTER: "--cluster",
+}
+"""Names of the resource types in commands."""
+_AUTHORIZER: Final = "authorizer.class.name"
+_OF_LOGINS: Final = ("listeners", "listener.security.protocol.map", "ssl.client.auth")
+_SUPER_USERS: Final = "super.users"
+_OPEN: Final = (False, None, True)
+_EVERYONE: Final = "allow.everyone.if.no.acl.found"
+_DETOURS: Final = {
+    Operation.WRITE: "may write to the delay topic {}, whose records are delivered here",
+    Operation.READ: "may read the delay topic {}, which has records for this topic",
+}
+TOPIC_RULES: Final = Rule(What(ResourceType.TOPIC, None, Pattern.ANY))
+"""Selects all entries about topics."""
+
+
+@dataclass(frozen=True, slots=True)
+class Settings:
+    """Settings that count beside the entries. None: the brokers do not tell."""
+
+    checked: bool = True
+    """False: the cluster has no authorizer and allows everything."""
+    super_users: frozenset[str] | None = frozenset()
+    everyone: bool | None = False
+    """True if resources without an entry are open to all."""
+    has_logins: bool = False
+
+
+@dataclass(frozen=True, slots=True)
+class Answer:
+    question: AccessQuestion
+    allowed: bool | None
+    """None: a setting decides that the brokers do not tell."""
+    why: str
+    commands: tuple[str, ...] = ()
+    """Commands that would allow it, without `sprawl-admin`."""
+    through: tuple[str, ...] = ()
+    """Delay topics of a denied topic, on which the operation is allowed."""
+
+    def row(self) -> ExplainedAccess:
+        resource = self.question.resource
+        return ExplainedAccess(
+            name=resource.name,
+            resource=word(resource.type),
+            operation=word(self.question.operation),
+            allowed=self.allowed,
+            why=self.why,
+            to_allow=[f"sprawl-admin {each}" for each in self.commands],
+            through=list(self.through),
+        )
+
+
+def option(resource: Resource) -> str:
+    """Returns the option that names the resource in a command."""
+    name = OPTIONS[resource.type]
+    return name if resource.type is ResourceType.CLUSTER else f"{name} {shlex.quote(resource.name)}"
+
+
+def questions(rules: Iterable[Rule], groups: frozenset[str] = frozenset()) -> list[AccessQuestion]:
+    """Returns the questions behind each rule, one per operation. `groups` are those of the principal."""
+    found = []
+    for rule in rules:
+        resource = Resource(rule.what.type, rule.what.name or "")
+        known = OPERATIONS_ON[resource.type]
+        if rule.operation not in (Operation.ANY, *known):
+            can = ", ".join(map(word, known))
+            raise ClusterRefusedError(
+                f"{word(rule.operation)}: what is done to a {word(resource.type)} is {can}", USAGE
+            )
+        if rule.host not in (None, ANY_HOST):
+            _must_be_address(str(rule.host))
+        some = known if rule.operation is Operation.ANY else (rule.operation,)
+        found += [AccessQuestion(rule.principal or "", operation, resource, rule.host, groups) for operation in some]
+    return found
+
+
+def _must_be_address(host: str) -> None:
+    """Raises `ClusterRefusedError`. A name or a range would pass by each entry for an address."""
+    try:
+        ipaddress.ip_address(host)
+    except ValueError:
+        raise ClusterRefusedError(f"{host}: name the IP address of one client, such as 10.0.0.7", USAGE) from None
+
+
+async def explain(cluster: ClusterQueries, asked: Sequence[AccessQuestion]) -> list[Answer]:
+    cluster.must_offer(DescribeAclsRequest)
+    settings = await access_settings(cluster)
+    if not settings.checked:
+        return [Answer(each, True, f"everybody may do everything: the brokers have no {_AUTHORIZER}") for each in asked]
+    resources = {way.resource for each in asked for way in _ways(each)}
+    found = await entries(cluster, [Rule(What(each.type, each.name, Pattern.MATCH)) for each in resources])
+    answers = [answered(question, found, settings) for question in asked]
+    if not any(map(_may_have_detour, answers)):
+        return answers
+    metadata = await cluster.ask(MetadataRequest(topics=None), MetadataResponse)
+    names = [listed.name for listed in metadata.topics if listed.name]
+    targets = delay_targets(await topic_settings(cluster, names, [DELIVER_TO]))
+    acls = await entries(cluster, [TOPIC_RULES]) if targets else []
+    return [_with_detours(answer, targets, acls, settings) for answer in answers]
+
+
+def delay_targets(settings: Mapping[str, Mapping[str, str]]) -> dict[str, str]:
+    """Returns the target of each delay topic. `settings` are those of topics."""
+    return {name: target for name, own in settings.items() if (target := target_of(own))}
+
+
+def _may_have_detour(answer: Answer) -> bool:
+    question = answer.question
+    is_about_records = question.resource.type is ResourceType.TOPIC and question.operation in _DETOURS
+    return is_about_records and not answer.allowed
+
+
+def _with_detours(answer: Answer, targets: Mapping[str, str], acls: Sequence[AclEntry], settings: Settings) -> Answer:
+    question = answer.question
+    delay_topics = [name for name, target in sorted(targets.items()) if target == question.resource.name]
+    through = tuple(
+        name for name in delay_topics if answered(replace(question, resource=topic(name)), acls, settings).allowed
+    )
+    if not through or not _may_have_detour(answer):
+        return answer
+    detour = _DETOURS[question.operation].format(", ".join(through))
+    return replace(answer, why=f"{answer.why}; but {question.principal} {detour}", through=through)
+
+
+def bypassed_denials(
+    targets: Mapping[str, str], acls: Sequence[AclEntry], settings: Settings
+) -> Iterator[tuple[str, str]]:
+    """Yields each delay topic with each principal that may write to it, although an ACL denies writes to its target."""
+    denials = [entry for entry in acls if entry.permission is Permission.DENY]
+    for name, target in sorted(targets.items()):
+        denied = [entry for entry in denials if matches_resource(entry, topic(target))]
+        if not denied:
+            continue
+        own = [entry for entry in acls if matches_resource(entry, topic(name))]
+        hosts = {None if entry.host == ANY_HOST else entry.host.partition("/")[0] for entry in (*denied, *own)}
+        for principal in sorted({entry.principal for entry in (*denied, *own)} - set(settings.super_users or ())):
+            writes = [AccessQuestion(principal, Operation.WRITE, topic(target), host) for host in hosts]
+            forbidden = [write for write in writes if allowed(effect_of(entry, write) for entry in denied) is False]
+            if any(answered(replace(write, resource=topic(name)), own, settings).allowed for write in forbidden):
+                yield name, principal
+
+
+def answered(question: AccessQuestion, found: Iterable[AclEntry], settings: Settings) -> Answer:
+    """Answers by the first way that is open or may be open. Without one, explains why the question itself is denied."""
+    found = sorted(found, key=lambda each: (each.name == ANY_NAME, each.pattern, -len(each.name), each.principal))
+    answers = [_judged(way, found, settings) for way in _ways(question)]
+    return max(answers, key=lambda each: _OPEN.index(each.allowed))
+
+
+async def access_settings(cluster: ClusterQueries) -> Settings:
+    broker = str((await cluster.brokers())[0])
+    keys = [_AUTHORIZER, _SUPER_USERS, _EVERYONE, *_OF_LOGINS]
+    try:
+        known = {one.name: one.value for one in await settings_of(cluster, "broker", broker, keys)}
+    except ClusterRefusedError as problem:
+        if problem.exit_code != DENIED:
+            raise
+        return Settings(super_users=None, everyone=None)
+    users = known.get(_SUPER_USERS, "")
+    everyone = known.get(_EVERYONE, "false")
+    return Settings(
+        checked=known.get(_AUTHORIZER) != "",
+        super_users=None if users is None else frozenset(each.strip() for each in users.split(";")),
+        everyone=None if everyone is None else everyone.strip().lower() == "true",
+        has_logins=has_logins(*(known.get(key) or "" for key in _OF_LOGINS)),
+    )
+
+
+def _ways(question: AccessQuestion) -> Iterator[AccessQuestion]:
+    """Yields the question and its alternatives: CREATE on the cluster also allows to create each topic."""
+    yield question
+    if question.operation is Operation.CREATE and question.resource.type is ResourceType.TOPIC:
+        yield replace(question, resource=CLUSTER)
+
+
+def _judged(question: AccessQuestion, found: Sequence[AclEntry], settings: Settings) -> Answer:
+    for name in (question.principal, *sorted(question.groups)):
+        if name in (settings.super_users or ()):
+            return Answer(question, True, f"{name} is one of the {_SUPER_USERS}")
+    meant = [(effect_of(entry, question), entry) for entry in found]
+    verdict = allowed(each for each, _ in meant)
+    if verdict is not None:
+        decides = AclEffect.ALLOWS if verdict else AclEffect.FORBIDS
+        why = next(str(entry) for each, entry in meant if each is decides)
+    elif any(each is not AclEffect.OTHER_RESOURCE for each, _ in meant):
+        verdict, why = False, "no entry allows it"
+        allows = (
+            entry for each, entry in meant if each is AclEffect.OTHER_HOST and entry.permission is Permission.ALLOW
+        )
+        if elsewhere := next(allows, None):
+            why += f" from here, but {elsewhere}"
+    elif settings.everyone is None:
+        why = f"there is no entry about it: {_EVERYONE} decides, which brokers do not tell"
+    else:
+        verdict, why = (
+            settings.everyone,
+            f"there is no entry about it, and {_EVERYONE} is {str(settings.everyone).lower()}",
+        )
+    if verdict and question.host in (None, ANY_HOST):
+        why += _about_denied_hosts(meant)
+    why += _about_other_groups(question, found, AclEffect.FORBIDS if verdict else AclEffect.ALLOWS)
+    if verdict:
+        return Answer(question, True, why)
+    if settings.super_users is None and verdict is False:
+        why += "; super users still may"
+    return Answer(question, verdict, why, tuple(_commands(question, meant)))
+
+
+def _about_denied_hosts(effects: Sequence[tuple[AclEffect, AclEntry]]) -> str:
+    """Names the entries that deny it to some addresses, for a question without an address."""
+    return "".join(
+        f"; but {entry}"
+        for effect, entry in effects
+        if effect is AclEffect.OTHER_HOST and entry.permission is Permission.DENY
+    )
+
+
+def _about_other_groups(question: AccessQuestion, acls: Sequence[AclEntry], effect: AclEffect) -> str:
+    """Names an entry with this effect on members of a group. Only the identity provider knows a user's groups."""
+    groups = frozenset(entry.principal for entry in acls if entry.principal.startswith(GROUP_PREFIX))
+    as_member = replace(question, groups=groups)
+    for entry in acls:
+        if effect_of(entry, question) is AclEffect.OTHER_PRINCIPAL and effect_of(entry, as_member) is effect:
+            return f"; for members of {entry.principal} there is also: {entry}"
+    return ""
+
+
+def _commands(question: AccessQuestion, meant: Sequence[tuple[AclEffect, AclEntry]]) -> Iterator[str]:
+    """Delete what forbids it; allow it, if then nothing does."""
+    for each, entry in meant:
+        if each is AclEffect.FORBIDS:
+            prefixed = " --prefixed" if entry.pattern is Pattern.PREFIXED else ""
+            whose = f"--principal {shlex.quote(entry.principal)} --operation {word(entry.operation)}"
+            named = option(Resource(entry.type, entry.name))
+            yield f"acl delete --deny {whose} {named}{prefixed} --host {shlex.quote(entry.host)}"
+    if not any(each is AclEffect.ALLOWS for each, _ in meant):
+        whom = f"{shlex.quote(question.principal)} {word(question.operation)}"
+        where = f" --host {question.host}" if question.host else ""
+        yield f"acl create {whom} {option(question.resource)}{where}"

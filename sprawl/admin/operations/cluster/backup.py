@@ -1,0 +1,53 @@
+"""Tells the age of the cluster's backup, and the topics that it leaves out, as `GET /v1/backup` does."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterable, Mapping
+from typing import Final
+from uuid import UUID
+
+from sprawl.base.contract.loads import ClusterBackup, NodeBackup
+
+NO_BACKUP: Final = ClusterBackup(enabled=False, unknown="the cluster has no cloud tier")
+
+
+def backup_row(
+    answers: Mapping[int, NodeBackup | None], needed: Iterable[int], leaderless: Iterable[str], left_out: Iterable[str]
+) -> ClusterBackup:
+    """Joins the answers of the nodes. A node without a cloud tier answers None.
+
+    `needed`: the nodes that must answer. `leaderless`: tiered partitions without a leader, whose age no node knows.
+    """
+    parts = {node: answer for node, answer in answers.items() if answer is not None}
+    unknown = [f"broker {node} does not tell its part" for node in sorted(needed) if node not in parts]
+    unknown += [f"{name} has no leader" for name in leaderless]
+    unknown += [f"broker {node}: {part.unknown}" for node, part in sorted(parts.items()) if part.unknown]
+    oldest = max(parts.values(), key=lambda part: part.age_seconds, default=None)
+    if oldest is None:
+        return NO_BACKUP
+    more = f", and {len(unknown) - 1} more" if len(unknown) > 1 else ""
+    return ClusterBackup(
+        enabled=True,
+        age_seconds=None if unknown else round(oldest.age_seconds, 1),
+        unknown=unknown[0] + more if unknown else None,
+        oldest=None if unknown else oldest.oldest,
+        target_seconds=oldest.target_seconds,
+        overdue=any(part.is_overdue for part in parts.values()),
+        topics_without_backup=tuple(sorted(left_out)),
+        rehearsed_seconds=min(
+            (round(part.rehearsed_seconds) for part in parts.values() if part.rehearsed_seconds is not None),
+            default=None,
+        ),
+        problems=tuple(dict.fromkeys(problem for part in parts.values() for problem in part.problems)),
+    )
+
+
+def bytes_by_topic(parts: Iterable[Mapping[UUID, int] | None], names: Mapping[UUID, str]) -> dict[str, int] | None:
+    """Returns the sums for the topics in `names`; None if a node does not tell its part."""
+    sizes = Counter[UUID]()
+    for part in parts:
+        if part is None:
+            return None
+        sizes.update(part)
+    return {names[topic_id]: size for topic_id, size in sizes.items() if topic_id in names}

@@ -1,0 +1,177 @@
+"""Describes and drains brokers for `sprawl-admin broker`.
+
+A drain sets the broker's `sprawl.weight` to 0. The cluster then moves all replicas, whether a command watches or
+not. The drain ends when the weight is set back, or the broker is unregistered.
+"""
+
+from __future__ import annotations
+
+from asyncio.tasks import sleep
+from collections.abc import Callable, Collection, Mapping, Sequence
+from functools import partial
+from typing import Final
+
+from msgspec import UNSET, structs
+
+from sprawl.admin.operations.cluster import drain_obstacles
+from sprawl.admin.operations.cluster.drain_obstacles import is_drained
+from sprawl.admin.operations.cluster_queries import ClusterQueries, HttpQueries
+from sprawl.admin.operations.configs import alter_settings, describe_settings
+from sprawl.admin.operations.disks import Disk, disks_of
+from sprawl.admin.operations.errors import CONFLICT, NOT_FOUND, ClusterRefusedError, must_succeed
+from sprawl.admin.operations.layout import Placed, layout, led_by, replicas_on
+from sprawl.admin.operations.listings import WEIGHT, active_brokers, list_brokers, registered_brokers
+from sprawl.admin.operations.machines import known_machines
+from sprawl.admin.operations.topics.partitions import moves, row_of
+from sprawl.admin.operations.topics.topics import kept_topics
+from sprawl.base.contract.brokers import BrokerDescription, BrokerDirectory
+from sprawl.base.contract.partitions import ListedPartition
+from sprawl.cluster.controller.brokers import RAMP, RAMP_STEP_PERCENT
+from sprawl_protocol.messages import (
+    DescribeClusterBroker,
+    UnregisterBrokerRequest,
+    UnregisterBrokerResponse,
+)
+
+_LOOK_EVERY: Final = 0.5
+_STALLED_LOOKS: Final = 20
+"""Looks without progress, after which the reason is looked for."""
+
+
+async def describe_broker(cluster: ClusterQueries, broker: int) -> BrokerDescription:
+    """Raises `ClusterRefusedError`."""
+    rows = await list_brokers(cluster)
+    listed = next((row for row in rows if row.id == broker), None)
+    if listed is None:
+        raise _unknown(broker, [row.id for row in rows])
+    machines = await known_machines(cluster, rows)
+    description = BrokerDescription(**structs.asdict(listed), machine=machines.get(broker))
+    if listed.is_active:
+        settings = await describe_settings(cluster, "broker", str(broker), everything=False)
+        description.settings = {setting.name: setting.value for setting in settings}
+        description.directories = [_directory(disk) for disk in await disks_of(cluster, broker)]
+    return description
+
+
+def _directory(disk: Disk) -> BrokerDirectory:
+    size = sum(replica.size for replica in disk.held)
+    return BrokerDirectory(disk.path, "failed" if disk.failed else "ok", len(disk.held), size, disk.total, disk.usable)
+
+
+async def drain(cluster: ClusterQueries, brokers: Sequence[int], watch: Callable[[int, int, str], None] | None) -> None:
+    """Has all replicas and leaders of these brokers moved to others.
+
+    With `watch`, returns once they are moved. Calls `watch` twice a second with the replicas and leaders that are
+    left, and with the reason why none moves, if there is one.
+    """
+    placed = await check_drain(cluster, brokers)
+    for broker in brokers:
+        await _change(cluster, broker, {WEIGHT: "0"})
+    before, looks, obstacle = -1, 0, ""
+    while watch is not None:
+        left = sum(replicas_on(placed, broker) for broker in brokers)
+        if left != before:
+            before, looks, obstacle = left, 0, ""
+        elif looks % _STALLED_LOOKS == 0:
+            obstacle = await _obstacle(cluster, max(brokers, key=partial(replicas_on, placed)), placed)
+        looks += 1
+        watch(left, sum(led_by(placed, broker) for broker in brokers), obstacle)
+        if not left:
+            return
+        await sleep(_LOOK_EVERY)
+        placed = await cluster.patiently(lambda: layout(cluster), only_reads=True)
+
+
+async def _obstacle(cluster: ClusterQueries, broker: int, placed: list[Placed]) -> str:
+    """The drain goes on even if its user may not see the disks."""
+    try:
+        return await drain_obstacles.obstacle_of(cluster, broker, placed)
+    except ClusterRefusedError as problem:
+        return f"no replica moves, and the reason cannot be read: {problem}"
+
+
+async def check_drain(cluster: ClusterQueries, leaving: Sequence[int]) -> list[Placed]:
+    """Returns the present places of partitions. Raises `ClusterRefusedError` if the brokers could never be emptied."""
+    _, brokers = await registered_brokers(cluster)
+    moving = await moves(cluster)
+    placed = await layout(cluster)
+    moving += await moves(cluster)  # a move may begin or end between the requests
+    targets = {(move.topic, move.partition): len(move.replicas) - len(move.removing) for move in moving}
+
+    def width(partition: Placed) -> int:
+        return targets.get((partition.topic, partition.partition), len(partition.replicas))
+
+    _refuse_if_unknown(leaving, brokers)
+    others = sum(other.broker_id not in leaving and not other.is_fenced for other in brokers)
+    held = (partition for partition in placed if any(broker in partition.replicas for broker in leaving))
+    widest = max(held, key=width, default=None)
+    if widest is not None and width(widest) > others:  # each replica needs a broker of its own
+        without = f"broker{'s' * (len(leaving) > 1)} {', '.join(map(str, leaving))}"
+        raise ClusterRefusedError(
+            f"{widest.topic}-{widest.partition} has {width(widest)} replicas, and without {without} "
+            f"there are {others} active brokers. Add a broker, or reduce the replicas of the topic first"
+        )
+    return placed
+
+
+async def last_copies(cluster: HttpQueries, leaving: Collection[int]) -> list[str]:
+    """Returns the deleted topics that cannot be undeleted without these brokers. A drain does not move their records.
+
+    Copies on brokers that are down or drained do not count. Raises `ClusterRefusedError`.
+    """
+    topics = await kept_topics(cluster)
+    if any(topic.copies is UNSET for topic in topics):
+        raise ClusterRefusedError("the controller runs an earlier version, which does not tell where they are")
+    here = [(topic.name, copies) for topic in topics for copies in topic.copies or () if set(copies) & set(leaving)]
+    others = {broker for _, copies in here for broker in copies}.intersection(await active_brokers(cluster)) - set(
+        leaving
+    )
+    staying = {broker for broker in others if not await is_drained(cluster, broker)}
+    return sorted({name for name, copies in here if staying.isdisjoint(copies)})
+
+
+async def resume(cluster: ClusterQueries, drained: Sequence[int]) -> bool:
+    """Ends a drain. The brokers get their share of partitions again in steps, as new ones do.
+
+    Returns False if all of them had their share already.
+    """
+    _, brokers = await registered_brokers(cluster)
+    _refuse_if_unknown(drained, brokers)
+    fenced = {broker.broker_id for broker in brokers if broker.is_fenced}
+    returning = [broker for broker in drained if broker in fenced or await is_drained(cluster, broker)]
+    for broker in drained:
+        ramp = {RAMP: str(RAMP_STEP_PERCENT)} if broker in returning else {}
+        await _change(cluster, broker, {WEIGHT: None, **ramp})
+    return bool(returning)
+
+
+async def unregister(cluster: ClusterQueries, stopped: Sequence[int], *, execute: bool) -> list[ListedPartition]:
+    """Removes brokers that have stopped for good. Returns the partitions with replicas on them, which need new ones.
+
+    Raises `ClusterRefusedError`, also if one of the brokers is active.
+    """
+    _, brokers = await registered_brokers(cluster)
+    _refuse_if_unknown(stopped, brokers)
+    if active := [other.broker_id for other in brokers if other.broker_id in stopped and not other.is_fenced]:
+        raise ClusterRefusedError(f"broker {active[0]} is active: `broker drain {active[0]}`, then stop it", CONFLICT)
+    left = [row_of(partition) for partition in await layout(cluster) if set(partition.replicas).intersection(stopped)]
+    for broker in stopped if execute else ():
+        answer = await cluster.ask(UnregisterBrokerRequest(broker_id=broker), UnregisterBrokerResponse)
+        must_succeed(f"broker {broker}", answer)
+    return left
+
+
+def _refuse_if_unknown(named: Sequence[int], brokers: list[DescribeClusterBroker]) -> None:
+    ids = [broker.broker_id for broker in brokers]
+    for broker in named:
+        if broker not in ids:
+            raise _unknown(broker, ids)
+
+
+def _unknown(broker: int, ids: list[int]) -> ClusterRefusedError:
+    there = ", ".join(map(str, ids)) or "none"
+    return ClusterRefusedError(f"broker {broker} does not exist; existing: {there}", NOT_FOUND)
+
+
+async def _change(cluster: ClusterQueries, broker: int, settings: Mapping[str, str | None]) -> None:
+    await alter_settings(cluster, "broker", str(broker), settings, only_check=False, anywhere=True)

@@ -1,0 +1,64 @@
+"""Lists the features that the cluster has agreed on, and changes their levels (KIP-584).
+
+A level rises only after all brokers are upgraded, because older ones do not know it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Final
+
+from sprawl.admin.operations.cluster_queries import ClusterQueries
+from sprawl.admin.operations.errors import NOT_FOUND, ClusterRefusedError, must_succeed
+from sprawl.base.contract.brokers import FeatureLevel, LevelChange
+from sprawl_protocol.messages import (
+    ApiVersionsRequest,
+    ApiVersionsResponse,
+    FeatureUpdateKey,
+    UpdateFeaturesRequest,
+    UpdateFeaturesResponse,
+)
+
+_UPGRADE: Final = 1
+_DOWNGRADE: Final = 2
+
+
+async def list_features(cluster: ClusterQueries) -> list[FeatureLevel]:
+    """Returns the level of each feature, and the levels that all brokers support."""
+    ranges: dict[str, tuple[int, int]] = {}
+    levels: dict[str, int] = {}
+    request = ApiVersionsRequest(client_software_name="sprawl-admin", client_software_version="1")
+    for broker in await cluster.brokers():
+        answer = await cluster.ask(request, ApiVersionsResponse, broker)
+        levels = {feature.name: feature.max_version_level for feature in answer.finalized_features}
+        for feature in answer.supported_features:
+            least, most = ranges.get(feature.name, (feature.min_version, feature.max_version))
+            ranges[feature.name] = max(least, feature.min_version), min(most, feature.max_version)
+    return [FeatureLevel(name, levels.get(name, 0), least, most) for name, (least, most) in sorted(ranges.items())]
+
+
+async def set_levels(cluster: ClusterQueries, wanted: Mapping[str, int], *, execute: bool) -> list[LevelChange]:
+    """Returns the changes. Without any wanted level, each feature gets the highest."""
+    known = {feature.name: feature for feature in await list_features(cluster)}
+    for name in wanted:
+        if name not in known:
+            raise ClusterRefusedError(f"there is no feature {name}; there are: {', '.join(known)}", NOT_FOUND)
+    targets = wanted or {name: feature.highest for name, feature in known.items()}
+    plan = [
+        LevelChange(name, known[name].level, level) for name, level in targets.items() if level != known[name].level
+    ]
+    if not execute or not plan:
+        return plan
+    updates = [
+        FeatureUpdateKey(
+            feature=change.name,
+            max_version_level=change.target,
+            upgrade_type=_UPGRADE if change.target > change.level else _DOWNGRADE,
+        )
+        for change in plan
+    ]
+    request = UpdateFeaturesRequest(timeout_ms=cluster.timeout_ms, feature_updates=updates)
+    answer = await cluster.ask(request, UpdateFeaturesResponse)
+    for part in (answer, *answer.results):
+        must_succeed("features", part)
+    return plan

@@ -1,0 +1,119 @@
+"""Presents hotspots as text, for commands and screens."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Final
+
+from sprawl.admin.operations.cluster.events import time_text
+from sprawl.base.contract.hotspots import ClusterHotspots, CourseOfPartition, HotClient, HotKey, Hotspot, HotspotRecord
+from sprawl.intelligence.hotspots.hotspot_texts import REASONS, SOURCES, clock_text, rate_text
+
+HOTSPOTS_ROUTE: Final = "/v1/hotspots"
+_BLOCKS: Final = "▁▂▃▄▅▆▇█"
+_SHADES: Final = "·░▒▓█"
+_ENDINGS: Final = {"passed": "its time has passed", "withdrawn": "a newer forecast no longer expects it"}
+
+
+def record_text(record: HotspotRecord) -> str:
+    since = time_text(record.since)[:16].replace("T", " ")
+    counts = f"{record.foreseen} foreseen, {record.missed} missed, {record.false} false, {record.open} open"
+    return f"{counts} since {since} UTC"
+
+
+def when_text(hotspot: Hotspot) -> str:
+    rise = hotspot.rise
+    return "now" if rise.chance is None or hotspot.topic_share else f"at {clock_text(rise.at)} ({rise.chance:.0%})"
+
+
+def hotspot_cells(hotspot: Hotspot) -> dict[str, str | None]:
+    course, cause, step = hotspot.course, hotspot.cause, hotspot.course.peak
+    makers = [client for client in cause.clients if client.writes == (cause.made_by == "writes")] if cause else []
+    return {
+        "partition": hotspot.name,
+        "hot": when_text(hotspot),
+        "traffic": None if hotspot.traffic is None else rate_text(hotspot.traffic, course.measure),
+        "peak": f"{rate_text(step.median, course.measure)} at {clock_text(step.at)}"
+        if step and hotspot.peak_at
+        else None,
+        "key": _key_text(cause.keys[0]) if cause and cause.keys else None,
+        "client": f"{makers[0].client_id} {makers[0].share:.0%}" if makers else None,
+        "made by": cause.made_by if cause else None,
+    }
+
+
+def cause_notes(hotspot: Hotspot) -> list[tuple[str, str]]:
+    """Returns titles and texts for all that is not in `hotspot_cells`."""
+    cause, reason = hotspot.cause, hotspot.rise.reason
+    clients = cause.clients if cause else []
+    source = f"by {SOURCES[hotspot.course.source]}" if any(hotspot.course.median) else "none yet"
+    notes = {
+        "share": ""
+        if hotspot.topic_share is None
+        else f"{hotspot.topic_share:.0%} of its topic's {hotspot.course.measure}",
+        "forecast": source if reason is None else f"{REASONS[reason]}, {source}",
+        "keys": ", ".join(map(_key_text, cause.keys))
+        if cause
+        else hotspot.no_cause and f"not sampled: {hotspot.no_cause}",
+        "producers": ", ".join(_client_text(client) for client in clients if client.writes),
+        "consumers": ", ".join(_client_text(client) for client in clients if not client.writes),
+        "helps": cause.advice if cause else "",
+        "leader": hotspot.proposal,
+    }
+    return [(title, text) for title, text in notes.items() if text]
+
+
+def closing_notes(answer: ClusterHotspots) -> list[tuple[str, str]]:
+    ended = (f"{row.topic}-{row.partition} at {clock_text(row.due)}: {_ENDINGS[row.why]}" for row in answer.ended)
+    notes = {
+        "not listed": f"at least {answer.unlisted} less harmful hotspots" if answer.unlisted else "",
+        "ended warnings": "; ".join(ended),
+        "record": "" if answer.record is None else record_text(answer.record),
+        "note": answer.note,
+    }
+    return [(title, text) for title, text in notes.items() if text]
+
+
+def _key_text(key: HotKey) -> str:
+    return f"{'(hidden)' if key.key is None else key.key or '(empty)'} {key.share:.0%}"
+
+
+def _client_text(client: HotClient) -> str:
+    return f"{client.client_id} ({client.principal} at {client.host}) {client.share:.0%}"
+
+
+def heat_strips(heat: Sequence[CourseOfPartition], steps: int) -> dict[str, str]:
+    """Returns the last `steps` and the forecast of each partition, in shades of one scale."""
+    rows = {row.name: (row.course.actual[:-3][-steps:], [step.median for step in row.course.ahead]) for row in heat}
+    most = max((value or 0.0 for past, ahead in rows.values() for value in (*past, *ahead)), default=0.0)
+    return {
+        name: f"{_blocks(past, most, _SHADES)}|{_blocks(ahead, most, _SHADES)}" for name, (past, ahead) in rows.items()
+    }
+
+
+def course_chart(partition: CourseOfPartition) -> list[str]:
+    """Returns a title, and up to four lines of blocks on one scale; nothing without a forecast. A block is a step."""
+    course = partition.course
+    past = len(course.times) - 3
+    if past < 1:
+        return []
+    lines = {
+        "actual": course.actual[:past],
+        "was forecast": course.said[:past],
+        "expected": [*[None] * past, *([step.median for step in course.ahead] or course.median[past:])],
+        "at most": [*[None] * past, *([step.upper for step in course.ahead] or course.upper[past:])],
+    }
+    most = max((value for values in lines.values() for value in values if value is not None), default=0.0)
+    return [
+        f"{partition.name}, up to {most:,.0f} {course.measure}/s: the last 3 hours | the next 30 minutes",
+        *(
+            f"{name:>12} {_blocks(values[:past], most)}|{_blocks(values[past:], most)}"
+            for name, values in lines.items()
+            if any(value is not None for value in values)
+        ),
+    ]
+
+
+def _blocks(values: Sequence[float | None], most: float, blocks: str = _BLOCKS) -> str:
+    top = len(blocks) - 1
+    return "".join(" " if value is None else blocks[round(value / most * top) if most else 0] for value in values)

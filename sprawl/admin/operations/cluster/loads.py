@@ -1,0 +1,74 @@
+"""Lists the load of each node, and which producers cost it most. The rows are those of `GET /v1/load`."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from msgspec import structs
+
+from sprawl.admin.operations.cluster_queries import ClusterQueries
+from sprawl.admin.operations.errors import USAGE, ClusterRefusedError
+from sprawl.base.contract.loads import ClientLoad, ClientLoadRow, LoadRow, NodeLoad
+from sprawl.base.reporting.node_load import is_overloaded
+
+
+async def list_loads(cluster: ClusterQueries) -> list[LoadRow]:
+    """Returns a row for each registered node. Raises `ClusterRefusedError`."""
+    loads = await cluster.loads()
+    if loads is None:
+        raise ClusterRefusedError("no broker serves HTTP, so none tells its load: start one with --http", USAGE)
+    return loads
+
+
+def load_row(node: int, load: NodeLoad | str) -> LoadRow:
+    """Returns the row for a node's load, or for the reason why the load is unknown."""
+    return LoadRow(node, load, compiled=None) if isinstance(load, str) else LoadRow(node, **structs.asdict(load))
+
+
+def costliest_clients(loads: Sequence[LoadRow]) -> list[ClientLoadRow]:
+    """Returns the clients of all nodes. The first ones take the largest part of a node's time."""
+    busy = {load.node: load.busy or 0.0 for load in loads}
+    clients = [ClientLoadRow(load.node, **structs.asdict(client)) for load in loads for client in load.clients]
+    return sorted(clients, key=lambda client: client.cost * busy[client.node], reverse=True)
+
+
+def client_name(client: ClientLoad) -> str:
+    if client.client_id is None:
+        return "(all further clients)"
+    return client.client_id or "(no client id)"
+
+
+def latency_caveat(load: NodeLoad) -> str:
+    """Returns a warning if the latencies of a node lack a notable wait; empty otherwise."""
+    if not is_overloaded(load):
+        return ""
+    return "clients wait longer than the latencies show, because their requests wait before the broker reads them"
+
+
+def load_sentence(load: NodeLoad) -> str:
+    """Describes a node whose load is known."""
+    parts = ["busy time not measured yet" if load.busy is None else f"{load.busy:.0%} busy"]
+    if load.full is not None:
+        parts.insert(0, f"load {load.full:.0%}")
+    if highest := load.highest_records_per_second:
+        parts.append(f"takes about {highest:,.0f} records a second within {load.within_ms:,} ms")
+    if load.paced_producers:
+        parts.append(f"paces {load.paced_producers:,} producers, so that they send larger batches")
+    if load.wait_ms is not None:
+        parts.append(f"a produce request waits {load.wait_ms:,.1f} ms for its turn")
+    if (batches := load.batches_per_second) is not None:
+        parts.append(f"{batches:.1f} batches a second" if 0 < batches < 1 else f"{batches:,.0f} batches a second")
+    if load.produce_p50_ms is not None:
+        median, most = load.produce_p50_ms, load.produce_p99_ms
+        parts.append(f"once read, a produce request takes {median:,.1f} ms, 99% within {most:,.1f} ms")
+    if load.commit_p99_ms is not None:
+        parts.append(f"99% of commits within {load.commit_p99_ms:,.1f} ms")
+    if caveat := latency_caveat(load):
+        parts.append(caveat)
+    clients = [
+        f"{client_name(client)} ({client.cost:.0%}, batches of {client.batch_bytes:,.0f} bytes)"
+        for client in load.clients[:3]
+    ]
+    if clients:
+        parts.append(f"costliest producers: {', '.join(clients)}")
+    return "; ".join(parts)

@@ -1,0 +1,134 @@
+"""The interface between operations and a cluster.
+
+`sprawl-admin` implements it with connections of a client, and the HTTP API with the handlers of its own node and the
+rights of the caller.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Mapping, Sequence
+from typing import Protocol, TypeVar
+
+from sprawl.base.contract.alerts import Alert
+from sprawl.base.contract.loads import ClusterBackup, LoadRow
+from sprawl.base.contract.secret_rotation import SecretRotation
+from sprawl.base.contract.stored_keys import KeyInFiles, StoredKeyQuery
+from sprawl.base.contract.traffic_drops import TrafficDrop
+from sprawl.base.contract.verdicts import Verdict
+from sprawl_protocol.message import Request, Response
+
+R = TypeVar("R", bound=Response)
+T = TypeVar("T")
+
+
+class ClusterQueries(Protocol):
+    """Sends requests to the brokers of a cluster."""
+
+    async def ask(
+        self,
+        message: Request,
+        answer: type[R],
+        broker: int | None = None,
+        *,
+        version: int | None = None,
+    ) -> R:
+        """Asks this broker, or any. Uses no newer version than the given one.
+
+        Raises `ClusterRefusedError`.
+        """
+        ...
+
+    async def brokers(self) -> list[int]:
+        """Returns the brokers that serve clients. Raises `ClusterRefusedError`."""
+        ...
+
+    def now_ms(self) -> int: ...
+
+    @property
+    def timeout_ms(self) -> int:
+        """Time that a broker may take for a change."""
+        ...
+
+    async def silent(self, brokers: Sequence[int]) -> list[int]:
+        """Returns the brokers among `brokers` that do not answer within two seconds."""
+        ...
+
+    def refused_certificates(self) -> Mapping[int, str]:
+        """Returns why this client has refused the certificates at brokers' own addresses. Call `silent` first."""
+        ...
+
+    async def coordinator(self, group: str) -> int:
+        """Returns the coordinator of a group, once it has loaded its state. Raises `ClusterRefusedError`."""
+        ...
+
+    async def coordinator_of_transaction(self, name: str) -> int: ...
+
+    async def patiently(self, work: Callable[[], Awaitable[T]], *, only_reads: bool = False) -> T:
+        """Repeats work that fails for a moment, until the timeout. Raises the exceptions of the work."""
+        ...
+
+    def offers(self, request: type[Request]) -> bool:
+        """Returns True if brokers announce this request."""
+        ...
+
+    def version_of(self, request: type[Request]) -> int:
+        """Returns the newest version of a request that brokers know. Raises `ClusterRefusedError`."""
+        ...
+
+    def must_offer(self, request: type[Request]) -> None:
+        """Raises `ClusterRefusedError` if brokers do not announce this request."""
+        ...
+
+    async def alerts(self) -> list[Alert] | None:
+        """Returns the alerts that fire on all nodes, as `GET /v1/alerts` does; None if the cluster has none to tell.
+
+        Raises `ClusterRefusedError`.
+        """
+        ...
+
+    async def loads(self) -> list[LoadRow] | None:
+        """Returns the load of each node, as `GET /v1/load` does; None if the cluster has none to tell.
+
+        Raises `ClusterRefusedError`.
+        """
+        ...
+
+    async def backup(self) -> ClusterBackup | None:
+        """Returns the backup's age, as `GET /v1/backup` does; None if the cluster has none to tell.
+
+        Raises `ClusterRefusedError`.
+        """
+        ...
+
+    async def secret_rotation(self) -> SecretRotation | None:
+        """Returns the nodes' secrets, as `GET /v1/secret` does; None if the cluster has none to tell.
+
+        Raises `ClusterRefusedError`.
+        """
+        ...
+
+    async def stored_key(self, query: StoredKeyQuery) -> KeyInFiles | None:
+        """Searches the files and objects of a topic; None if the cluster cannot. Raises `ClusterRefusedError`."""
+        ...
+
+    async def traffic_drops(self) -> list[TrafficDrop]:
+        """Returns the topics that get far fewer records than usual. Raises `ClusterRefusedError`."""
+        ...
+
+    async def verdicts(self, group: str | None = None) -> list[Verdict] | None:
+        """Returns the verdicts on a group or on all, as `GET /v1/verdicts` does; None if the cluster has none to tell.
+
+        Raises `ClusterRefusedError`.
+        """
+        ...
+
+    async def is_port_closed(self, host: str, port: int) -> bool:
+        """Returns True if no process listens there. A process that hangs still does."""
+        ...
+
+    def random_bytes(self, count: int) -> bytes: ...
+
+
+class HttpQueries(ClusterQueries, Protocol):
+    async def http(self, method: str, path: str, body: object = None, *, answer: type[T]) -> T:
+        """Asks the HTTP API of any node."""

@@ -1,0 +1,229 @@
+"""Reads and changes settings of topics, brokers and groups, and subscriptions to the metrics of clients."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator, Container, Iterable, Mapping, Sequence
+from typing import Final
+
+from sprawl.admin.operations.cluster_queries import ClusterQueries
+from sprawl.admin.operations.errors import DENIED, NOT_FOUND, ClusterRefusedError, must_succeed
+from sprawl.base.config.broker import BROKER_DEFINITIONS
+from sprawl.base.config.definitions import text_of
+from sprawl.base.config.topics import TOPIC_DEFINITIONS
+from sprawl.base.contract.configs import SETTING_SOURCES, DescribedSetting, ListedSubscription, SettingValue
+from sprawl_protocol.errors import ErrorCode
+from sprawl_protocol.messages import (
+    DescribeConfigsRequest,
+    DescribeConfigsResource,
+    DescribeConfigsResourceResult,
+    DescribeConfigsResponse,
+    DescribeConfigsResult,
+    IncrementalAlterConfigsRequest,
+    IncrementalAlterConfigsRequestAlterableConfig,
+    IncrementalAlterConfigsRequestAlterConfigsResource,
+    IncrementalAlterConfigsResponse,
+    ListConfigResourcesRequest,
+    ListConfigResourcesResponse,
+)
+from sprawl_protocol.text import whole_number
+
+CLIENT_METRICS: Final = "client-metrics"
+KINDS: Final = {"topic": 2, "broker": 4, CLIENT_METRICS: 16, "group": 32}
+"""Kafka's numbers for the types of resources with settings."""
+_SOURCES: Final = SETTING_SOURCES | {3: "all brokers"}
+DEFAULT: Final = 5
+"""DescribeConfigs' number for a value that was not set."""
+_OF_TOPIC: Final = 1
+_ALL_BROKERS: Final = _SOURCES[3]
+_UNITS: Final = {"hours": 3_600_000, "minutes": 60_000}
+_SET: Final = 0
+_DELETE: Final = 1
+_APPEND: Final = 2
+_AT_ONCE: Final = 200
+_ITS_OWN: Final = 7
+"""Source of a value that a subscription sets itself."""
+_LETTER_PREFIX: Final = "errors.deadletterqueue.topic.name.prefix"
+_TAKES_LETTERS: Final = "errors.deadletterqueue.group.enable"
+
+
+async def describe_settings(
+    cluster: ClusterQueries, kind: str, name: str, *, everything: bool
+) -> list[DescribedSetting]:
+    """Returns the settings that differ from their defaults, or all. Brokers name the source of log.retention.hours for
+    log.retention.ms, too, which has no value."""
+    rows = [
+        DescribedSetting(
+            name=setting.name,
+            value=None if setting.is_sensitive else setting.value,
+            default=_default(kind, setting),
+            set_by=_SOURCES.get(setting.config_source, str(setting.config_source)),
+            read_only=setting.read_only,
+        )
+        for setting in await settings_of(cluster, kind, name)
+        if everything or (setting.config_source != DEFAULT and (setting.value is not None or setting.is_sensitive))
+    ]
+    # Brokers have a value of min.insync.replicas for all of them from the first start on: it says nothing as it is.
+    return [row for row in rows if everything or row.set_by != _ALL_BROKERS or row.value != row.default]
+
+
+async def settings_of(
+    cluster: ClusterQueries, kind: str, name: str, keys: list[str] | None = None
+) -> list[DescribeConfigsResourceResult]:
+    """Returns the broker's own description of these settings or of all, by name."""
+    wanted = DescribeConfigsResource(resource_type=KINDS[kind], resource_name=name, configuration_keys=keys)
+    request = DescribeConfigsRequest(resources=[wanted], include_synonyms=True)
+    (result,) = (await cluster.ask(request, DescribeConfigsResponse, _whom(kind, name))).results
+    must_succeed(f"{kind} {name}", result)
+    return sorted(result.configs, key=lambda setting: setting.name)
+
+
+async def setting_of(cluster: ClusterQueries, kind: str, name: str | int, key: str) -> str | None:
+    """Returns None for a setting that the broker does not know or does not reveal."""
+    return next((setting.value for setting in await settings_of(cluster, kind, str(name)) if setting.name == key), None)
+
+
+async def alter_settings(
+    cluster: ClusterQueries,
+    kind: str,
+    name: str,
+    changes: Mapping[str, str | None],
+    *,
+    only_check: bool,
+    anywhere: bool = False,
+    append: bool = False,
+) -> None:
+    """Sets values, or with `append` adds them to lists. None restores a default.
+
+    Kafka's brokers change only their own settings; `anywhere` asks any broker."""
+    configs = [
+        IncrementalAlterConfigsRequestAlterableConfig(
+            name=key, config_operation=_DELETE if value is None else _APPEND if append else _SET, value=value
+        )
+        for key, value in changes.items()
+    ]
+    resource = IncrementalAlterConfigsRequestAlterConfigsResource(
+        resource_type=KINDS[kind], resource_name=name, configs=configs
+    )
+    request = IncrementalAlterConfigsRequest(resources=[resource], validate_only=only_check)
+    broker = None if anywhere else _whom(kind, name)
+    (result,) = (await cluster.ask(request, IncrementalAlterConfigsResponse, broker)).responses
+    must_succeed(f"{kind} {name}", result)
+
+
+async def dead_letter_problem(cluster: ClusterQueries, topic: str) -> str:
+    """Returns the reason why a share group could not write dead letters to the topic now.
+
+    Returns an empty text if it could, or if the user may not read the settings. Raises `ClusterRefusedError`."""
+    is_created = False
+    try:
+        broker = str((await cluster.brokers())[0])
+        rules = {setting.name: setting.value for setting in await settings_of(cluster, "broker", broker)}
+        prefix = rules.get(_LETTER_PREFIX) or ""
+        if not topic.startswith(prefix):
+            return f"its name must begin with {prefix!r} ({_LETTER_PREFIX})"
+        is_created = rules.get("errors.deadletterqueue.auto.create.topics.enable") == "true"
+        if await setting_of(cluster, "topic", topic, _TAKES_LETTERS) != "true":
+            return f"it needs the setting {_TAKES_LETTERS}=true"
+    except ClusterRefusedError as problem:
+        if problem.exit_code not in (NOT_FOUND, DENIED):
+            raise
+        if problem.exit_code == NOT_FOUND and not is_created:
+            return f"it does not exist. Create it with the setting {_TAKES_LETTERS}=true"
+    return ""
+
+
+def value_without_own(setting: DescribeConfigsResourceResult) -> str:
+    """Returns the value that a topic gets from its brokers."""
+    return _default("topic", setting, _SOURCES.keys() - {_OF_TOPIC}) or ""
+
+
+def _default(kind: str, setting: DescribeConfigsResourceResult, sources: Container[int] = (DEFAULT,)) -> str | None:
+    """Returns the default value. Brokers leave it out for topics and brokers if it has another name, such as
+    `log.retention.hours`."""
+    known_as = next((synonym for synonym in setting.synonyms if synonym.source in sources), None)
+    if known_as is None:
+        known = (TOPIC_DEFINITIONS if kind == "topic" else BROKER_DEFINITIONS).get(setting.name)
+        return None if known is None else text_of(known.default)
+    unit = _UNITS.get(known_as.name.rpartition(".")[2])
+    if setting.name.endswith(".ms") and unit is not None and known_as.value is not None:
+        return str(int(known_as.value) * unit)
+    return known_as.value
+
+
+def _whom(kind: str, name: str) -> int | None:
+    """A broker answers for its own settings only."""
+    return whole_number(name) if kind == "broker" else None
+
+
+async def topic_settings(
+    cluster: ClusterQueries, topics: Iterable[str], keys: Sequence[str]
+) -> dict[str, dict[str, str]]:
+    """Returns these settings of each topic that still exists."""
+    return {
+        result.resource_name: {config.name: config.value or "" for config in result.configs}
+        async for result in _described(cluster, "topic", topics, list(keys))
+        if not result.error_code
+    }
+
+
+async def own_settings(cluster: ClusterQueries, kind: str, names: Iterable[str]) -> dict[str, dict[str, str]]:
+    """Returns the settings that each topic or group has set itself, without topics that were deleted meanwhile.
+
+    Raises `ClusterRefusedError`."""
+    settings: dict[str, dict[str, str]] = {}
+    async for result in _described(cluster, kind, names, None):
+        if result.error_code == ErrorCode.UNKNOWN_TOPIC_OR_PARTITION:
+            continue
+        must_succeed(f"{kind} {result.resource_name}", result)
+        own = [config for config in result.configs if _SOURCES.get(config.config_source) == kind]
+        settings[result.resource_name] = dict(sorted((config.name, config.value or "") for config in own))
+    return dict(sorted(settings.items()))
+
+
+async def _described(
+    cluster: ClusterQueries, kind: str, wanted: Iterable[str], keys: list[str] | None
+) -> AsyncIterator[DescribeConfigsResult]:
+    names = sorted(set(wanted))
+    for at in range(0, len(names), _AT_ONCE):
+        resources = [
+            DescribeConfigsResource(resource_type=KINDS[kind], resource_name=name, configuration_keys=keys)
+            for name in names[at : at + _AT_ONCE]
+        ]
+        for result in (await cluster.ask(DescribeConfigsRequest(resources=resources), DescribeConfigsResponse)).results:
+            yield result
+
+
+async def configured_names(cluster: ClusterQueries, kind: str) -> list[str]:
+    """Returns the groups or subscriptions that have settings. Raises `ClusterRefusedError`."""
+    if kind != CLIENT_METRICS and cluster.version_of(ListConfigResourcesRequest) < 1:
+        raise ClusterRefusedError.of(f"{kind}s", ErrorCode.UNSUPPORTED_VERSION, "Kafka lists them since version 4.1")
+    answer = await cluster.ask(ListConfigResourcesRequest(resource_types=[KINDS[kind]]), ListConfigResourcesResponse)
+    must_succeed(kind.replace("-", " "), answer)
+    return sorted(resource.resource_name for resource in answer.config_resources)
+
+
+async def list_subscriptions(cluster: ClusterQueries) -> list[ListedSubscription]:
+    rows = []
+    for name in await configured_names(cluster, CLIENT_METRICS):
+        values = {setting.name: setting.value for setting in await settings_of(cluster, CLIENT_METRICS, name)}
+        rows.append(
+            ListedSubscription(
+                name=name,
+                metrics=values.get("metrics") or "",
+                interval_ms=int(values.get("interval.ms") or 0),
+                match=values.get("match") or "",
+            )
+        )
+    return rows
+
+
+async def delete_subscription(cluster: ClusterQueries, name: str, *, execute: bool) -> list[SettingValue]:
+    """Returns the settings that would be deleted, or were."""
+    own = [setting for setting in await settings_of(cluster, CLIENT_METRICS, name) if setting.config_source == _ITS_OWN]
+    if not own:
+        raise ClusterRefusedError(f"there is no subscription {name}", NOT_FOUND)
+    if execute:
+        await alter_settings(
+            cluster, CLIENT_METRICS, name, dict.fromkeys(setting.name for setting in own), only_check=False
+        )
+    return [SettingValue(setting.name, setting.value) for setting in own]

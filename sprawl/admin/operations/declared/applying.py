@@ -1,0 +1,230 @@
+"""Lets the cluster check each step of a plan, describes the steps, and carries them out."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator, Sequence
+from functools import partial
+from typing import Final
+
+from sprawl.admin.operations.access.acls import Rule, check_meant, create_entries, delete_acls
+from sprawl.admin.operations.access.users import alter_quota
+from sprawl.admin.operations.cluster_queries import ClusterQueries
+from sprawl.admin.operations.configs import alter_settings
+from sprawl.admin.operations.declared.cluster_state import state_for
+from sprawl.admin.operations.declared.own_rights import StepOrder, check_may_change_acls, in_order, restricted_caller
+from sprawl.admin.operations.declared.plan import (
+    AclStep,
+    CreateTopicStep,
+    DeleteTopicStep,
+    PartitionsStep,
+    PlanStep,
+    ReplicasStep,
+    SettingsStep,
+    only_removes,
+    steps,
+    unread_place,
+)
+from sprawl.admin.operations.declared.state import DeclaredKind, DeclaredState, DeclaringFiles, Settings
+from sprawl.admin.operations.errors import CONFLICT, DENIED, PARTIAL, ClusterRefusedError, NoAnswerError
+from sprawl.admin.operations.groups.unread import DELETING_SETTINGS, TopicReaders
+from sprawl.admin.operations.topics.partitions import set_replicas
+from sprawl.admin.operations.topics.topics import add_partitions, create_topic, delete_topics, plan_delete, undo_notes
+from sprawl.base.config.delays import DELIVER_TO
+from sprawl.base.contract.cures import UnreadWarning
+from sprawl.base.contract.diagnosis import some_names
+from sprawl.base.contract.topics import DeclaredChange, NewTopic
+from sprawl.cluster.metadata.own_settings import PROTECTION, OwnTopicSettings
+
+_KEYS_MOVE: Final = (
+    "most keys get another partition: their new records may be read before their old ones, and compaction keeps both"
+)
+_MOVES_SHOWN: Final = "`sprawl-admin partition moves` shows the progress"
+_NEEDS_PRUNE: Final = "not in the files; --prune removes it"
+
+
+class FilePlan:
+    """Call `check`, and then `carry_out`."""
+
+    def __init__(self, cluster: ClusterQueries, files: DeclaringFiles, *, prune: bool, host: str | None) -> None:
+        """Without `prune`, the plan removes nothing. `host` is the caller's address, for ACLs that name one."""
+        self._cluster = cluster
+        self._readers = TopicReaders(cluster)
+        self._files = files
+        self._prune = prune
+        self._host = host
+        self._present = DeclaredState()
+        self._order = StepOrder()
+        self._changes_acls = False
+        self.lockout = ""
+        """Names the caller's own rights that the plan ends; empty if it ends none."""
+
+    async def check(self) -> list[DeclaredChange]:
+        """Returns all differences. Raises `ClusterRefusedError` with each step that the cluster would refuse."""
+        cluster = self._cluster
+        self._present = await cluster.patiently(partial(state_for, cluster, self._files), only_reads=True)
+        differences = list(steps(self._files, self._present))
+        await self._put_in_order([step for step in differences if not self._why_kept(step)])
+        unchecked = set(map(id, self._order.awaiting_rights))
+        changes: list[DeclaredChange] = []
+        refusals: list[ClusterRefusedError] = []
+        for step in differences:
+            try:
+                if not self._why_kept(step) and id(step) not in unchecked:
+                    await cluster.patiently(partial(self._take, step, only_check=True), only_reads=True)
+                changes += await self._changes(step)
+            except NoAnswerError:
+                raise
+            except ClusterRefusedError as refusal:
+                refusals.append(ClusterRefusedError(self._placed(step, refusal), refusal.exit_code))
+        if refusals:
+            raise ClusterRefusedError("\n".join([*map(str, refusals), "nothing was changed"]), refusals[0].exit_code)
+        return changes
+
+    def _why_kept(self, step: PlanStep) -> str:
+        """Returns the reason why the plan leaves a step out; empty if it takes the step."""
+        if not only_removes(step):
+            return ""
+        if place := unread_place(self._files, step):
+            return f"not in the files that were read, but {place} was skipped and might list it"
+        return "" if self._prune else _NEEDS_PRUNE
+
+    async def _put_in_order(self, taken: Sequence[PlanStep]) -> None:
+        self._changes_acls = any(isinstance(step, AclStep) for step in taken)
+        ask_caller = partial(restricted_caller, self._cluster, self._host)
+        caller = await self._cluster.patiently(ask_caller, only_reads=True) if self._changes_acls else None
+        self._order = in_order(taken, self._files, self._present.acls, caller)
+        if caller is not None and self._order.ended_rights:
+            self.lockout = (
+                f"the plan ends rights that you ({caller.principal}) need for these files: "
+                f"{some_names(self._order.ended_rights)}. Grant them in the files, or add --allow-lockout"
+            )
+
+    async def carry_out(self, *, allow_lockout: bool) -> None:
+        """Stops at the first refusal, because later steps may rely on this one. Raises `ClusterRefusedError`."""
+        if self.lockout and not allow_lockout:
+            raise ClusterRefusedError(f"{self.lockout}; nothing was changed", CONFLICT)
+        if self._changes_acls:
+            await self._cluster.patiently(partial(check_may_change_acls, self._cluster), only_reads=True)
+        for number, request in enumerate(self._order.requests):
+            try:
+                await self._cluster.patiently(partial(self._send, request))
+            except ClusterRefusedError as refusal:
+                reason = self._placed(request, refusal) if isinstance(request, PlanStep) else refusal
+                message = f"{reason}; the plan stopped here, and the same command goes on with it"
+                raise ClusterRefusedError(message, PARTIAL if number else refusal.exit_code) from None
+        if not self.lockout:
+            await self._cluster.patiently(self._confirm, only_reads=True)
+
+    async def _send(self, request: PlanStep | Sequence[AclStep]) -> None:
+        if isinstance(request, PlanStep):
+            try:
+                await self._take(request, only_check=False)
+            except ClusterRefusedError as refusal:  # a broker may not have the new ACLs yet
+                refusal.passing |= refusal.exit_code == DENIED and request in self._order.awaiting_rights
+                raise
+        elif request[0].is_wanted:
+            await create_entries(self._cluster, [step.entry for step in request])
+        else:
+            await delete_acls(self._cluster, [Rule.of(step.entry) for step in request], execute=True)
+
+    async def _confirm(self) -> None:
+        """Raises a passing `ClusterRefusedError` until the broker shows all changes, so that a check may follow."""
+        for step in steps(self._files, await state_for(self._cluster, self._files)):
+            if not self._why_kept(step):
+                message = f"all steps were accepted, but {step.kind} {step.name} still differs from the files"
+                raise ClusterRefusedError(message, PARTIAL, passing=True)
+
+    def _placed(self, step: PlanStep, refusal: ClusterRefusedError) -> str:
+        place = self._files.places.get((step.kind, step.name))
+        return f"{place}: {refusal}" if place else str(refusal)
+
+    async def _take(self, step: PlanStep, *, only_check: bool) -> None:
+        cluster, name = self._cluster, step.name
+        match step:
+            case CreateTopicStep(topic=topic) if not (only_check and self._awaits_target(topic.settings)):
+                new = NewTopic(name, topic.partitions or -1, topic.replicas or -1, topic.settings)
+                await create_topic(cluster, new, only_check=only_check)
+            case PartitionsStep(present=present, wanted=wanted):
+                if wanted < present:
+                    reason = f"{name} has {present} partitions, and a topic cannot get fewer: declare {present}"
+                    raise ClusterRefusedError(reason, CONFLICT)
+                await add_partitions(cluster, name, wanted, only_check=only_check)
+            case ReplicasStep():
+                await set_replicas(cluster, name, step.wanted, execute=not only_check)
+            case SettingsStep() if not (only_check and self._awaits_target(step.changed)):
+                await self._alter(step, only_check=only_check)
+            case AclStep(entry=entry, is_wanted=True) if entry not in self._files.verbatim_acls:
+                check_meant(entry)
+            case DeleteTopicStep() if not only_check:
+                await delete_topics(cluster, [name])
+
+    def _awaits_target(self, settings: Settings) -> bool:
+        """Returns True for a delay topic that the cluster can check only once the plan has created its target."""
+        target = settings.get(DELIVER_TO)
+        return target in self._files.topics and target not in self._present.topics
+
+    async def _alter(self, step: SettingsStep, *, only_check: bool) -> None:
+        changes: dict[str, str | None] = {**step.changed, **dict.fromkeys(step.removed if self._prune else ())}
+        if step.kind is DeclaredKind.QUOTA:
+            quota = self._files.quotas.get(step.name) or self._present.quotas[step.name]
+            limits = {key: None if text is None else float(text) for key, text in changes.items()}
+            await alter_quota(self._cluster, quota.clients, limits, only_check=only_check)
+        else:
+            await alter_settings(self._cluster, step.kind, step.name, changes, only_check=only_check)
+
+    async def _changes(self, step: PlanStep) -> list[DeclaredChange]:
+        change = partial(DeclaredChange, step.name, step.kind)
+        match step:
+            case CreateTopicStep(topic=topic):
+                named = {"partitions": topic.partitions, "replicas": topic.replicas, **topic.settings}
+                wanted = " ".join(f"{key}={value}" for key, value in named.items() if value is not None)
+                return [change("create", wanted=wanted or None)]
+            case PartitionsStep():
+                note = _note(await self._readers.before_more_partitions(step.name), _KEYS_MOVE)
+                return [change("alter", "partitions", str(step.present), str(step.wanted), note)]
+            case ReplicasStep():
+                counts = str(step.present or "mixed"), str(step.wanted)
+                if step.deletes_copies and not self._prune:
+                    return [change("keep", "replicas", *counts, "more than in the files; --prune deletes copies")]
+                note = "copies of the records are deleted" if step.deletes_copies else _MOVES_SHOWN
+                return [change("alter", "replicas", *counts, note)]
+            case SettingsStep():
+                return [row async for row in self._setting_changes(step)]
+            case AclStep(is_wanted=True):
+                return [change("create")]
+            case AclStep() if not self._why_kept(step):
+                covers_all = "User:" in self._files.claimed[DeclaredKind.ACL]
+                return [change("delete", note="a claim covers all principals" if covers_all else None)]
+            case DeleteTopicStep() if not self._why_kept(step):
+                (deletion,) = await plan_delete(self._cluster, [step.name])
+                records = f"{'at least ' if deletion.without_leader else ''}{deletion.records} records"
+                undoing = await undo_notes(self._cluster, [step.name])
+                note = _note(await self._readers.before_deletion(step.name), *undoing)
+                return [change("delete", present=records, note=note)]
+        return [change("keep", note=self._why_kept(step))]
+
+    async def _setting_changes(self, step: SettingsStep) -> AsyncIterator[DeclaredChange]:
+        change = partial(DeclaredChange, step.name, step.kind)
+        for key in (*step.changed, *step.removed):
+            note = await self._consequence(step, key) if step.kind is DeclaredKind.TOPIC else None
+            if key in step.changed:
+                yield change("alter", key, step.present.get(key), step.changed[key], note)
+            elif self._prune and not self._why_kept(step):
+                yield change("delete", key, step.present[key], note=note)
+            else:
+                yield change("keep", key, step.present[key], note=self._why_kept(step) or _NEEDS_PRUNE)
+
+    async def _consequence(self, step: SettingsStep, key: str) -> str | None:
+        """Returns what an operator may not expect of a topic's changed setting."""
+        if key in DELETING_SETTINGS:
+            unread = await self._readers.before_settings(step.name, {key: step.changed.get(key)})
+            return _note(unread, "this setting decides which records are deleted")
+        if key == PROTECTION and OwnTopicSettings.described(step.present).protection:
+            return "this ends the topic's delete protection"
+        if key.endswith(".throttled.replicas") and key in step.present and self._present.topics[step.name].is_moving:
+            return "a running move of this topic loses its throttle"
+        return None
+
+
+def _note(unread: Sequence[UnreadWarning], *notes: str) -> str:
+    return "; ".join([*notes, *(warning.message for warning in unread)])

@@ -1,0 +1,79 @@
+"""Turns firing alerts into findings. An alert whose problem a check has found goes below that finding."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterator, Sequence
+from typing import Final
+
+from sprawl.admin.operations.doctor.facts import Facts
+from sprawl.admin.operations.doctor.kinds import (
+    NAMED_MOST,
+    ProblemKind,
+    brokers_named,
+    listed,
+)
+from sprawl.base.contract.alerts import Alert
+from sprawl.base.contract.diagnosis import (
+    THIS_NODE,
+    DoctorCheck,
+    Finding,
+    Level,
+    ProblemId,
+)
+from sprawl.base.contract.fields import with_fields
+from sprawl.node.alerts.catalog import RULES
+
+_BY_SUBJECT: Final = (DoctorCheck.BROKERS, DoctorCheck.DISK, DoctorCheck.LAG, DoctorCheck.SETTINGS, DoctorCheck.LOAD)
+"""Checks whose findings explain only the alerts about the same broker, group or topic."""
+
+
+def alerts_of(facts: Facts, check: DoctorCheck) -> list[Alert]:
+    return [alert for alert in facts.alerts if _check_of(alert) is check]
+
+
+def _check_of(alert: Alert) -> DoctorCheck | None:
+    return RULES[alert.kind].kind.check if alert.kind in RULES else None
+
+
+def level_of(alert: Alert) -> Level:
+    return alert.level if alert.silenced_until is None else Level.ADVICE
+
+
+def check_alerts(facts: Facts, findings: Sequence[Finding]) -> Iterator[Finding]:
+    """Joins the audible alerts of one name, because one certificate may serve several listeners of all nodes."""
+    problems: dict[tuple[DoctorCheck | None, str | None], ProblemId] = {}
+    for finding in findings:
+        if finding.level in (Level.CRITICAL, Level.WARNING):
+            for name in (None, *(subject.name for subject in finding.subjects)):
+                problems.setdefault((finding.check, name), finding.id)
+    joined = defaultdict[tuple[str, ProblemId | None], list[Alert]](list)
+    for alert in facts.alerts:
+        if alert.silenced_until is None:
+            joined[alert.kind, problems.get((_check_of(alert), _subject_name(alert)))].append(alert)
+    for (_, problem), alerts in joined.items():
+        finding = _finding(alerts)
+        yield finding if problem is None else with_fields(finding, level=Level.ADVICE, caused_by=(problem,))
+
+
+def _subject_name(alert: Alert) -> str | None:
+    """Returns the subject that a finding needs to explain the alert; None if any finding of its check will do."""
+    if _check_of(alert) not in _BY_SUBJECT:
+        return None
+    return str(alert.node) if alert.is_about(THIS_NODE) else alert.id.name or None
+
+
+def _finding(alerts: Sequence[Alert]) -> Finding:
+    first = next((alert for alert in alerts if alert.step), alerts[0])
+    nodes = defaultdict[str, set[int]](set)
+    for alert in alerts:
+        nodes[alert.cause].add(alert.node)
+    causes = [f"{cause} ({brokers_named(brokers)})" for cause, brokers in nodes.items()]
+    if len(causes) > NAMED_MOST:
+        causes[NAMED_MOST:] = [f"and {len(causes) - NAMED_MOST} more"]
+    subjects = list(dict.fromkeys(subject for alert in alerts for subject in alert.subjects))
+    kind = ProblemKind(first.kind, DoctorCheck.ALERTS, first.level, f"alerts.md#{first.kind.lower()}")
+    step = first.step or f"follow the page about {first.kind}"
+    names = (f"node {alert.node}" if alert.is_about(THIS_NODE) else alert.subject for alert in alerts)
+    title = listed(list(dict.fromkeys(names)))
+    return with_fields(kind.about(subjects, "; ".join(causes), step, first.command), subject=title, title=title)

@@ -1,0 +1,97 @@
+"""Finds a missing controller, voters that are behind, and a wrong clock of the controller."""
+
+from __future__ import annotations
+
+import shlex
+from collections.abc import Iterator, Sequence
+from typing import Final
+
+from sprawl.admin.operations.doctor.alerts import alerts_of, level_of
+from sprawl.admin.operations.doctor.brokers import Recovery, bring_back
+from sprawl.admin.operations.doctor.facts import NO_CONTROLLER, Facts
+from sprawl.admin.operations.doctor.kinds import (
+    ProblemKind,
+    brokers_named,
+)
+from sprawl.base.contract.diagnosis import (
+    DoctorCheck,
+    Finding,
+    Level,
+    Subject,
+)
+from sprawl.base.runtime.durations import duration_text
+from sprawl.node.alerts.brokers import controller_stalled
+
+NO_MAJORITY: Final = ProblemKind(
+    "no-majority", DoctorCheck.CONTROLLER, Level.CRITICAL, "operations.md#a-majority-of-the-voters-is-lost"
+)
+VOTERS_BEHIND: Final = ProblemKind(
+    "voters-behind", DoctorCheck.CONTROLLER, Level.CRITICAL, "alerts.md#sprawlquorumatrisk"
+)
+FEW_VOTERS: Final = ProblemKind("few-voters", DoctorCheck.CONTROLLER, Level.WARNING, "alerts.md#sprawlquorumatrisk")
+STALLED: Final = ProblemKind(
+    "controller-stalled", DoctorCheck.CONTROLLER, Level.CRITICAL, "alerts.md#sprawlcontrollerstalled"
+)
+CLOCK_SKEW: Final = ProblemKind("clock-skew", DoctorCheck.CLOCKS, Level.WARNING, "operations.md#a-clock-is-wrong")
+_SKEW_MS: Final = 5_000
+
+
+def check_quorum(facts: Facts) -> Iterator[Finding]:
+    if facts.controller is None:
+        return
+    voters = [Subject.broker(voter.node) for voter in facts.voters]
+    if facts.controller == NO_CONTROLLER:
+        yield _no_controller(facts, voters)
+        return
+    for alert in alerts_of(facts, DoctorCheck.CONTROLLER):
+        if alert.kind == controller_stalled.kind.name:
+            yield STALLED.about(alert.subjects, alert.cause, alert.step, alert.command, level=level_of(alert))
+    late = [Subject.broker(node) for node in facts.late_voters]
+    current = len(voters) - len(late)
+    spare = current - (len(voters) // 2 + 1)
+    step, caused_by = bring_back(facts, facts.late_voters) if late else Recovery("start voters until a majority runs")
+    if spare < 0:
+        cause = f"{current} of {len(voters)} voters are current: no majority"
+        yield NO_MAJORITY.about(late, cause, step, caused_by=caused_by)
+    elif late:
+        failures = f"{spare + 1} more voters fail" if spare else "one more voter fails"
+        cause = f"behind in the metadata quorum. If {failures}, the cluster cannot elect leaders"
+        level = Level.WARNING if spare else Level.CRITICAL
+        yield VOTERS_BEHIND.about(late, cause, step, level=level, caused_by=caused_by)
+    if len(voters) < 3 <= len(facts.active):
+        cause = f"{len(voters)} voters among {len(facts.active)} brokers: have 3"
+        step = "wait a minute, because the cluster adds voters; if it does not"
+        yield FEW_VOTERS.about(voters, cause, step, "sprawl-admin quorum describe")
+
+
+def _no_controller(facts: Facts, voters: Sequence[Subject]) -> Finding:
+    cause = "no controller: no leader can be elected, and metadata cannot change"
+    if len(voters) == 1 and not facts.away_voters:
+        step = f"start broker {voters[0].name}. If it runs, check its disk or, without one, its object store"
+        return NO_MAJORITY.about(voters, cause, step)
+    if facts.lacks_majority:
+        cause += f". A majority of the voters does not answer: {brokers_named(facts.away_voters)}"
+    step = (
+        "start voters until a majority runs, each with its data directory, or repair the network between them. If "
+        "they have new addresses, name these in sprawl.seeds. Only if their disks are lost for good, "
+        "stop the surviving nodes, and see the plan on their machine"
+    )
+    return NO_MAJORITY.about(voters, cause, step, shlex.join(["sprawl", "recover-quorum", *_recovery_options(facts)]))
+
+
+def _recovery_options(facts: Facts) -> list[str]:
+    """Returns the data directory and the secret's file of a machine that answers; a placeholder if none tells them."""
+    for broker, disks in facts.disks.items():
+        if disks:
+            options = ["--data-dir", disks[0].path.removesuffix(f"/node-{broker}")]
+            secret_file = facts.secret_files.get(broker)
+            return [*options, "--secret-file", secret_file] if secret_file else options
+    return ["--data-dir", "DATA_DIR"]
+
+
+def check_clock(facts: Facts) -> Iterator[Finding]:
+    if facts.controller is not None and facts.skew_ms is not None and abs(facts.skew_ms) > _SKEW_MS:
+        way = "ahead of" if facts.skew_ms > 0 else "behind"
+        cause = f"its clock is {duration_text(abs(facts.skew_ms) / 1000)} {way} this machine's"
+        step = f"synchronize the clocks of broker {facts.controller} and this machine with NTP"
+        yield CLOCK_SKEW.about([Subject.broker(facts.controller)], cause, step)

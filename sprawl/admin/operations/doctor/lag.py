@@ -1,0 +1,58 @@
+"""Finds groups that are behind: by their verdicts, or else by their lag."""
+
+from __future__ import annotations
+
+import shlex
+from collections.abc import Iterator
+from typing import Final
+
+from sprawl.admin.operations.doctor.alerts import alerts_of
+from sprawl.admin.operations.doctor.facts import Facts
+from sprawl.admin.operations.doctor.kinds import (
+    ProblemKind,
+)
+from sprawl.base.contract.alerts import alert_subject
+from sprawl.base.contract.diagnosis import (
+    DoctorCheck,
+    Finding,
+    Level,
+    Subject,
+)
+from sprawl.base.contract.verdicts import VerdictKind
+
+_PAGE: Final = "how-to/consumer-behind.md#verdicts"
+FAR_BEHIND: Final = ProblemKind("far-behind", DoctorCheck.LAG, Level.WARNING, _PAGE)
+DESERTED: Final = ProblemKind("deserted", DoctorCheck.LAG, Level.ADVICE, _PAGE)
+MOST_LAG: Final = 100_000
+"""Records. A larger lag is worth a warning if the group has no verdict, as in a cluster without HTTP."""
+
+
+def check_verdicts(facts: Facts) -> Iterator[Finding]:
+    """Repeats the verdicts that are not ok. A verdict whose alert is silenced is only advice.
+
+    So is the step of an ok verdict, if no other group reads its topic. One coordinator cannot know that."""
+    read = {verdict.topic for verdict in facts.verdicts if verdict.kind is not VerdictKind.IDLE}
+    silenced = {alert.subject for alert in alerts_of(facts, DoctorCheck.LAG) if alert.silenced_until is not None}
+    for verdict in facts.verdicts:
+        is_unread = verdict.level is Level.OK and verdict.step is not None and verdict.topic not in read
+        if verdict.level is not Level.OK or is_unread:
+            subject = Subject.group(verdict.group, verdict.topic)
+            level = Level.ADVICE if is_unread or alert_subject(subject) in silenced else verdict.level
+            kind = ProblemKind(verdict.kind, DoctorCheck.LAG, level, _PAGE)
+            yield kind.about([subject], verdict.cause, verdict.step, verdict.command)
+
+
+def check_lags(facts: Facts, limit: int | None) -> Iterator[Finding]:
+    """Finds large lags. Without a `limit`, leaves out the groups that have a verdict."""
+    most = MOST_LAG if limit is None else limit
+    judged = {verdict.group for verdict in facts.verdicts} if limit is None else set()
+    behind = {group: lag for group, lag in sorted(facts.lags.items()) if lag > most and group not in judged}
+    if deserted := [Subject.group(group) for group in behind if group in facts.deserted]:
+        cause = f"more than {most:,} records behind, and without members"
+        command = f"sprawl-admin group delete {shlex.quote(deserted[0].name)}"
+        yield DESERTED.about(deserted, cause, "start its consumers, or delete it if it is not used", command)
+    for group, lag in behind.items():
+        if group not in facts.deserted:
+            cause = f"{lag:,} records behind; more than {most:,}"
+            command = f"sprawl-admin group describe {shlex.quote(group)} --members"
+            yield FAR_BEHIND.about([Subject.group(group)], cause, "find the slow member", command)

@@ -1,0 +1,50 @@
+"""Describes the load of each node, and drops of traffic. A node's alert decides whether it is overloaded."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Final
+
+from sprawl.admin.operations.cluster.loads import load_sentence
+from sprawl.admin.operations.doctor.alerts import alerts_of, level_of
+from sprawl.admin.operations.doctor.facts import Facts
+from sprawl.admin.operations.doctor.kinds import (
+    NAMED_MOST,
+    ProblemKind,
+    passed,
+    topics_of,
+    unchecked,
+)
+from sprawl.base.contract.diagnosis import (
+    DoctorCheck,
+    Finding,
+    Level,
+    Subject,
+)
+
+OVERLOADED: Final = ProblemKind("overloaded", DoctorCheck.LOAD, Level.WARNING, "alerts.md#sprawlnodeoverloaded")
+TRAFFIC_DROPPED: Final = ProblemKind(
+    "traffic-dropped", DoctorCheck.LOAD, Level.ADVICE, "monitoring.md#traffic-has-dropped"
+)
+
+
+def check_traffic(facts: Facts) -> Iterator[Finding]:
+    """Joins the drops that are advice, because one producer may feed many topics. A warning comes as an alert."""
+    if drops := [drop for drop in facts.traffic_drops if drop.level is Level.ADVICE]:
+        cause = "; ".join(drop.cause for drop in drops[:NAMED_MOST])
+        yield TRAFFIC_DROPPED.about(topics_of(drop.topic for drop in drops), cause, drops[0].step)
+
+
+def check_loads(facts: Facts) -> Iterator[Finding]:
+    alerts = {alert.node: alert for alert in alerts_of(facts, DoctorCheck.LOAD)}
+    for load in facts.loads:
+        node = load.node
+        subjects = [Subject.broker(node)]
+        if node in facts.silent or node not in facts.active:
+            continue  # the check of brokers names it
+        if load.unknown:
+            yield unchecked(DoctorCheck.LOAD).about(subjects, load.unknown, f"check again, or upgrade broker {node}")
+        elif (alert := alerts.get(node)) is not None:
+            yield OVERLOADED.about(subjects, load_sentence(load), alert.step or alert.text, level=level_of(alert))
+        else:
+            yield passed(DoctorCheck.LOAD).about(subjects, load_sentence(load))

@@ -1,0 +1,229 @@
+"""Plans the cures that verdicts offer, carries them out, and checks that the group moves.
+
+A plan comes from the present offsets, members and settings, because the verdict may be hours old.
+"""
+
+from __future__ import annotations
+
+import shlex
+from asyncio.tasks import sleep
+from collections.abc import Awaitable, Callable, Mapping
+from functools import partial
+from typing import Final
+
+from sprawl.admin.operations.cluster_queries import ClusterQueries
+from sprawl.admin.operations.configs import alter_settings, own_settings, settings_of
+from sprawl.admin.operations.disks import disks_of
+from sprawl.admin.operations.errors import CONFLICT, DENIED, NOT_FOUND, UNHEALTHY, USAGE, ClusterRefusedError
+from sprawl.admin.operations.groups.groups import SHARE, GroupMembers, committed, existing_group
+from sprawl.admin.operations.groups.pausing import LIVE_EFFECT, LiveMove
+from sprawl.admin.operations.groups.seeking import seek
+from sprawl.admin.operations.groups.skipping import STOP_FIRST
+from sprawl.admin.operations.offsets import EARLIEST, LATEST, Partition, leaders_of, offsets_at
+from sprawl.base.config.definitions import split_list
+from sprawl.base.config.topics import WAIT_BYTES, WAIT_FREE_PART, WAIT_GROUPS
+from sprawl.base.contract.cures import Cure, CuredPartition, CureKind, CurePlan
+from sprawl.cluster.metadata.own_settings import OwnTopicSettings
+
+_LOOK_SECONDS: Final = 0.5
+
+Rebalancing = Callable[[str | None], Awaitable[None]]
+"""Starts a rebalance, after removing the member with this id."""
+_Planned = tuple[CurePlan, Callable[[], Awaitable[None]]]
+
+
+async def cure_group(
+    cluster: ClusterQueries,
+    group: str,
+    cure: Cure,
+    rebalance: Rebalancing,
+    *,
+    execute: bool,
+    live: LiveMove | None = None,
+) -> CurePlan:
+    """Returns the plan, and carries it out. Raises `ClusterRefusedError`, also if the cure can have no effect."""
+    if not cure.has_its_fields:
+        raise ClusterRefusedError("give `partition` with rejoin, `skipped` with rewind, and neither otherwise", USAGE)
+    members = await existing_group(cluster, group)
+    if members.type == SHARE:
+        raise _no_effect(f"{group} is a share group, which has neither committed offsets nor owners of partitions")
+    commits = {part: offset for part, offset in (await _commits(cluster, group)).items() if part[0] == cure.topic}
+    planner = _CurePlanner(cluster, group, cure, members, commits, live)
+    match CureKind(cure.kind):
+        case CureKind.KEEP:
+            plan, change = await planner.keep()
+        case CureKind.RESUME:
+            plan, change = await planner.resume()
+        case CureKind.REWIND:
+            plan, change = await planner.rewind()
+        case CureKind.REJOIN:
+            plan, change = await planner.rejoin(rebalance)
+    if execute:
+        if plan.obstacle is not None:
+            raise ClusterRefusedError(f"nothing was changed: {plan.obstacle}", CONFLICT)
+        await change()
+    return plan
+
+
+async def until_moving(cluster: ClusterQueries, group: str, offsets: Mapping[Partition, int], seconds: float) -> None:
+    """Waits until the group has passed each offset that has a record. Raises `ClusterRefusedError` after `seconds`."""
+    deadline_ms = cluster.now_ms() + seconds * 1000
+    ends = await offsets_at(cluster, offsets, LATEST)
+    while True:
+        commits = await _commits(cluster, group)
+        still = [part for part, offset in offsets.items() if commits.get(part, 0) <= offset < ends[part]]
+        if not still:
+            return
+        if cluster.now_ms() >= deadline_ms:
+            topic, index = still[0]
+            message = f"the change is made, but {group} has not moved in {topic}-{index} within {seconds:g} s: "
+            raise ClusterRefusedError(message + "restart its consumer, and read the consumer's log", UNHEALTHY)
+        await sleep(_LOOK_SECONDS)
+
+
+async def _commits(cluster: ClusterQueries, group: str) -> dict[Partition, int]:
+    commits = (await committed(cluster, await cluster.coordinator(group), [group])).get(group, {})
+    return {part: commit.committed_offset for part, commit in sorted(commits.items())}
+
+
+def _no_effect(reason: str) -> ClusterRefusedError:
+    return ClusterRefusedError(f"this cure would have no effect: {reason}", CONFLICT)
+
+
+class _CurePlanner:
+    """Each public method returns a plan, and the function that carries the plan out."""
+
+    def __init__(
+        self,
+        cluster: ClusterQueries,
+        group: str,
+        cure: Cure,
+        members: GroupMembers,
+        commits: Mapping[Partition, int],
+        live: LiveMove | None,
+    ) -> None:
+        """`commits` are the group's offsets in the cure's topic."""
+        self._cluster = cluster
+        self._group = group
+        self._cure = cure
+        self._members = members
+        self._commits = commits
+        self._live = live
+
+    async def keep(self) -> _Planned:
+        group, topic = self._group, self._cure.topic
+        settings = {row.name: row.value or "" for row in await settings_of(self._cluster, "topic", topic)}
+        if list(split_list(group)) != [group]:
+            raise _no_effect(f"the list {WAIT_GROUPS} cannot hold the name {group!r}")
+        if group in split_list(settings[WAIT_GROUPS]):
+            raise _no_effect(f"{WAIT_GROUPS} of {topic} names {group} already")
+        if not self._commits and not any(topic in member.assigned for member in self._members.members):
+            raise _no_effect(f"{group} does not read {topic}")
+        own = (await own_settings(self._cluster, "topic", [topic])).get(topic, {})
+        if OwnTopicSettings.described(own).follows_retention:
+            raise _no_effect(f"{topic} deletes what its link's source deletes: give it a retention.ms of its own first")
+        limit = int(settings[WAIT_BYTES])
+        effects = [
+            "no record is skipped, repeated or reordered",
+            f"the group's offsets in {topic} no longer expire",
+            f"its unread records and tombstones stay until a partition has {limit:,} bytes ({WAIT_BYTES})",
+        ]
+        obstacle = None
+        try:
+            obstacle = await self._lack_of_room(limit, is_tiered=settings["remote.storage.enable"] == "true")
+        except ClusterRefusedError as refusal:
+            if refusal.exit_code != DENIED:
+                raise
+            effects.append("the sizes of the partitions are not checked, because you may not describe the cluster")
+        plan = CurePlan(f"add {group} to {WAIT_GROUPS} of {topic}", effects, [], obstacle)
+        names = {WAIT_GROUPS: group}
+        return plan, partial(alter_settings, self._cluster, "topic", topic, names, only_check=False, append=True)
+
+    async def _lack_of_room(self, limit: int, *, is_tiered: bool) -> str | None:
+        """Returns the reason why retention would not wait. Takes all records of a partition to be of one size."""
+        cluster, topic = self._cluster, self._cure.topic
+        leaders = {part: node for part, node in (await leaders_of(cluster, [topic])).items() if node >= 0}
+        starts, ends = await offsets_at(cluster, leaders, EARLIEST), await offsets_at(cluster, leaders, LATEST)
+        most_unread = 0
+        for node in sorted(set(leaders.values())):
+            for disk in await disks_of(cluster, node):
+                if not is_tiered and 0 <= disk.usable < WAIT_FREE_PART * disk.total:
+                    return f"free disk space on broker {node} first, because retention does not wait on a full disk"
+                for replica in disk.held:
+                    if (part := (replica.topic, replica.partition)) in leaders and starts[part] < ends[part]:
+                        unread = ends[part] - max(self._commits.get(part, 0), starts[part])
+                        most_unread = max(most_unread, replica.size * unread // (ends[part] - starts[part]))
+        if most_unread <= limit:
+            return None
+        words = ["sprawl-admin", "config", "alter", "topic", topic, "--set", f"{WAIT_BYTES}={2 * most_unread}"]
+        return f"a partition has about {most_unread:,} unread bytes, so raise the limit first: {shlex.join(words)}"
+
+    async def resume(self) -> _Planned:
+        starts = await offsets_at(self._cluster, self._commits, EARLIEST)
+        rows = [
+            CuredPartition(*part, offset, starts[part], skipped=starts[part] - offset)
+            for part, offset in self._commits.items()
+            if offset < starts[part]
+        ]
+        if not rows:
+            raise _no_effect(f"no offset of {self._group} lies before the oldest record of {self._cure.topic}")
+        return self._seek("to the oldest record", rows)
+
+    async def rewind(self) -> _Planned:
+        skipped = {(self._cure.topic, offsets.partition): offsets for offsets in self._cure.skipped}
+        starts = await offsets_at(self._cluster, skipped.keys() & self._commits.keys(), EARLIEST)
+        rows = []
+        for part, start in sorted(starts.items()):
+            first, last, offset = skipped[part].first, skipped[part].last, self._commits[part]
+            target = max(first, start)
+            if target <= last < offset:
+                repeated = offset - last - 1
+                rows.append(CuredPartition(*part, offset, target, target - first, repeated, last + 1 - target))
+        if not rows:
+            raise _no_effect(f"these records are deleted, or {self._group} has not passed them")
+        return self._seek("back to the skipped records", rows)
+
+    def _seek(self, aim: str, rows: list[CuredPartition]) -> _Planned:
+        effects = [
+            f"skipped, because they are deleted: {sum(row.skipped for row in rows):,} offsets",
+            f"read a second time: {sum(row.repeated for row in rows):,} offsets",
+            f"read after later records of their keys: {sum(row.reordered for row in rows):,} offsets",
+            "other partitions stay as they are, and `group seek --undo` moves the group back",
+        ]
+        if self._live is not None:
+            effects.append(LIVE_EFFECT)
+        obstacle = (
+            None if self._members.nobody or self._live is not None else f"{self._group} has members: {STOP_FIRST}"
+        )
+        plan = CurePlan(f"move {self._group} {aim}, in these partitions", effects, rows, obstacle)
+        targets = {(row.topic, row.partition): row.target for row in rows if row.target is not None}
+        return plan, partial(seek, self._cluster, self._group, targets, live=self._live)
+
+    async def rejoin(self, rebalance: Rebalancing) -> _Planned:
+        cluster, topic, index = self._cluster, self._cure.topic, self._cure.partition
+        owner = next((member for member in self._members.members if index in member.assigned.get(topic, ())), None)
+        if index is None or (topic, index) not in await leaders_of(cluster, [topic]):
+            raise ClusterRefusedError(f"{topic} has no partition {index}", NOT_FOUND)
+        if not any(topic in member.assigned for member in self._members.members):
+            raise _no_effect(f"no member of {self._group} reads {topic}")
+        assigned = {topic: [index]} if owner is None else owner.assigned
+        parts = sorted((name, number) for name, numbers in assigned.items() for number in numbers)
+        starts, ends = await offsets_at(cluster, parts, EARLIEST), await offsets_at(cluster, parts, LATEST)
+        commits = await _commits(cluster, self._group)
+        unread = {part: max(ends[part] - max(commits.get(part, 0), starts[part]), 0) for part in parts}
+        if not unread[topic, index]:
+            raise _no_effect(f"{self._group} has read all records of {topic}-{index}")
+        rows = [CuredPartition(*part, commits.get(part), commits.get(part), repeated=unread[part]) for part in parts]
+        effects = [
+            f"records that were handled but not committed are read again: at most {sum(unread.values()):,}",
+            "a client of librdkafka keeps a pause() if it gets the partition back: only a restart helps then",
+        ]
+        if at_risk := sum(unread[part] for part in parts if commits.get(part, -1) < starts[part]):
+            effects.append(f"auto.offset.reset=latest skips up to {at_risk:,} records that follow no valid commit")
+        if owner is None:
+            effects.append("other partitions may change their members, too")
+            return CurePlan(f"rebalance, because no member has {topic}-{index}", effects, rows), partial(
+                rebalance, None
+            )
+        action = f"remove member {owner.id} (client {owner.client} on {owner.host.lstrip('/')}), so that it joins anew"
+        return CurePlan(action, effects, rows), partial(rebalance, owner.id)

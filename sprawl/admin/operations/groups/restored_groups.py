@@ -1,0 +1,107 @@
+"""Turns the backed-up records of `__consumer_offsets` into those of a restored cluster. Pure.
+
+No group has members afterwards. Offsets expire as if they had been committed now. They return to the moment of the
+restore (`broker/tiers/restore/restore_moment.py`), and never lie behind the end of their log.
+"""
+
+from __future__ import annotations
+
+import base64
+from collections.abc import Mapping
+from contextlib import suppress
+from dataclasses import dataclass, field, replace
+
+from sprawl.base.contract.fields import with_fields
+from sprawl.base.contract.restore import DrawnBack
+from sprawl.broker.groups.offsets import CommittedOffset
+from sprawl.broker.groups.records import GroupRecord, OffsetRecord, decode, encode
+from sprawl.broker.tiers.backup.backup import GROUPS
+from sprawl.broker.tiers.backup.backup_history import SectionHistory
+from sprawl.broker.tiers.backup.backup_reading import Backup
+from sprawl_protocol.errors import ProtocolError
+
+
+@dataclass(slots=True)
+class RestoredGroups:
+    records: dict[int, list[tuple[bytes, bytes]]] = field(default_factory=dict)
+    """Records by partition of the topic."""
+    groups: set[str] = field(default_factory=set)
+    drawn_back: list[DrawnBack] = field(default_factory=list)
+    """Offsets that were behind the end of their log."""
+    rewound: list[DrawnBack] = field(default_factory=list)
+    may_skip: set[str] = field(default_factory=set)
+    """Groups that keep an offset from after the moment."""
+    unreadable: int = 0
+    """Records of unknown kinds, or damaged."""
+
+
+def restore_groups(
+    backup: Backup, logs: Mapping[tuple[str, int], range], moment_ms: int | None, now_ms: int, *, newest: bool = False
+) -> RestoredGroups:
+    """`logs`: the offsets of each partition. `moment_ms`: None if no record is lost. `newest` rewinds no group."""
+    restored = RestoredGroups()
+    for index, body in sorted(backup.groups.items()):
+        kept = restored.records[index] = []
+        for key, value in body.records:
+            record = None
+            with suppress(ProtocolError):
+                record = decode(key, value)
+            if isinstance(record, GroupRecord) and record.stored is not None:
+                empty = replace(record.stored, protocol_name=None, leader=None, since_ms=now_ms, members=())
+                record = GroupRecord(record.group_id, empty)
+            elif isinstance(record, OffsetRecord) and record.committed and (record.topic, record.partition) in logs:
+                then = _at_moment(backup.histories[f"{GROUPS}{index}"], key, record.committed, moment_ms)
+                chosen = _choose(restored, record, then, logs[record.topic, record.partition], newest=newest)
+                record = with_fields(record, committed=replace(chosen, committed_ms=now_ms, expires_ms=None))
+            else:  # members of the consumer protocol join again, and offsets go with their topics
+                restored.unreadable += record is None
+                continue
+            restored.groups.add(record.group_id)
+            packed, encoded = encode(record)
+            assert encoded is not None, "no tombstone"
+            kept.append((packed, encoded))
+    return restored
+
+
+def _at_moment(
+    history: SectionHistory, key: bytes, last: CommittedOffset, moment_ms: int | None
+) -> tuple[CommittedOffset, bool]:
+    """Returns the lowest offset since that moment, because a seek may have followed. True if the history reaches it.
+
+    A group without an offset returns to the log's start, because `auto.offset.reset` could skip all records."""
+    if moment_ms is None:
+        return last, True
+    seen = history.of(base64.b64encode(key).decode())
+    before = [at for at, observation in enumerate(seen) if observation.time_ms <= moment_ms]
+    offsets = []
+    for _, value in seen[max(before, default=0) :]:
+        record = None if value is None else decode(key, base64.b64decode(value))
+        if isinstance(record, OffsetRecord) and record.committed is not None and record.committed.is_of(last.topic_id):
+            offsets.append(record.committed)
+        else:
+            offsets.append(replace(last, offset=0, leader_epoch=-1, metadata=""))
+    return min(offsets, key=lambda committed: committed.offset), bool(before) or offsets[0].committed_ms <= moment_ms
+
+
+def _choose(
+    restored: RestoredGroups, record: OffsetRecord, at_moment: tuple[CommittedOffset, bool], log: range, *, newest: bool
+) -> CommittedOffset:
+    """Also notes the choice in `restored`."""
+    assert record.committed is not None, "no tombstone"
+    place, (then, is_known) = (record.group_id, record.topic, record.partition), at_moment
+    last = _within(record.committed, min(record.committed.offset, log.start), log.stop)
+    then = _within(then, min(last.offset, log.start), last.offset)
+    chosen = last if newest or not log else then
+    if last.offset < record.committed.offset:
+        restored.drawn_back.append(DrawnBack(*place, record.committed.offset, last.offset))
+    if chosen.offset < last.offset:
+        restored.rewound.append(DrawnBack(*place, last.offset, chosen.offset))
+    if chosen.offset > (then.offset if is_known else log.start):
+        restored.may_skip.add(record.group_id)
+    return chosen
+
+
+def _within(committed: CommittedOffset, least: int, most: int) -> CommittedOffset:
+    """The leader epoch of another offset is not known."""
+    offset = min(max(committed.offset, least), most)
+    return committed if offset == committed.offset else replace(committed, offset=offset, leader_epoch=-1)

@@ -1,0 +1,149 @@
+"""Names the groups that have not read the records which a change of a topic deletes or reorders.
+
+The plans of commands, screens and files all ask here. `sprawl.broker.groups.health.losses` foresees the losses that
+time brings, and reports each loss afterwards.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Mapping
+from math import inf
+from typing import Final
+
+from sprawl.admin.operations.cluster_queries import ClusterQueries
+from sprawl.admin.operations.configs import settings_of, topic_settings, value_without_own
+from sprawl.admin.operations.errors import NOT_FOUND, ClusterRefusedError
+from sprawl.admin.operations.groups.group_lags import Read, known_verdicts, read_by_groups
+from sprawl.admin.operations.groups.groups import MarkerEnds, marker_ends
+from sprawl.admin.operations.offsets import EARLIEST, LATEST, Partition, by_topic, leaders_of, offsets_at
+from sprawl.base.config.definitions import split_list
+from sprawl.base.config.topics import WAIT_BYTES, WAIT_GROUPS
+from sprawl.base.contract.cures import UnreadWarning
+from sprawl.base.runtime.turns import in_turns
+
+_AGE: Final = "retention.ms"
+_POLICY: Final = "cleanup.policy"
+_LIMITS: Final = {_AGE: "delete", "retention.bytes": "delete", "delete.retention.ms": "compact"}
+"""Each limit with the cleanup policy under which it applies."""
+DELETING_SETTINGS: Final = frozenset({*_LIMITS, _POLICY, WAIT_GROUPS, WAIT_BYTES})
+
+
+class TopicReaders:
+    """Serves one plan, because it asks for the groups only once. A refused question becomes a warning."""
+
+    def __init__(self, cluster: ClusterQueries) -> None:
+        self._cluster = cluster
+        self._groups: list[Read] | None = None
+        self._markers: MarkerEnds | None = None
+
+    async def before_deletion(
+        self, *topics: str, partition: int | None = None, before: int | None = None
+    ) -> list[UnreadWarning]:
+        """Warns of deleting topics, or the records before an offset in one partition or in each."""
+
+        def deleted_until(part: Partition) -> float:
+            return 0 if partition not in (None, part[1]) else inf if before is None else before
+
+        warnings = []
+        for topic in topics:
+            warnings += await _or_unknown(topic, self._warnings(topic, " that this deletes", deleted_until))
+        return warnings
+
+    async def before_more_partitions(self, topic: str) -> list[UnreadWarning]:
+        effect = ": keys move to other partitions, so newer records of a key can overtake these, out of order"
+        warnings = await _or_unknown(topic, self._warnings(topic, effect))
+        settings = (await topic_settings(self._cluster, [topic], [_POLICY])).get(topic, {})
+        if "compact" in split_list(settings.get(_POLICY, "")):
+            message = (
+                f"{topic} is compacted: old values stay in their partitions, where new values and tombstones of their "
+                "keys no longer replace them. `topic erase` removes a key from all partitions"
+            )
+            warnings.append(UnreadWarning(None, None, message))
+        return warnings
+
+    async def before_settings(self, topic: str, changes: Mapping[str, str | None]) -> list[UnreadWarning]:
+        """Warns of settings that delete records sooner. None restores a default."""
+        deleting = {key: value for key, value in changes.items() if key in DELETING_SETTINGS}
+        return await _or_unknown(topic, self._of_settings(topic, deleting)) if deleting else []
+
+    async def _of_settings(self, topic: str, changes: Mapping[str, str | None]) -> list[UnreadWarning]:
+        present: dict[str, str] = {}
+        wanted: dict[str, str] = {}
+        for setting in await settings_of(self._cluster, "topic", topic):
+            present[setting.name] = setting.value or ""
+            value = changes.get(setting.name, present[setting.name])
+            wanted[setting.name] = value_without_own(setting) if value is None else value
+        stricter = [key for key in changes if key in present and _deletes_sooner(key, present, wanted)]
+        if not stricter:
+            return []
+        warnings = await self._warnings(topic, f", which may be deleted sooner with this {' and '.join(stricter)}")
+        if _AGE in stricter and warnings:
+            oldest_ms = max(self._cluster.now_ms() - int(wanted[_AGE]), 0)
+            kept = await offsets_at(self._cluster, await leaders_of(self._cluster, [topic]), oldest_ms)
+            effect = f" that are older than this {_AGE}, and may be deleted at once"
+            too_old = await self._warnings(
+                topic, effect, lambda part: inf if kept.get(part, 0) < 0 else kept.get(part, 0)
+            )
+            warnings = list({warning.group: warning for warning in warnings + too_old}.values())
+        awaited = () if WAIT_BYTES in stricter else split_list(wanted.get(WAIT_GROUPS, ""))
+        note = f"; but the topic waits for this group, up to {WAIT_BYTES}"
+        return [
+            UnreadWarning(warning.group, warning.records, warning.message + (note if warning.group in awaited else ""))
+            for warning in warnings
+        ]
+
+    async def _warnings(
+        self, topic: str, effect: str, until: Callable[[Partition], float] = lambda _: inf
+    ) -> list[UnreadWarning]:
+        """Counts the unread offsets below `until`. Raises `ClusterRefusedError`."""
+        cluster = self._cluster
+        if self._groups is None:
+            self._groups = await read_by_groups(cluster)
+        parts = [part for part in await leaders_of(cluster, [topic], all_there=False) if until(part)]
+        starts, ends = await offsets_at(cluster, parts, EARLIEST), await offsets_at(cluster, parts, LATEST)
+        indexes = by_topic(parts)
+        warnings = []
+        async for group in in_turns(self._groups):
+            count = 0
+            for part, offset in {**dict.fromkeys(group.new(indexes), 0), **group.commits, **group.starts}.items():
+                if part in ends and offset < ends[part]:
+                    first = max(await self._behind_markers(group.name, part, offset), starts[part])
+                    unfinished = group.left.get(part)
+                    unread = max(int(min(until(part), ends[part])) - first, 0)
+                    count += unread if unfinished is None else min(unread, unfinished)
+            if count:
+                message = f"group {group.name} has not read {count:,} records of {topic}{effect}"
+                warnings.append(UnreadWarning(group.name, count, message))
+        return warnings
+
+    async def _behind_markers(self, group: str, part: Partition, offset: int) -> int:
+        if self._markers is None:
+            self._markers = marker_ends(await known_verdicts(self._cluster))
+        return self._markers.get((group, part, offset), offset)
+
+
+async def _or_unknown(topic: str, warnings: Awaitable[list[UnreadWarning]]) -> list[UnreadWarning]:
+    """Lets a change go on while a broker is down, because the change may be the cure for a full disk."""
+    try:
+        return await warnings
+    except ClusterRefusedError as refusal:
+        if refusal.exit_code == NOT_FOUND:
+            return []  # the change itself is refused
+        return [
+            UnreadWarning(None, None, f"groups may have unread records in {topic}, but the check failed: {refusal}")
+        ]
+
+
+def _deletes_sooner(key: str, present: Mapping[str, str], wanted: Mapping[str, str]) -> bool:
+    before, after = set(split_list(present[key])), set(split_list(wanted[key]))
+    if key == _POLICY:
+        return bool(after - before)
+    if key == WAIT_GROUPS:
+        return bool(before - after)
+    applies = bool(present[WAIT_GROUPS]) if key == WAIT_BYTES else _LIMITS[key] in wanted[_POLICY]
+    return applies and _limit(wanted[key]) < _limit(present[key])
+
+
+def _limit(text: str) -> float:
+    """Takes -1 for no limit, and also a value that the broker will refuse."""
+    return float(text) if text.strip().isdecimal() else inf

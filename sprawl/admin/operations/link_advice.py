@@ -1,0 +1,147 @@
+"""Decides what an operator does next on the way from a link's source to this cluster. Pure.
+
+No step is proposed that a finding stops. "Move consumers at any time" needs more: every aspect must be known to be
+equal, the content of the records included.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Sequence
+from dataclasses import dataclass
+from shlex import join
+from typing import Final
+
+from msgspec.structs import astuple
+
+from sprawl.base.contract.diagnosis import some_names
+from sprawl.base.contract.fields import with_fields
+from sprawl.base.contract.link_findings import LinkAspect, LinkFinding, LinkOutcome, MoveStep, outcomes_of
+from sprawl.base.contract.links import LinkAction, LinkAdvice, MirrorProgress
+
+_CURRENT_SECONDS: Final = 5
+_TO_FORWARD: Final = "To move producers, let the link pass their records on."
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class LinkSituation:
+    is_paused: bool
+    forwards: bool
+    has_problem: bool
+    """True if the source cannot be followed now."""
+    has_warnings: bool
+    has_promoted: bool
+    excluded: Collection[str]
+    """Topics that the link's settings have stopped."""
+    mirrors: Sequence[MirrorProgress]
+    groups_at_source: Sequence[str]
+    findings: Sequence[LinkFinding] | None
+    """None: the link is not verified yet."""
+    has_compared_records: bool
+
+    @property
+    def following(self) -> list[MirrorProgress]:
+        return [mirror for mirror in self.mirrors if not mirror.stopped]
+
+
+def next_step(name: str, link: LinkSituation) -> LinkAdvice:
+    advice = _advice(link)
+    if advice.action is LinkAction.NONE:
+        return advice
+    return with_fields(advice, command=link_command(name, advice, len(link.mirrors)))
+
+
+def link_command(name: str, advice: LinkAdvice, mirrors: int) -> str:
+    words = ["alter", name, "--set", "writes=forward"] if advice.action is LinkAction.FORWARD else [advice.action, name]
+    if advice.action is LinkAction.PROMOTE and len(advice.topics) == mirrors:
+        words.append("--all")
+    elif advice.topics:
+        words += ["--topics", ",".join(advice.topics)]
+    return join(["sprawl-admin", "link", *words])
+
+
+def _is_quiet(mirror: MirrorProgress) -> bool:
+    """Returns True if the mirror is known to be current, and no producer writes at the source."""
+    return mirror.direct_per_second == 0 and mirror.lag_seconds is not None and mirror.lag_seconds < _CURRENT_SECONDS
+
+
+def _advice(link: LinkSituation) -> LinkAdvice:
+    if link.is_paused:
+        return LinkAdvice("Resume the link.", LinkAction.RESUME)
+    if link.has_problem and (link.following or not link.has_promoted):
+        lost = " If the source is lost for good, use `link failover`." if link.following else ""
+        return LinkAdvice(f"Remove the cause of the problem; the link continues by itself.{lost}")
+    if stale := [mirror.topic for mirror in link.following if mirror.stale]:
+        return LinkAdvice("Copy stale topics anew.", LinkAction.REFRESH, stale)
+    if link.findings is None:
+        return LinkAdvice("Wait until the link is verified, or verify it now.", LinkAction.VERIFY)
+    if not link.following:
+        return _after_the_move(link, link.findings)
+    return _during_the_move(link, link.findings) if link.forwards else _before_the_move(link, link.findings)
+
+
+def _before_the_move(link: LinkSituation, findings: Sequence[LinkFinding]) -> LinkAdvice:
+    if obstacles := stopping(findings, MoveStep.MOVE_CLIENTS):
+        return _resolve(obstacles)
+    compared = set(LinkAspect) - (set() if link.has_compared_records else {LinkAspect.RECORDS})
+    if set(astuple(outcomes_of(findings, compared))) == {LinkOutcome.EQUAL}:
+        text = "Move consumers at any time."
+    elif mattering := [finding for finding in findings if finding.weight.matters]:
+        text = f"Before you move consumers, see the findings: {first_of(mattering)}."
+    else:
+        text = "Before you move consumers, use `link verify`: the content of the records is not compared yet."
+    return LinkAdvice(f"{text} {_TO_FORWARD}", LinkAction.FORWARD)
+
+
+def _during_the_move(link: LinkSituation, findings: Sequence[LinkFinding]) -> LinkAdvice:
+    before_move = stopping(findings, MoveStep.MOVE_CLIENTS)
+    if quiet := [mirror.topic for mirror in link.mirrors if _is_quiet(mirror)]:
+        obstacles = list(dict.fromkeys([*before_move, *stopping(findings, MoveStep.PROMOTE)]))
+        blocked = concerned_topics(obstacles, quiet)
+        ready = [topic for topic in quiet if topic not in blocked]
+        text = "Promote the topics to which no producer writes at the source."
+        return LinkAdvice(text, LinkAction.PROMOTE, ready) if ready else _resolve(obstacles)
+    if before_move:
+        return _resolve(before_move)
+    if written := [mirror.topic for mirror in link.mirrors if mirror.direct_per_second]:
+        return LinkAdvice(f"Move the producers of {some_names(written)} to this cluster, and wait a minute.")
+    return LinkAdvice("Wait until the topics are here.")
+
+
+def _after_the_move(link: LinkSituation, findings: Sequence[LinkFinding]) -> LinkAdvice:
+    """Advises when no topic follows."""
+    if not link.has_problem:
+        if obstacles := stopping(findings, MoveStep.MOVE_CLIENTS):
+            return _resolve(obstacles)
+        if not (link.has_promoted or link.mirrors):
+            return LinkAdvice("Wait until the topics are here.")
+        if link.groups_at_source:
+            return LinkAdvice(f"Move the consumers of {some_names(sorted(link.groups_at_source))} to this cluster.")
+        if link.has_warnings:
+            return LinkAdvice("See the warnings: consumers may still read at the source.")
+    if not link.has_promoted or any(mirror.topic not in link.excluded for mirror in link.mirrors):
+        return LinkAdvice("Some topics no longer follow. `link failover` keeps their copies as ordinary topics.")
+    if obstacles := stopping(findings, MoveStep.DELETE):
+        return _resolve(obstacles)
+    if link.has_problem:
+        return LinkAdvice(
+            "The source does not answer, so nothing is verified. If you have turned it off, use `link delete`."
+        )
+    return LinkAdvice("Delete the link once you need no way back. Then turn the source off.", LinkAction.DELETE)
+
+
+def _resolve(obstacles: Sequence[LinkFinding]) -> LinkAdvice:
+    return LinkAdvice(f"Resolve this first: {first_of(obstacles)}.", LinkAction.VERIFY)
+
+
+def stopping(findings: Iterable[LinkFinding], step: MoveStep) -> list[LinkFinding]:
+    return [finding for finding in findings if step in finding.weight.stops]
+
+
+def concerned_topics(findings: Sequence[LinkFinding], topics: Collection[str]) -> set[str]:
+    if any(not finding.topics for finding in findings):
+        return set(topics)
+    return {topic for finding in findings for topic in finding.topics}.intersection(topics)
+
+
+def first_of(findings: Sequence[LinkFinding]) -> str:
+    return str(findings[0]).rstrip(".") + (f" (and {len(findings) - 1} more)" if len(findings) > 1 else "")

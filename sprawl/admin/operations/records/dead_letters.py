@@ -1,0 +1,262 @@
+"""Reads dead letters, and writes them back to their original topics.
+
+Dead letters are records that a consumer could not process and moved to a topic of their own.
+The headers of such a record tell its origin and the reason. Four writers are known, each with its own header names:
+share groups (KIP-1191), Kafka Connect, Kafka Streams (KIP-1034) and Spring for Apache Kafka.
+"""
+
+from __future__ import annotations
+
+import math
+from collections import defaultdict
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass, replace
+from functools import partial
+from typing import Final
+
+from msgspec import UNSET
+
+from sprawl.admin.operations.cluster_queries import ClusterQueries
+from sprawl.admin.operations.errors import DENIED, NOT_FOUND, PARTIAL, ClusterRefusedError, must_succeed
+from sprawl.admin.operations.offsets import Partition, leaders_of
+from sprawl.admin.operations.records.record_lines import RecordLine
+from sprawl.admin.operations.records.record_reading import Reader, StartPosition, begins, refusal_for
+from sprawl.admin.operations.records.record_writing import Writer
+from sprawl.base.contract.deliveries import ReturnedLetter
+from sprawl.base.runtime.turns import InThread, without_thread
+from sprawl.broker.reading.budget import ANY_SIZE, ReadBudget, size_of
+from sprawl.broker.reading.left_out import LeftOut
+from sprawl.broker.reading.reader import RecordReader
+from sprawl_protocol.compression import Codec
+from sprawl_protocol.errors import ErrorCode, ProtocolError
+from sprawl_protocol.messages import PartitionData
+from sprawl_protocol.records import Record
+from sprawl_protocol.text import whole_number
+
+MOST: Final = 1000
+"""Letters that are read at once."""
+_BATCH: Final = 100
+
+
+@dataclass(frozen=True, slots=True)
+class Letter:
+    part: Partition
+    """Partition of the dead-letter topic."""
+    record: Record
+    origin: Partition | None
+    """Partition that the record was read from; None: no header tells."""
+    offset: int
+    """There; -1 without an origin."""
+    who: str
+    """Group or connector that could not process the record."""
+    why: str
+    tries: int | None
+    sparse: bool
+    """True for letters of share groups. They may lack the key, the value and the headers of the original."""
+
+    @property
+    def id(self) -> str:
+        return f"{self.part[0]}-{self.part[1]}@{self.record.offset}"
+
+    @property
+    def came_from(self) -> str:
+        return "-" if self.origin is None else f"{self.origin[0]}-{self.origin[1]}@{self.offset}"
+
+
+@dataclass(frozen=True, slots=True)
+class _Family:
+    """The headers that one kind of writer adds. Their names are without the common `prefix`."""
+
+    prefix: str
+    who: Sequence[str]
+    why: Sequence[str]
+    origin: str = ""
+    """Stands before `topic`, `partition` and `offset`."""
+    number: Callable[[bytes], int] = int
+    tries: str = ""
+    sparse: bool = False
+
+
+_FAMILIES: Final = (
+    _Family("__dlq.errors.", ("group",), ("message",), tries="delivery.count", sparse=True),
+    _Family("__connect.errors.", ("connector.name",), ("exception.message", "exception.class.name", "stage")),
+    _Family("__streams.errors.", (), ("message", "exception")),
+    _Family(
+        "kafka_dlt-",
+        ("original-consumer-group",),
+        ("exception-message", "exception-fqcn"),
+        origin="original-",
+        number=partial(int.from_bytes, signed=True),
+    ),
+)
+_PREFIXES: Final = tuple(family.prefix for family in _FAMILIES)
+
+
+def letter_of(part: Partition, record: Record) -> Letter:
+    """Reads any record as a dead letter. What its headers do not tell stays unknown."""
+    headers = {name: bytes(value or b"") for name, value in record.headers}
+    for family in _FAMILIES:
+        own = {name.removeprefix(family.prefix): raw for name, raw in headers.items() if name.startswith(family.prefix)}
+        if own:
+            return _letter_of(part, record, family, own)
+    return Letter(part, record, None, -1, "", "", None, False)
+
+
+def _letter_of(part: Partition, record: Record, family: _Family, headers: Mapping[str, bytes]) -> Letter:
+    try:
+        origin = headers[f"{family.origin}topic"].decode(), family.number(headers[f"{family.origin}partition"])
+        offset = family.number(headers[f"{family.origin}offset"])
+    except (KeyError, ValueError):  # anybody may write to the topic
+        origin, offset = None, -1
+    tries = headers.get(family.tries, b"")
+    return Letter(
+        part,
+        record,
+        origin,
+        offset,
+        _first(headers, family.who),
+        _first(headers, family.why),
+        whole_number(tries.decode(errors="replace")),
+        family.sparse,
+    )
+
+
+def _first(headers: Mapping[str, bytes], names: Sequence[str]) -> str:
+    """Returns the first header that has a value."""
+    return next((headers[name].decode(errors="replace") for name in names if headers.get(name)), "")
+
+
+@dataclass(frozen=True, slots=True)
+class Return:
+    letter: Letter
+    into: str
+    line: RecordLine | None
+    """The record to send back; None if it cannot be sent back."""
+    problem: str = ""
+
+    def row(self, *, with_reason: bool) -> ReturnedLetter:
+        return ReturnedLetter(
+            id=self.letter.id,
+            origin=self.letter.came_from,
+            into=self.into or None,
+            why=self.letter.why if with_reason else UNSET,
+            problem=self.problem or None,
+        )
+
+
+async def read_letters(
+    cluster: ClusterQueries, topic: str, begin: StartPosition, partition: int | None = None
+) -> list[Letter]:
+    """Returns at most `MOST` letters, ordered by partition."""
+    reader = Reader(cluster, await begins(cluster, topic, partition, begin), committed=True)
+    letters = [letter_of(*pair) for pair in await reader.take(MOST)]
+    return sorted(letters, key=lambda letter: (letter.part, letter.record.offset))
+
+
+def _tool_reader(topic: str) -> RecordReader:
+    """Returns the reader of a command, whose fetches the broker has already checked and charged."""
+    return RecordReader(topic, mask=None, quota=None, largest=ANY_SIZE)
+
+
+class LetterSource:
+    """Reads single letters and their originals, which all stay in memory until they are written."""
+
+    def __init__(
+        self,
+        cluster: ClusterQueries,
+        reader_of: Callable[[str], RecordReader] = _tool_reader,
+        most_bytes: float = math.inf,
+    ) -> None:
+        """`reader_of` returns a reader without a mask, because records go back unchanged."""
+        self._cluster = cluster
+        self._reader_of = reader_of
+        self._most_bytes = most_bytes
+        self._budget = ReadBudget(most_bytes)
+
+    async def letters_at(self, topic: str, places: Sequence[tuple[int, int]]) -> list[Letter]:
+        """Returns the letters at these partitions and offsets."""
+        letters = []
+        for partition, offset in places:
+            record = await self.record_at((topic, partition), offset)
+            if record is None:
+                raise ClusterRefusedError(f"{topic} has no record at {partition}@{offset}", NOT_FOUND)
+            letters.append(letter_of((topic, partition), record))
+        return letters
+
+    async def record_at(self, part: Partition, offset: int) -> Record | None:
+        """Returns None if the partition has no committed record there. Raises `ClusterRefusedError`, `QuotaUsedUp`."""
+        reader = self._reader_of(part[0])
+        name = f"{part[0]}-{part[1]}@{offset}"
+        data = await self._cluster.patiently(partial(self._fetch, reader, part, offset), only_reads=True)
+        try:
+            page = [] if data is None else await reader.page(reader.batches(data, offset, offset + 1), 1, 1)
+        except ProtocolError as problem:
+            raise ClusterRefusedError(f"{name} cannot be read: {problem}") from None
+        if not page:
+            return None
+        [record] = page
+        if isinstance(record, LeftOut):
+            raise refusal_for(name, record)
+        if not self._budget.take(size_of(record)):
+            reason = f"the letters have more than {self._most_bytes:,} bytes when decompressed: send fewer at once"
+            raise ClusterRefusedError.of(name, ErrorCode.RECORD_LIST_TOO_LARGE, reason)
+        return record
+
+    async def _fetch(self, reader: RecordReader, part: Partition, offset: int) -> PartitionData | None:
+        leader = (await leaders_of(self._cluster, [part[0]])).get(part)
+        if leader is None:
+            return None
+        data = await reader.fetch(self._cluster, part[1], leader, offset, most_bytes=1)
+        if data.error_code == ErrorCode.OFFSET_OUT_OF_RANGE:
+            return None
+        must_succeed(f"{part[0]}-{part[1]}", data)
+        return data
+
+
+async def plan_redrive(source: LetterSource, letters: Sequence[Letter], into: str = "") -> list[Return]:
+    """`into`: another topic than where they came from."""
+    return [await _planned(source, letter, into) for letter in letters]
+
+
+async def redrive(cluster: ClusterQueries, returns: Sequence[Return], in_thread: InThread = without_thread) -> int:
+    """Writes the records back and returns their number. Raises `ClusterRefusedError` with the number written before."""
+    by_topic: defaultdict[str, list[RecordLine]] = defaultdict(list)
+    for planned in returns:
+        if planned.line is not None:
+            by_topic[planned.into].append(planned.line)
+    written = 0
+    for topic, lines in by_topic.items():
+        writer = Writer(cluster, topic, Codec.NONE, in_thread=in_thread)
+        for at in range(0, len(lines), _BATCH):
+            try:
+                await writer.write(lines[at : at + _BATCH])
+            except ClusterRefusedError as problem:
+                raise ClusterRefusedError(f"{written} went back, then: {problem}", PARTIAL) from None
+            written += len(lines[at : at + _BATCH])
+    return written
+
+
+async def _planned(source: LetterSource, letter: Letter, into: str) -> Return:
+    target = into or ("" if letter.origin is None else letter.origin[0])
+    if not target:
+        return Return(letter, "", None, "no header says where it came from: name a topic")
+    record = letter.record
+    if letter.sparse and letter.origin is not None:
+        missing = "is not there any more"
+        try:
+            original = await source.record_at(letter.origin, letter.offset)
+        except ClusterRefusedError as refusal:
+            if refusal.exit_code not in (NOT_FOUND, DENIED):
+                raise
+            original = None
+            missing = f"cannot be read: {refusal}"
+        is_copy = record.key is not None or record.value is not None
+        if original is None and not is_copy:
+            return Return(letter, target, None, f"{letter.came_from} {missing}")
+        # A topic that was created again has another record at this offset.
+        if original is not None and (not is_copy or (original.key, original.value) == (record.key, record.value)):
+            record = original
+    line = RecordLine.of(record)
+    own = tuple(header for header in line.headers if not header[0].startswith(_PREFIXES))
+    partition = letter.origin[1] if letter.origin is not None and target == letter.origin[0] else None
+    return Return(letter, target, replace(line, headers=own, partition=partition))

@@ -1,0 +1,173 @@
+"""Erases a key from a compacted topic: a tombstone for each partition and each form of the key that has a value."""
+
+from __future__ import annotations
+
+import math
+from base64 import b64decode
+from collections.abc import Iterator, Sequence
+from enum import Enum, auto
+from typing import Final, Literal
+
+from sprawl.admin.operations.cluster_queries import ClusterQueries
+from sprawl.admin.operations.configs import settings_of
+from sprawl.admin.operations.errors import CONFLICT, NOT_FOUND, ClusterRefusedError
+from sprawl.admin.operations.records.key_search import KeyInPartition, KeySurvey
+from sprawl.admin.operations.records.moved_keys import tombstone_for
+from sprawl.admin.operations.records.record_lines import RecordLine
+from sprawl.admin.operations.records.record_writing import Writer
+from sprawl.base.config.topics import FOREVER, TopicConfig
+from sprawl.base.contract.fields import with_fields
+from sprawl.base.contract.records import KeyCopy, KeyErasure
+from sprawl.base.contract.stored_keys import (
+    LONGEST_SEARCH_SECONDS,
+    MAX_SEARCHED_KEYS,
+    KeyInFiles,
+    StoredKeyQuery,
+    StoredValues,
+)
+from sprawl.base.schemas.framing import RecordPart
+from sprawl.broker.reading.reader import RecordReader
+from sprawl.cluster.metadata.own_settings import OwnTopicSettings
+from sprawl_protocol.compression import Codec
+
+_ROUNDS_MS: Final = 300_000
+"""Covers the default pauses of compaction, uploads and backups, and the grace time before a deletion."""
+
+
+class ErasureStep(Enum):
+    PLAN = auto()
+    WRITE = auto()
+    CHECK = auto()
+    """Only this step searches all files and objects, and so can tell that no value is left."""
+
+
+async def erase_key(
+    cluster: ClusterQueries, reader: RecordReader, key: bytes, step: ErasureStep, *, seconds: float = math.inf
+) -> KeyErasure:
+    """`seconds` limits each search. Raises `ClusterRefusedError`, `QuotaUsedUp`."""
+    topic = reader.topic
+    described = {setting.name: setting.value for setting in await settings_of(cluster, "topic", topic) if setting.value}
+    config = OwnTopicSettings.described(described).in_force(None)
+    if not config.compacts:
+        reason = (
+            f"{topic} is not compacted, so a tombstone would erase nothing: use `topic trim`, or wait for retention"
+        )
+        raise ClusterRefusedError(reason, CONFLICT)
+    if config.sprawl_link:
+        raise ClusterRefusedError(f"{topic} is a mirror: erase the key at the source of its link", CONFLICT)
+    survey = KeySurvey(cluster, reader, key, seconds)
+    stored, search = await survey.stored()
+    gaps = list(search.gaps(topic))
+    if search.held_back:
+        gaps.append(f"partitions {', '.join(map(str, search.held_back))} have records behind an open transaction")
+    notes = list(_notes(topic, config))
+    is_check = step is ErasureStep.CHECK
+    in_files = KeyInFiles([], [])
+    if is_check or config.sprawl_table_mode != "off":
+        forms = sorted({*survey.key.framed(), *(bytes(form.last.key or b"") for form in stored)} - {key})
+        query = StoredKeyQuery(topic, key, forms, min(seconds, LONGEST_SEARCH_SECONDS), only_table=not is_check)
+        in_files = await _search_files(cluster, query)
+        (gaps if is_check or not stored else notes).extend(in_files.unsearched)
+    if is_check and config.sprawl_deliver_to:
+        gaps.append("the index of a delay topic cannot be searched")
+    if not stored and not in_files.values and survey.key.fits_no_key:
+        reason = f"the key fits no schema of the keys in {topic}: type it as `topic consume -f json` shows keys"
+        raise ClusterRefusedError(reason, NOT_FOUND)
+    only_in_table = _only_in_table(stored, in_files)
+    tombstones = [*(tombstone_for(form) for form in stored if form.is_live), *map(_tombstone_for_rows, only_in_table)]
+    if step is ErasureStep.WRITE and tombstones:
+        await Writer(cluster, topic, Codec.NONE).write(tombstones)
+    copies = list(_copies(stored, in_files, config, cluster.now_ms(), step))
+    if overdue := sorted(
+        {copy.place for copy in copies if copy.records and (copy.gone_by or FOREVER) < cluster.now_ms()}
+    ):
+        notes.append(f"the erasure is overdue ({', '.join(overdue)}): if this lasts, run `sprawl-admin cluster doctor`")
+    has_values = any(copy.records for copy in copies)
+    return KeyErasure(copies, has_values or (None if gaps or not is_check else False), gaps, notes)
+
+
+async def _search_files(cluster: ClusterQueries, query: StoredKeyQuery) -> KeyInFiles:
+    """Splits the key's encodings into as many searches as the broker's limit requires."""
+    values: dict[tuple[object, ...], StoredValues] = {}
+    unsearched: list[str] = []
+    batch_size = MAX_SEARCHED_KEYS - 1
+    for start in range(0, max(len(query.forms), 1), batch_size):
+        result = await _search_batch(cluster, with_fields(query, forms=query.forms[start : start + batch_size]))
+        values |= {(row.place, row.partition, row.node, row.key, row.schema_header): row for row in result.values}
+        unsearched += result.unsearched
+    return KeyInFiles(list(values.values()), list(dict.fromkeys(unsearched)))
+
+
+async def _search_batch(cluster: ClusterQueries, query: StoredKeyQuery) -> KeyInFiles:
+    reason = "that takes Sprawl 0.6 or later, and a node with --http"
+    try:
+        if (in_files := await cluster.stored_key(query)) is not None:
+            return in_files
+    except ClusterRefusedError as refusal:
+        reason = str(refusal).rstrip(".")
+    places = "the table was" if query.only_table else "disks, buckets and tables were"
+    return KeyInFiles([], [f"{places} not searched: {reason}"])
+
+
+def _only_in_table(stored: Sequence[KeyInPartition], in_files: KeyInFiles) -> list[StoredValues]:
+    """A table keeps rows that retention has deleted from the topic."""
+    in_topic = {(form.partition, bytes(form.last.key or b"")) for form in stored}
+    in_table = (rows for rows in in_files.values if rows.place == "table")
+    return [rows for rows in in_table if (rows.partition, b64decode(rows.key)) not in in_topic]
+
+
+def _tombstone_for_rows(rows: StoredValues) -> RecordLine:
+    headers = () if rows.schema_header is None else ((RecordPart.KEY.header, b64decode(rows.schema_header)),)
+    return RecordLine(b64decode(rows.key), None, headers, rows.partition)
+
+
+def _copies(
+    stored: Sequence[KeyInPartition], in_files: KeyInFiles, config: TopicConfig, now_ms: int, step: ErasureStep
+) -> Iterator[KeyCopy]:
+    only_in_table = _only_in_table(stored, in_files)
+    times = [now_ms if form.is_live or only_in_table else form.last.timestamp for form in stored]
+    delays_ms = _delays_ms(config)
+    gone_by = {place: max(times, default=now_ms) + delay for place, delay in delays_ms.items() if delay < FOREVER}
+    new_tombstone: Literal["written", "missing"] = "written" if step is ErasureStep.WRITE else "missing"
+    for form in stored:
+        tombstone = new_tombstone if form.is_live else "present"
+        yield KeyCopy(
+            "partition", form.partition, form.values, form.last.timestamp, tombstone, gone_by.get("partition")
+        )
+    for values in in_files.values:
+        copy = KeyCopy(values.place, values.partition, values.records, node=values.node, file=values.file)
+        if values in only_in_table:
+            copy.tombstone = new_tombstone
+        if (stored or values.place == "table") and "-stray/" not in values.file:
+            copy.gone_by = gone_by.get(values.place)
+        yield copy
+    places = {values.place for values in in_files.values}
+    count = None if in_files.unsearched else 0
+    if config.remote_storage_enable and stored and "tier" not in places:
+        yield KeyCopy("tier", records=count if step is ErasureStep.CHECK else None, gone_by=gone_by.get("tier"))
+    if config.sprawl_table_mode != "off" and (stored or in_files.unsearched) and "table" not in places:
+        yield KeyCopy("table", records=count, gone_by=gone_by.get("table"))
+
+
+def _delays_ms(config: TopicConfig) -> dict[str, int]:
+    """Returns the time from a tombstone until the values are gone, for the places where the topic's settings tell."""
+    lag_ms = config.max_compaction_lag_ms
+    delays_ms = {"disk": lag_ms + config.file_delete_delay_ms + _ROUNDS_MS}
+    if config.is_backed_up:  # consumers read the tier, too
+        delays_ms["partition"] = delays_ms["tier"] = 2 * lag_ms + _ROUNDS_MS
+    elif not config.remote_storage_enable:
+        delays_ms["partition"] = lag_ms + _ROUNDS_MS
+    if config.sprawl_table_mode != "off" and config.sprawl_table_erase_lag_ms >= 0:
+        delays_ms["table"] = config.sprawl_table_erase_lag_ms + config.sprawl_table_target_lag_ms
+    return delays_ms
+
+
+def _notes(topic: str, config: TopicConfig) -> Iterator[str]:
+    if config.max_compaction_lag_ms == FOREVER:
+        command = f"sprawl-admin config alter topic {topic} --set max.compaction.lag.ms=86400000"
+        yield f"compaction has no time limit: `{command}`"
+    if config.sprawl_table_mode != "off" and config.sprawl_table_erase_lag_ms < 0:
+        command = f"sprawl-admin config alter topic {topic} --set sprawl.table.erase.lag.ms=86400000"
+        yield f"the table keeps all rows of the key: `{command}`"
+    if config.sprawl_deliver_to:
+        yield f"delivered records are in {config.sprawl_deliver_to}: erase the key there, too"

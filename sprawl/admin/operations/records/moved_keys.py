@@ -1,0 +1,68 @@
+"""Finds out whether a record goes to another partition than the earlier records of its key."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Sequence
+from dataclasses import dataclass
+from typing import Final
+
+from sprawl.admin.operations.cluster_queries import ClusterQueries
+from sprawl.admin.operations.errors import ClusterRefusedError
+from sprawl.admin.operations.offsets import leaders_of
+from sprawl.admin.operations.records.key_search import KeyInPartition, KeySurvey
+from sprawl.admin.operations.records.record_lines import RecordLine
+from sprawl.base.schemas.framing import Header
+from sprawl.broker.reading.reader import RecordReader
+from sprawl_protocol.keys import partition_of
+
+_QUICK_SECONDS: Final = 0.3
+
+
+@dataclass(frozen=True, slots=True)
+class KeyElsewhere:
+    forms: Sequence[KeyInPartition] = ()
+    """Values of the key that the record does not replace: in other partitions, or under other bytes."""
+    gap: str = ""
+    """The reason why there may be more."""
+    is_only_there: bool = False
+
+    def warning(self, *, has_tombstones: bool) -> str:
+        partitions = ", ".join(dict.fromkeys(str(form.partition) for form in self.forms))
+        if has_tombstones and self.gap:
+            return f"other partitions may keep the key, because {self.gap}. `topic erase --check` finds them"
+        if has_tombstones:
+            return partitions and f"the key has values in partitions {partitions}, which get a tombstone"
+        return partitions and (
+            f"partitions {partitions} have earlier records of a key that goes to another partition now. Consumers may "
+            "read them out of order, and compaction keeps both: choose the partition with --partition"
+        )
+
+
+async def find_elsewhere(
+    cluster: ClusterQueries, reader: RecordReader, line: RecordLine, *, is_thorough: bool
+) -> KeyElsewhere:
+    """Unless it `is_thorough`, the search covers only the newest records of a large topic."""
+    assert line.key is not None
+    try:
+        count = len(await leaders_of(cluster, [reader.topic]))
+        if count == 1 and not is_thorough:
+            return KeyElsewhere()
+        stored, search = await KeySurvey(
+            cluster, reader, line.key, math.inf if is_thorough else _QUICK_SECONDS
+        ).stored()
+    except ClusterRefusedError as refusal:  # a producer need not have the right to read
+        return KeyElsewhere(gap=f"the topic cannot be searched ({refusal})")
+    partition = partition_of(line.key, count) if line.partition is None else line.partition
+    forms = [
+        form
+        for form in stored
+        if form.is_live and (form.partition != partition or (is_thorough and form.last.key != line.key))
+    ]
+    gap = next(search.gaps(reader.topic), "")
+    return KeyElsewhere(forms, gap, is_only_there=not gap and 0 < len(forms) == sum(form.is_live for form in stored))
+
+
+def tombstone_for(form: KeyInPartition, headers: Sequence[Header] = ()) -> RecordLine:
+    last = RecordLine.of(form.last)
+    return RecordLine(last.key, None, (*headers, *last.headers), form.partition)

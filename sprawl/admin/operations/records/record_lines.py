@@ -1,0 +1,275 @@
+"""Records as lines of text, and lines as records: what `topic produce` takes and `topic consume` prints.
+
+`value`: the value alone. `keyed`: key, separator, value. `json`: one object per line, which both commands understand.
+It encodes bytes that are not UTF-8 as `{"base64": ...}`, so nothing is lost. The other two formats replace such bytes.
+An empty line is a record in the format `value` only.
+
+A key or value that was decoded by a schema has its JSON in the line. In the format `json`, `key_schema` and
+`value_schema` name the schema, so that `topic produce` can encode it again.
+"""
+
+from __future__ import annotations
+
+import enum
+import json
+from collections.abc import AsyncGenerator, Callable, Iterable, Iterator, Mapping
+from dataclasses import dataclass, field
+from typing import TYPE_CHECKING, Any, Final, Protocol
+
+from sprawl.base.schemas.exact_json import COMPACT, bytes_of_json, bytes_to_json, write_json
+from sprawl.base.schemas.framing import Header, RecordPart, headers_of
+
+if TYPE_CHECKING:
+    from sprawl_protocol.primitives import Buffer
+    from sprawl_protocol.records import Record
+
+_NO_TIMESTAMP: Final = -1
+_LARGEST: Final = (1 << 63) - 1
+
+
+class LineFormat(enum.StrEnum):
+    VALUE = "value"
+    KEYED = "keyed"
+    JSON = "json"
+
+
+class InputFormat(enum.StrEnum):
+    """Formats of the records that a command reads: those above, and tables."""
+
+    VALUE = "value"
+    KEYED = "keyed"
+    JSON = "json"
+    CSV = "csv"
+
+
+class LineError(ValueError):
+    """A line is no valid record."""
+
+    def __init__(self, problem: str, line: int | None = None) -> None:
+        """`line`: its number, if a source has read further."""
+        super().__init__(problem)
+        self.line = line
+
+
+Warn = Callable[[str], None]
+"""Tells the user about input that is left out, or that may be misread."""
+
+
+@dataclass(frozen=True, slots=True)
+class Content:
+    """A key or value as JSON has it."""
+
+    json: Any
+    schema: str = ""
+    """Schema that it was decoded by, or that it is to be encoded by."""
+    problem: str = ""
+    """Reason why it was not decoded."""
+
+
+@dataclass(frozen=True, slots=True)
+class RecordLine:
+    """A record that is to be written."""
+
+    key: bytes | None
+    value: bytes | None
+    headers: tuple[Header, ...] = ()
+    partition: int | None = None
+    timestamp: int | None = field(default=None)
+    contents: Mapping[RecordPart, Content] = field(default_factory=dict, compare=False)
+    """Key and value as they stand in a line of JSON. A schema needs them."""
+
+    @classmethod
+    def of(cls, record: Record) -> RecordLine:
+        """Returns a copy of a record that was read, without its place and time."""
+        key, value = (None if part is None else bytes(part) for part in (record.key, record.value))
+        return cls(key, value, headers_of(record))
+
+
+_AT_ONCE: Final = 10_000
+"""Records that are handed on together, where a long line has many."""
+_AS_IT_IS: Final[Mapping[RecordPart, Content]] = {}
+
+
+class RecordSource(Protocol):
+    """Finds records in the lines of a text. Both methods raise `LineError`."""
+
+    def read(self, line: bytes) -> Iterable[RecordLine]:
+        """Returns the records that end in this line."""
+
+    def end(self) -> Iterable[RecordLine]:
+        """Returns records that were held back. Refuses a text that ends within a record."""
+
+
+class RecordPerLine:
+    """`read_one` returns None for a line that is no record."""
+
+    def __init__(self, read_one: Callable[[bytes], RecordLine | None]) -> None:
+        self._read_one = read_one
+
+    def read(self, line: bytes) -> Iterable[RecordLine]:
+        record = self._read_one(line)
+        return () if record is None else (record,)
+
+    def end(self) -> Iterable[RecordLine]:
+        return ()
+
+
+async def records_in(
+    pieces: AsyncGenerator[list[bytes], None], source: RecordSource
+) -> AsyncGenerator[list[RecordLine], None]:
+    """Yields the records of each piece. Those before a wrong line are handed on first. Raises `LineError`."""
+    number = 0
+    written = False
+    records: list[RecordLine] = []
+    try:
+        async for piece in pieces:
+            for line in piece:
+                number += 1
+                for record in source.read(line):
+                    records.append(record)
+                    if len(records) == _AT_ONCE:
+                        yield records
+                        written = True
+                        records = []
+            if records:
+                yield records
+                written = True
+                records = []
+        for record in source.end():
+            records.append(record)
+        if records:
+            yield records
+    except LineError as problem:
+        if records:
+            yield records
+        before = "; the records before it were written" if written or records else ""
+        raise LineError(f"line {problem.line or number}: {problem}{before}") from None
+
+
+def text_of_line(line: bytes) -> str:
+    """Raises `LineError`."""
+    try:
+        return line.decode()
+    except UnicodeDecodeError as problem:
+        raise LineError(
+            f"is not UTF-8 (byte 0x{line[problem.start]:02X}): save the file as UTF-8, or convert it, for example "
+            "with iconv -f WINDOWS-1252 -t UTF-8"
+        ) from None
+
+
+def read_value(line: bytes) -> RecordLine:
+    return RecordLine(None, line)
+
+
+def read_keyed(line: bytes, separator: bytes) -> RecordLine | None:
+    """Returns None for an empty line, which is no record. Raises `LineError`."""
+    if not line.strip():
+        return None
+    key, has_separator, value = line.partition(separator)
+    if not has_separator:
+        raise LineError(f"no {separator.decode(errors='replace')!r} between a key and a value in {_text(line)!r}")
+    return RecordLine(key, value)
+
+
+def write_line(
+    topic: str,
+    partition: int,
+    record: Record,
+    shape: LineFormat,
+    separator: str,
+    decoded: Mapping[RecordPart, Content] = _AS_IT_IS,
+) -> str:
+    key, value = decoded.get(RecordPart.KEY), decoded.get(RecordPart.VALUE)
+    if shape is LineFormat.JSON:
+        return write_json(
+            {
+                "topic": topic,
+                "partition": partition,
+                "offset": record.offset,
+                "timestamp": record.timestamp,
+                "key": bytes_to_json(record.key) if key is None else key.json,
+                "value": bytes_to_json(record.value) if value is None else value.json,
+                "headers": [{"name": name, "value": bytes_to_json(value)} for name, value in record.headers],
+                **{f"{part}_schema": content.schema for part, content in decoded.items() if content.schema},
+                **{f"{part}_problem": content.problem for part, content in decoded.items() if content.problem},
+            }
+        )
+    if shape is LineFormat.KEYED:
+        return f"{_shown(record.key, key)}{separator}{_shown(record.value, value)}"
+    return _shown(record.value, value)
+
+
+def one_line(value: Any) -> str:
+    """Returns JSON on one line. A string stands alone, without quotes."""
+    return value if isinstance(value, str) else write_json(value, COMPACT)
+
+
+def _shown(data: Buffer | None, content: Content | None) -> str:
+    return one_line(content.json) if content is not None and content.schema else _text(data)
+
+
+def record_of_json(fields: Any) -> RecordLine:
+    """Takes JSON as `topic consume --format json` prints it. Raises `LineError`."""
+    if not isinstance(fields, dict) or "value" not in fields:
+        raise LineError(
+            "a record is a JSON object with at least a value. To write whole objects as values, pass them on one line "
+            "each, without --format json: jq -c '.[]' FILE | sprawl-admin topic produce TOPIC"
+        )
+    return RecordLine(
+        _bytes(fields.get("key")),
+        _bytes(fields["value"]),
+        tuple(_headers(fields.get("headers"))),
+        _whole(fields, "partition", 0),
+        _whole(fields, "timestamp", _NO_TIMESTAMP),
+        {part: Content(fields.get(part), str(fields.get(f"{part}_schema") or "")) for part in RecordPart},
+    )
+
+
+def _whole(fields: dict[str, Any], name: str, least: int) -> int | None:
+    """A whole number, however it is spelled: spreadsheets and JavaScript make 0.0 of 0."""
+    number = fields.get(name)
+    if number is None:
+        return None
+    try:
+        whole = int(number)
+    except (TypeError, ValueError, OverflowError):
+        whole = least - 1
+    if not least <= whole <= _LARGEST or isinstance(number, bool) or (isinstance(number, float) and whole != number):
+        raise LineError(f"{name} is {json.dumps(number)}: a whole number from {least} on, of at most 64 bits, is due")
+    return whole
+
+
+def _headers(headers: Any) -> Iterator[Header]:
+    """A list of objects with name (or key) and value, or one object."""
+    if isinstance(headers, dict):
+        headers = [{"name": name, "value": value} for name, value in headers.items()]
+    if headers is not None and not isinstance(headers, list):
+        raise LineError('headers are [{"name": ..., "value": ...}, ...] or {name: value, ...}')
+    for header in headers or ():
+        name = header.get("name", header.get("key")) if isinstance(header, dict) else None
+        if not isinstance(name, str):
+            raise LineError(f"{json.dumps(header)} is no header: its name must be a text")
+        try:
+            name.encode("utf-8", "surrogateescape")  # as records have names that are not UTF-8
+        except UnicodeEncodeError as problem:
+            raise LineError(f"{json.dumps(name)} is no name of a header: {problem}") from None
+        yield name, _bytes(header.get("value"))
+
+
+def _bytes(value: Any) -> bytes | None:
+    """A string, bytes in base64, null; any other JSON value is itself, as text. Raises `LineError`."""
+    if value is None:
+        return None
+    if isinstance(value, str) or (isinstance(value, dict) and set(value) == {"base64"}):
+        try:
+            return bytes_of_json(value)
+        except ValueError as problem:
+            raise LineError(str(problem)) from None
+    try:
+        return write_json(value, COMPACT).encode(errors="backslashreplace")  # JSON can escape half of an emoji
+    except RecursionError:
+        raise LineError("a value is nested too deeply") from None
+
+
+def _text(data: Buffer | None) -> str:
+    return "null" if data is None else bytes(data).decode(errors="replace")

@@ -1,0 +1,135 @@
+"""Writes records to a topic: selects their partitions and sends them to the leaders.
+
+Records with a key go to the partition that Java's producer selects. Records without key and partition go to one
+partition per batch, in turn, beginning with a random one. Otherwise single records would all go to the first
+partition.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections import defaultdict
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass
+from functools import partial
+from typing import Final
+
+from sprawl.admin.operations.cluster_queries import ClusterQueries
+from sprawl.admin.operations.errors import NOT_FOUND, PARTIAL, ClusterRefusedError, must_succeed
+from sprawl.admin.operations.offsets import Partition, PatientQueries
+from sprawl.admin.operations.records.record_lines import RecordLine
+from sprawl.base.client.topic_client import Leader, TopicClient
+from sprawl.base.runtime.turns import InThread, without_thread
+from sprawl_protocol.compression import Codec
+from sprawl_protocol.errors import ErrorCode
+from sprawl_protocol.keys import partition_of
+from sprawl_protocol.records import Record, build_batch
+
+_BATCH_BYTES: Final = 128 * 1024
+
+
+@dataclass(frozen=True, slots=True)
+class Written:
+    partition: int
+    offset: int
+    places: Sequence[int]
+    """Places of the records among the given ones. Their offsets follow each other."""
+
+
+class NoPartitionError(ClusterRefusedError):
+    """A record is for a partition that the topic lacks. No record was written."""
+
+    def __init__(self, reason: str) -> None:
+        super().__init__(reason, NOT_FOUND, code=ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, reason=reason)
+
+
+class Writer:
+    """Writes records to one topic. `write` returns when the leaders have all its records.
+
+    A cancelled `write` finishes first, so that Ctrl-C loses nothing that was read."""
+
+    def __init__(
+        self,
+        cluster: ClusterQueries,
+        topic: str,
+        codec: Codec,
+        leaders: Mapping[Partition, int] | None = None,
+        in_thread: InThread = without_thread,
+    ) -> None:
+        """`leaders` of all partitions; None: asks for them. `in_thread` makes the batches: a node serves others
+        meanwhile."""
+        self._cluster = cluster
+        known = {partition: Leader(node) for (_, partition), node in (leaders or {}).items()}
+        self._client = TopicClient(PatientQueries(cluster), topic, leaders=known)
+        self._codec = codec
+        self._in_thread = in_thread
+        self._turn = int.from_bytes(cluster.random_bytes(4))
+
+    async def write(self, lines: Sequence[RecordLine]) -> list[Written]:
+        writing = asyncio.ensure_future(self._write(lines))
+        try:
+            return await asyncio.shield(writing)
+        except asyncio.CancelledError:
+            await writing
+            raise
+
+    async def _write(self, lines: Sequence[RecordLine]) -> list[Written]:
+        if not self._client.leaders:
+            await self._client.find()
+        written: list[Written] = []
+        batches = await self._in_thread(partial(self._batches, lines))
+        work = (self._write_to(partition, some, written) for partition, some in batches.items())
+        refusal = next(filter(None, await asyncio.gather(*work, return_exceptions=True)), None)
+        if isinstance(refusal, ClusterRefusedError) and refusal.code and written:
+            message = f"{refusal.reason}; other records were written"
+            raise ClusterRefusedError(message, PARTIAL, code=refusal.code, reason=message)
+        if refusal is not None:
+            raise refusal
+        return sorted(written, key=lambda record: (record.partition, record.offset))
+
+    def _batches(self, lines: Sequence[RecordLine]) -> Mapping[int, list[tuple[list[int], bytearray]]]:
+        """Returns the batches of each partition, with the places of their records."""
+        count = len(self._client.leaders)
+        anywhere = self._turn % count
+        self._turn += 1
+        now = self._cluster.now_ms()
+        by_partition: defaultdict[int, list[tuple[int, Record]]] = defaultdict(list)
+        for place, line in enumerate(lines):
+            partition = line.partition
+            if partition is None:
+                partition = anywhere if line.key is None else partition_of(line.key, count)
+            if partition not in self._client.leaders:
+                raise NoPartitionError(f"{self._client.name} has no partition {partition}; the last one is {count - 1}")
+            timestamp = now if line.timestamp is None else line.timestamp
+            by_partition[partition].append((place, Record(0, timestamp, line.key, line.value, list(line.headers))))
+        return {
+            partition: [
+                ([place for place, _ in batch], build_batch([record for _, record in batch], compression=self._codec))
+                for batch in _parts(records)
+            ]
+            for partition, records in by_partition.items()
+        }
+
+    async def _write_to(
+        self, partition: int, batches: Sequence[tuple[list[int], bytearray]], written: list[Written]
+    ) -> None:
+        """Adds each batch to `written` as soon as the leader has it, because a later one may fail."""
+        seconds = self._cluster.timeout_ms / 1000
+        for places, batch in batches:
+            response = await self._client.produce(partition, batch, seconds=seconds, patience=seconds)
+            must_succeed(f"{self._client.name}-{partition}", response)
+            written.append(Written(partition, response.base_offset, places))
+
+
+def _parts(records: Sequence[tuple[int, Record]]) -> Iterator[list[tuple[int, Record]]]:
+    """Splits records into batches of limited size. Only a record that is too large by itself is refused."""
+    batch: list[tuple[int, Record]] = []
+    size = 0
+    for place, record in records:
+        bytes_of_it = len(record.key or b"") + len(record.value or b"")
+        if batch and size + bytes_of_it > _BATCH_BYTES:
+            yield batch
+            batch, size = [], 0
+        batch.append((place, record))
+        size += bytes_of_it
+    yield batch

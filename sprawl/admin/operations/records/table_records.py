@@ -1,0 +1,338 @@
+"""Finds records in CSV, as the console's downloads and spreadsheets have it.
+
+The columns `key`, `value`, `value.FIELD`, `headers.NAME`, `partition` and `time` are parts of a record. A table that is
+not made of these has the fields of one object in each row. Whatever is left out is named in a warning.
+
+Downloads have an additional column `record` with the exact record, because a cell does not show whether `15` is a
+number or text. It counts wherever the other cells were not changed. For other tables, a schema can tell the types.
+"""
+
+from __future__ import annotations
+
+import json
+import re
+from collections import Counter
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from datetime import UTC, datetime
+from typing import Any, Final
+
+from sprawl.admin.operations.records.record_lines import LineError, RecordLine, Warn, record_of_json, text_of_line
+from sprawl.admin.operations.records.table_rows import TableRow, TableRows
+from sprawl.base.contract.schemas import FieldKind, SchemaField
+from sprawl.base.schemas.exact_json import COMPACT, exact_number, write_json
+
+_EXACT: Final = "record"
+_OTHERS: Final = "others"
+"""Column of the console for what has no column of its own: `{COLUMN: CELL}`."""
+_VALUE: Final = "value"
+_FIELD: Final = "value."
+_HEADER: Final = "headers."
+_REPEATED: Final = re.compile(r"(.*)\[[1-9]\d*\]", re.DOTALL)
+"""Matches the column of a header that a record has several times."""
+_TITLES: Final = frozenset(("key", _VALUE, _EXACT, "partition", "offset", "time", "timestamp"))
+_MARKED: Final = re.compile(r"'(?=\s*[-+=@\d])")
+"""An apostrophe that keeps spreadsheets from changing the text behind it."""
+_WORDS: Final = {"TRUE": "true", "FALSE": "false"}
+_LIKE_DATA: Final = re.compile(r"[-+]?\d[\d.,:/ T-]*|\S+@\S+")
+"""Matches numbers, dates and mail addresses, which are seldom titles."""
+_IN_1970: Final = re.compile(r"\d{5,10}")
+"""Matches seconds, and a spreadsheet's days. As milliseconds they are so old that retention deletes the record."""
+_WITH_COMMA: Final = re.compile(r"-?\d[\d.]*,[\d,.]*\d")
+"""Matches numbers with a decimal comma, or with commas between thousands."""
+_DECIMAL_COMMA: Final = re.compile(r"-?\d+,(\d\d?|\d{4,})")
+"""Leaves out `1,234`, which may be either."""
+_SPREADSHEET: Final = 32_767
+"""Characters that Excel keeps in a cell."""
+
+
+class TableRecords:
+    """A `RecordSource`."""
+
+    def __init__(self, warn: Warn, fields: Iterable[SchemaField] = (), separator: str = "") -> None:
+        """`fields` are those of the value's schema. An empty `separator` is guessed."""
+        self._warn = warn
+        self._fields = {field.name: field for field in fields}
+        self._rows = TableRows(warn, separator)
+        self._title_row: list[str] = []
+        self._titles: list[str] = []
+        """The part of a record that each column has."""
+        self._has_fields = False
+        """True if all columns are fields of the value."""
+        self._has_records = False
+        self._has_named_comma = False
+        """True after the warning about numbers with commas."""
+
+    def read(self, line: bytes) -> Iterator[RecordLine]:
+        """Raises `LineError`."""
+        return self._records(self._rows.read(text_of_line(line)))
+
+    def end(self) -> Iterator[RecordLine]:
+        """Raises `LineError`."""
+        yield from self._records(self._rows.end())
+        if self._titles and not self._has_records:
+            self._warn(f"the table has no rows below its titles: {', '.join(self._title_row)[:80]}")
+
+    def _records(self, rows: Iterable[TableRow]) -> Iterator[RecordLine]:
+        for line, cells in rows:
+            try:
+                if not self._titles:
+                    self._begin(line, cells)
+                elif cells == self._title_row and len(cells) > 1:
+                    self._warn(f"line {line} is left out, because it repeats the titles")
+                else:
+                    self._has_records = True
+                    yield self._record(cells)
+            except LineError as problem:
+                raise LineError(str(problem), line) from None
+
+    def _begin(self, line: int, cells: list[str]) -> None:
+        """Takes the titles of the columns. Raises `LineError`."""
+        names = [cell.strip() for cell in cells]
+        parts = list(map(_title, names))
+        self._title_row = cells
+        self._has_fields = self._fields.keys() >= set(names) or not _names_parts(parts)
+        self._titles = [name and f"{_FIELD}{name}" for name in names] if self._has_fields else parts
+        if twice := [title for title, count in Counter(self._titles).items() if title and count > 1]:
+            raise LineError(f"two columns have the title {names[self._titles.index(twice[0])]!r}")
+        if any(map(_LIKE_DATA.fullmatch, names)) or (len(names) == 1 and not names[0].isidentifier()):
+            self._warn(f"line {line} is taken for the titles, and is no record: {', '.join(names)[:80]}")
+        if not self._has_fields and (unused := _unused(parts)):
+            self._warn(
+                f"columns that are no part of a record are left out: {', '.join(map(repr, unused))}. "
+                f"To keep them, name all columns of the value {_FIELD}NAME"
+            )
+
+    def _record(self, cells: Sequence[str]) -> RecordLine:
+        if any(cell.strip() for cell in cells[len(self._titles) :]):
+            raise LineError(f"has {len(cells)} cells, but the table has {len(self._titles)} columns")
+        row: dict[str, str] = {}
+        for number, (title, cell) in enumerate(zip(self._titles, cells, strict=False), 1):
+            if title:
+                row[title] = cell
+            elif cell.strip():
+                row[self._name_column(number, cell)] = cell
+        if others := row.pop(_OTHERS, ""):
+            row |= _object(others, _OTHERS)
+        if row.get(_VALUE) and any(cell for title, cell in row.items() if title.startswith(_FIELD)):
+            raise LineError(f"has both a {_VALUE} and fields {_FIELD}NAME: leave one of them empty")
+        exact = row.pop(_EXACT, "")
+        if not exact and not self._has_named_comma:
+            self._warn_of_comma(row)
+        return record_of_json(_changed(_object(exact, _EXACT), row) if exact else _of_row(row, self._fields))
+
+    def _warn_of_comma(self, row: Mapping[str, str]) -> None:
+        for title, cell in row.items():
+            name = title.removeprefix(_FIELD)
+            if "," in cell and name != title and name not in self._fields and _WITH_COMMA.fullmatch(cell):
+                self._has_named_comma = True
+                self._warn(
+                    f"cells such as {cell[:40]!r} in {name!r} stay text: write numbers with a decimal point and "
+                    "without commas, or give the types with --value-schema"
+                )
+                return
+
+    def _name_column(self, number: int, cell: str) -> str:
+        """Gives a title to a column that has a cell, but no title. Raises `LineError`."""
+        title = f"{_FIELD}column{number}"
+        if not self._has_fields or title in self._titles:
+            raise LineError(f"has {cell[:80]!r} in column {number}, which has no title")
+        self._warn(f"column {number} has no title, and becomes the field column{number}")
+        self._titles[number - 1] = title
+        return title
+
+
+def _names_parts(titles: Sequence[str]) -> bool:
+    """Returns True if the columns are parts of records, and False if they are fields, as in `sensor,value,unit`."""
+    if any(title.startswith(_FIELD) for title in titles):
+        return True
+    if _VALUE not in titles and _EXACT not in titles:
+        return False
+    if any(title in ("key", "partition") or title.startswith(_HEADER) for title in titles):
+        return True
+    return not _unused(titles) and _OTHERS not in titles and bool(titles[0])
+
+
+def _unused(titles: Sequence[str]) -> list[str]:
+    """Returns the columns that no part of a record takes. The exact record of a download has its offset."""
+    used = {"", "key", _VALUE, _EXACT, _OTHERS, "partition", "time" if "time" in titles else "timestamp"}
+    if _EXACT in titles:
+        used.add("offset")
+    return [title for title in titles if title not in used and not title.startswith((_FIELD, _HEADER))]
+
+
+def _title(text: str) -> str:
+    """Known titles may have capital letters."""
+    if text.lower() in _TITLES:
+        return text.lower()
+    known = next((prefix for prefix in (_FIELD, _HEADER) if text.lower().startswith(prefix)), "")
+    return known + text[len(known) :]
+
+
+def _object(text: str, title: str) -> dict[str, Any]:
+    try:
+        parsed = json.loads(text, parse_float=exact_number)
+    except ValueError:
+        parsed = None
+    if isinstance(parsed, dict):
+        return parsed
+    cut = ", because a spreadsheet has cut it off" if len(text) >= _SPREADSHEET else ""
+    raise LineError(f"the cell {title!r} is no JSON object{cut}: delete this column to use the others alone")
+
+
+def _of_row(row: Mapping[str, str], schema: Mapping[str, SchemaField]) -> dict[str, Any]:
+    """Returns a record as JSON, from cells alone."""
+    cells = {title.removeprefix(_FIELD): cell for title, cell in row.items() if title.startswith(_FIELD)}
+    fields = {
+        name: _typed(cell, schema[name]) if name in schema else _inferred(cell)
+        for name, cell in cells.items()
+        if cell or name not in schema or schema[name].start is not None  # others may be missing
+    }
+    return {
+        "key": _text(row["key"]) if row.get("key") else None,
+        "value": write_json(fields, COMPACT) if cells and not row.get(_VALUE) else _text(row.get(_VALUE, "")),
+        "headers": [
+            {"name": _header_name(title), "value": _text(cell)}
+            for title, cell in row.items()
+            if title.startswith(_HEADER) and cell
+        ],
+        "partition": row.get("partition") or None,
+        "timestamp": _moment(row),
+    }
+
+
+def _changed(exact: dict[str, Any], row: Mapping[str, str]) -> dict[str, Any]:
+    """Returns the exact record with the cells that differ from it. Raises `LineError`."""
+    shown = _row_of(exact)
+    changed = {
+        title: cell
+        for title, cell in row.items()
+        if not _same(cell, shown.get(title, ""))
+        and not (title.startswith(_FIELD) if row.get(_VALUE) else title == _VALUE)
+        and not (title == "time" and cell.startswith("+"))  # a year with more than four digits
+    }
+    if not changed:
+        return exact
+    made = dict(exact)
+    if "partition" in changed:
+        made["partition"] = changed["partition"] or None
+    if "time" in changed or "timestamp" in changed:
+        made["timestamp"] = _moment(changed)
+    if "key" in changed:
+        made["key"] = _text(changed["key"]) if changed["key"] else None
+    if _VALUE in changed:
+        made["value"] = _text(changed[_VALUE])
+    elif any(title.startswith(_FIELD) for title in changed):
+        made["value"] = _with_fields(made["value"], changed)
+    if any(title.startswith(_HEADER) for title in changed):
+        made["headers"] = _of_row(row, {})["headers"]
+    return made
+
+
+def _with_fields(value: Any, changed: Mapping[str, str]) -> Any:
+    """Replaces fields. Text stays text, also if it looks like a number."""
+    fields = dict(_fields_of(value) or {})
+    for title, cell in changed.items():
+        name = title.removeprefix(_FIELD)
+        if title.startswith(_FIELD):
+            fields[name] = _text(cell) if isinstance(fields.get(name), str) else _inferred(cell)
+    return write_json(fields, COMPACT) if isinstance(value, str) else fields
+
+
+def _row_of(record: Mapping[str, Any]) -> dict[str, str]:
+    """Returns the cells that the console writes for a record."""
+    value = record.get("value")
+    row = {f"{_FIELD}{name}": _cell(field) for name, field in (_fields_of(value) or {}).items()}
+    names: list[str] = []
+    for header in record.get("headers") or ():
+        name, before = header["name"], names.count(header["name"])
+        row[f"{_HEADER}{name}" + (f"[{before}]" if before else "")] = _cell(header["value"])
+        names.append(name)
+    timestamp = record.get("timestamp")
+    at = "" if timestamp is None or timestamp < 0 else _time_text(timestamp)
+    whole = ("partition", "offset", "key", _VALUE, "timestamp")
+    return {**row, **{title: _cell(record.get(title)) for title in whole}, "time": at}
+
+
+def _fields_of(value: Any) -> dict[str, Any] | None:
+    """Returns the fields of a value that is a JSON object, or the text of one. Bytes are no object."""
+    if isinstance(value, str):
+        try:
+            value = json.loads(value, parse_float=exact_number)
+        except (ValueError, RecursionError):
+            return None
+    elif isinstance(value, dict) and set(value) == {"base64"}:
+        return None
+    return value if isinstance(value, dict) else None
+
+
+def _same(cell: str, shown: str) -> bool:
+    """Spreadsheets leave out an apostrophe, write TRUE for true and 1 for 1.0, and end lines in another way."""
+    if _text(cell).replace("\r\n", "\n") == shown.replace("\r\n", "\n"):
+        return True
+    edited, original = _inferred(cell), _inferred(shown)
+    return edited == original and not isinstance(edited, str)
+
+
+def _cell(json_value: Any) -> str:
+    if json_value is None:
+        return ""
+    return json_value if isinstance(json_value, str) else write_json(json_value, COMPACT)
+
+
+def _text(cell: str) -> str:
+    return _MARKED.sub("", cell, count=1) if cell.startswith("'") else cell
+
+
+def _typed(cell: str, field: SchemaField) -> Any:
+    """Returns the JSON value of a cell as its field needs it: `8004` is text in a column of postal codes."""
+    text = _text(cell)
+    if not text and field.optional:
+        return None
+    if field.kind is FieldKind.TEXT or text in field.choices:
+        return text
+    if field.kind is FieldKind.NUMBER and _DECIMAL_COMMA.fullmatch(text):
+        return _inferred(text.replace(",", "."))
+    return _inferred(cell.lower() if field.kind is FieldKind.BOOLEAN else cell)
+
+
+def _inferred(cell: str) -> Any:
+    """Returns the JSON value of a cell: a number, true, false, a list or an object where it reads so. An empty cell is
+    null."""
+    if not cell:
+        return None
+    text = _text(cell)
+    if text[0] in '"N' or text == "-Infinity" or text == "Infinity":
+        return text
+    try:
+        return json.loads(_WORDS.get(text, text), parse_float=exact_number)
+    except (ValueError, RecursionError):
+        return text
+
+
+def _header_name(title: str) -> str:
+    repeated = _REPEATED.fullmatch(title)
+    return (title if repeated is None else repeated[1]).removeprefix(_HEADER)
+
+
+def _time_text(timestamp: int) -> str:
+    try:
+        at = datetime.fromtimestamp(timestamp // 1000, UTC)
+    except (ValueError, OverflowError, OSError):
+        return str(timestamp)
+    return f"{at:%Y-%m-%d %H:%M:%S}.{timestamp % 1000:03}"
+
+
+def _moment(row: Mapping[str, str]) -> int | str | None:
+    """Returns milliseconds since 1970. Raises `LineError`."""
+    text = row.get("time") or row.get("timestamp") or ""
+    if _IN_1970.fullmatch(text):
+        raise LineError(f"the time {text} would be in 1970: give milliseconds, or YYYY-MM-DD HH:MM:SS in UTC")
+    if not text or text.isdecimal():
+        return text or None
+    try:
+        moment = datetime.fromisoformat(text)
+    except ValueError:
+        raise LineError(
+            f"the time is {text!r}, but must be YYYY-MM-DD HH:MM:SS in UTC, or milliseconds since 1970"
+        ) from None
+    return round((moment if moment.tzinfo else moment.replace(tzinfo=UTC)).timestamp() * 1000)

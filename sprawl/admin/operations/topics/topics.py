@@ -1,0 +1,239 @@
+"""Creates, extends, trims and deletes topics."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Mapping, Sequence
+from typing import Any, Final
+
+from sprawl.admin.operations.cluster_queries import ClusterQueries, HttpQueries
+from sprawl.admin.operations.configs import setting_of, settings_of
+from sprawl.admin.operations.errors import DENIED, NOT_FOUND, ClusterRefusedError, must_all_succeed, must_succeed
+from sprawl.admin.operations.listings import list_topics
+from sprawl.admin.operations.offsets import EARLIEST, LATEST, leaders_of, offsets_at
+from sprawl.base.contract.deleted_topics import DELETED_TOPICS, KeptTopic
+from sprawl.base.contract.topics import NewTopic, PlannedDeletion, PlannedPurge, TopicOutline, TrimmedPartition
+from sprawl.cluster.metadata.deleted_topics import why_kind_is_not_kept
+from sprawl.cluster.metadata.image import INTERNAL_TOPICS
+from sprawl.cluster.metadata.own_settings import OwnTopicSettings
+from sprawl_protocol.errors import ErrorCode
+from sprawl_protocol.messages import (
+    CreatableTopic,
+    CreatableTopicConfig,
+    CreatePartitionsRequest,
+    CreatePartitionsResponse,
+    CreatePartitionsTopic,
+    CreateTopicsRequest,
+    CreateTopicsResponse,
+    DeletableTopicResult,
+    DeleteRecordsPartition,
+    DeleteRecordsRequest,
+    DeleteRecordsResponse,
+    DeleteRecordsTopic,
+    DeleteTopicsRequest,
+    DeleteTopicsResponse,
+    DeleteTopicState,
+)
+
+_PROTECTION: Final = "sprawl.delete.protection"
+_KEPT_MS: Final = "sprawl.deleted.topic.retention.ms"
+
+
+async def create_topic(cluster: ClusterQueries, topic: NewTopic, *, only_check: bool = False) -> TopicOutline:
+    request = CreateTopicsRequest(
+        topics=[
+            CreatableTopic(
+                name=topic.name,
+                num_partitions=topic.partitions,
+                replication_factor=topic.replicas,
+                configs=[CreatableTopicConfig(name=key, value=value) for key, value in topic.settings.items()],
+            )
+        ],
+        timeout_ms=cluster.timeout_ms,
+        validate_only=only_check,
+    )
+    (result,) = (await cluster.ask(request, CreateTopicsResponse)).topics
+    must_succeed(topic.name, result)
+    return TopicOutline(result.name, result.topic_id, result.num_partitions, result.replication_factor)
+
+
+async def plan_delete(cluster: ClusterQueries, names: Sequence[str]) -> list[PlannedDeletion]:
+    """Returns the records that a deletion would lose. Those of partitions without a leader are not known."""
+    leaders = await leaders_of(cluster, names)
+    await _check_unprotected(cluster, names)
+    led = sorted(part for part, leader in leaders.items() if leader >= 0)
+    starts, ends = await offsets_at(cluster, led, EARLIEST), await offsets_at(cluster, led, LATEST)
+    rows = [
+        PlannedDeletion(
+            name=name,
+            partitions=sum(part[0] == name for part in leaders),
+            records=sum(ends[part] - starts[part] for part in led if part[0] == name),
+        )
+        for name in names
+    ]
+    if len(led) < len(leaders):
+        for row in rows:
+            row.without_leader = sum(part[0] == row.name and leaders[part] < 0 for part in leaders)
+    return rows
+
+
+async def undo_notes(cluster: ClusterQueries, names: Sequence[str]) -> list[str]:
+    """Returns a sentence for each topic: the command that undoes its deletion, or the reason why that is final."""
+    try:
+        brokers = await cluster.brokers()
+        answering = sorted(set(brokers) - set(await cluster.silent(brokers)))
+        kept_ms = min([int(await setting_of(cluster, "broker", node, _KEPT_MS) or 0) for node in answering], default=0)
+        return [await _undo_note(cluster, name, kept_ms) for name in names]
+    except ClusterRefusedError:  # a user may have the right to delete a topic, but not to read settings
+        return [
+            "`topic undelete NAME` undoes a deletion while `topic list --deleted` shows the topic; else it is final"
+        ]
+
+
+async def _undo_note(cluster: ClusterQueries, name: str, kept_ms: int) -> str:
+    if not kept_ms:
+        obstacle = "this cluster keeps no deleted topics"
+    elif name in INTERNAL_TOPICS:
+        obstacle = "internal topics are not kept"
+    else:
+        settings = await settings_of(cluster, "topic", name)
+        obstacle = why_kind_is_not_kept(
+            OwnTopicSettings.described({setting.name: setting.value for setting in settings if setting.value})
+        )
+    if obstacle:
+        return f"the deletion of {name} is final: {obstacle}"
+    return f"`sprawl-admin topic undelete {name} --yes` undoes the deletion, for up to {kept_ms / 3_600_000:.3g} h"
+
+
+async def delete_topics(cluster: ClusterQueries, names: Sequence[str]) -> None:
+    """Deletes all topics that can be deleted. Raises `ClusterRefusedError` naming the others."""
+    _must_all_be_deleted((await _delete(cluster, names)).responses)
+
+
+def _must_all_be_deleted(responses: Sequence[DeletableTopicResult]) -> None:
+    """Raises `ClusterRefusedError`, which also names the topics that are gone."""
+    try:
+        must_all_succeed((response.name or "?", response) for response in responses)
+    except ClusterRefusedError as refusal:
+        if deleted := [response.name or "?" for response in responses if not response.error_code]:
+            message = f"deleted {', '.join(deleted)}, but not {refusal}"
+            raise ClusterRefusedError(message, refusal.exit_code, kinds=refusal.kinds) from None
+        raise
+
+
+async def _check_unprotected(cluster: ClusterQueries, names: Sequence[str]) -> None:
+    """Refuses a plan that the broker would refuse to carry out. Raises `ClusterRefusedError`."""
+    for name in names:
+        try:
+            protection = await setting_of(cluster, "topic", name, _PROTECTION)
+        except ClusterRefusedError as refusal:
+            if refusal.exit_code != DENIED:
+                raise
+            continue  # a user may have the right to delete a topic, but not to read its settings
+        if protection is not None and protection.strip().lower() == "true":
+            reason = f"the topic is protected from deletion: set {_PROTECTION}=false first"
+            raise ClusterRefusedError.of(name, ErrorCode.POLICY_VIOLATION, reason)
+
+
+async def kept_topics(cluster: HttpQueries) -> list[KeptTopic]:
+    return await cluster.http("GET", DELETED_TOPICS, answer=list[KeptTopic])
+
+
+async def plan_purge(cluster: HttpQueries, names: Sequence[str]) -> list[PlannedPurge]:
+    """Returns the topics that these names or ids stand for. Raises `ClusterRefusedError`.
+
+    The name of a live topic stands for that topic only, so that earlier ones of its name can still be undeleted.
+    """
+    deleted = await kept_topics(cluster)
+    live = {topic.name: topic for topic in await list_topics(cluster, internal=True)}
+    plan = []
+    for name in dict.fromkeys(names):
+        if name in live:
+            await _check_unprotected(cluster, [name])
+            plan.append(PlannedPurge(name, None, live[name].partitions, "live"))
+        elif matches := [topic for topic in deleted if name in (topic.name, str(topic.id))]:
+            plan += [PlannedPurge(topic.name, topic.id, topic.partitions, "deleted") for topic in matches]
+        else:
+            raise ClusterRefusedError(f"there is no topic {name}, and no deleted one is kept", NOT_FOUND)
+    return plan
+
+
+async def purge_topics(cluster: HttpQueries, plan: Sequence[PlannedPurge]) -> None:
+    """Deletes the topics of a plan so that they cannot be undeleted. Raises `ClusterRefusedError`."""
+    live = [topic.name for topic in plan if topic.state == "live"]
+    responses = (await _delete(cluster, live)).responses if live else []
+    ids = {topic.id for topic in plan} | {response.topic_id for response in responses if not response.error_code}
+    for kept in await kept_topics(cluster):
+        if kept.id in ids:
+            await cluster.http("DELETE", f"{DELETED_TOPICS}/{kept.id}", answer=object)
+    _must_all_be_deleted(responses)
+
+
+async def _delete(cluster: ClusterQueries, names: Sequence[str]) -> DeleteTopicsResponse:
+    request = DeleteTopicsRequest(
+        topics=[DeleteTopicState(name=name) for name in names],
+        topic_names=list(names),
+        timeout_ms=cluster.timeout_ms,
+    )
+    return await cluster.ask(request, DeleteTopicsResponse)
+
+
+async def add_partitions(cluster: ClusterQueries, topic: str, count: int, *, only_check: bool) -> None:
+    """`count` is the new total."""
+    request = CreatePartitionsRequest(
+        topics=[CreatePartitionsTopic(name=topic, count=count, assignments=None)],
+        timeout_ms=cluster.timeout_ms,
+        validate_only=only_check,
+    )
+    (result,) = (await cluster.ask(request, CreatePartitionsResponse)).results
+    must_succeed(topic, result)
+
+
+async def trim(
+    cluster: ClusterQueries, topic: str, partition: int | None, before: int | None, *, execute: bool
+) -> list[TrimmedPartition]:
+    """Deletes the records before an offset, or all records, of one partition or of each. Returns their numbers."""
+    known = await leaders_of(cluster, [topic])
+    leaders = {part: leader for part, leader in known.items() if partition in (None, part[1])}
+    if not leaders:
+        raise ClusterRefusedError(f"{topic} has no partition {partition}", NOT_FOUND)
+    if not execute:
+        await _check_unprotected(cluster, [topic])
+    led = [part for part, leader in leaders.items() if leader >= 0 or len(leaders) == 1]
+    starts, ends = await offsets_at(cluster, led, EARLIEST), await offsets_at(cluster, led, LATEST)
+    rows = []
+    for part in sorted(leaders):
+        if part not in ends:
+            rows.append(TrimmedPartition(part[1]))
+            continue
+        begins_at = ends[part] if before is None else before
+        if partition is None:  # some partitions may end before an offset that is meant for all
+            begins_at = min(begins_at, ends[part])
+        deleted = min(max(begins_at, starts[part]), ends[part]) - starts[part]
+        kept = ends[part] - starts[part] - deleted
+        rows.append(TrimmedPartition(part[1], begins_at, deleted, kept))
+    if execute:
+        await _delete_records(cluster, topic, {row.id: row.begins_at for row in rows if row.begins_at is not None})
+    return rows
+
+
+async def _delete_records(cluster: ClusterQueries, topic: str, offsets: Mapping[int, int]) -> None:
+    leaders = await leaders_of(cluster, [topic])
+    by_broker: defaultdict[int, list[DeleteRecordsPartition]] = defaultdict(list)
+    for index, offset in offsets.items():
+        by_broker[leaders[topic, index]].append(DeleteRecordsPartition(partition_index=index, offset=offset))
+    results: list[tuple[str, Any]] = []
+    for broker, parts in by_broker.items():
+        request = DeleteRecordsRequest(
+            topics=[DeleteRecordsTopic(name=topic, partitions=parts)], timeout_ms=cluster.timeout_ms
+        )
+        answer = await cluster.ask(request, DeleteRecordsResponse, broker)
+        results += [
+            (f"{topic}-{partition.partition_index}", partition)
+            for result_topic in answer.topics
+            for partition in result_topic.partitions
+        ]
+    if any(result.error_code == ErrorCode.POLICY_VIOLATION for _, result in results):
+        reason = "the topic has sprawl.delete.protection=true, or a cleanup.policy without delete"
+        raise ClusterRefusedError.of(topic, ErrorCode.POLICY_VIOLATION, reason)  # the response has no message
+    must_all_succeed(results)

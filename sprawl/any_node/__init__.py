@@ -1,4 +1,0 @@
-"""Serves the records of all leaders from this node, for listeners with `sprawl.routing=any`.
-
-Read `relay.py` first, then `produce.py` and `fetch.py`. `handlers/served_by.py` forwards all other requests.
-"""

@@ -1,0 +1,405 @@
+"""Settings of access: logins of clients by SASL, and the authorizer.
+
+`ListenerLogins` is what holds on one listener, worked out and checked at start.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass, field
+from typing import Final
+from urllib.parse import urlsplit
+
+from sprawl.base.config.definitions import (
+    BOOLEAN,
+    INT,
+    LIST,
+    LONG,
+    PASSWORD,
+    STRING,
+    Allowed,
+    ConfigError,
+    at_least,
+    setting,
+)
+from sprawl.base.config.listeners import ListenerEndpoint, is_loopback
+
+_URL: Final = "sasl.oauthbearer.jwks.endpoint.url"
+
+
+@dataclass(frozen=True, kw_only=True)
+class BearerConfig:
+    """Settings of OAUTHBEARER: which tokens are valid, and where the keys come from that sign them.
+
+    Only listed URLs are ever requested (CVE-2025-27817).
+    """
+
+    sasl_oauthbearer_jwks_endpoint_url: str | None = setting(
+        STRING,
+        None,
+        "Location of the keys for bearer tokens (JWKS): `file:///PATH`, or a URL that "
+        "`sprawl.oauthbearer.allowed.urls` lists.",
+    )
+    sprawl_oauthbearer_allowed_urls: tuple[str, ...] = setting(
+        LIST, (), "The only URLs that this node requests for keys of bearer tokens."
+    )
+    sasl_oauthbearer_jwks_endpoint_refresh_ms: int = setting(
+        LONG, 3_600_000, "Time after which the keys are fetched again.", at_least(1)
+    )
+    sasl_oauthbearer_jwks_endpoint_retry_backoff_ms: int = setting(
+        LONG, 100, "Pause after a fetch that failed or lacked a key. Doubles each time.", at_least(1)
+    )
+    sasl_oauthbearer_jwks_endpoint_retry_backoff_max_ms: int = setting(
+        LONG, 10_000, "The longest pause between such fetches.", at_least(1)
+    )
+    sasl_oauthbearer_expected_audience: tuple[str, ...] = setting(
+        LIST, (), "Audiences (`aud`) of this cluster. A token must name one of them."
+    )
+    sasl_oauthbearer_expected_issuer: str | None = setting(STRING, None, "The issuer (`iss`) that a token must name.")
+    sasl_oauthbearer_allow_unverified_audience: bool = setting(
+        BOOLEAN, False, "Accepts tokens for any audience if `sasl.oauthbearer.expected.audience` is not set."
+    )
+    sasl_oauthbearer_allow_unverified_issuer: bool = setting(
+        BOOLEAN, False, "Accepts tokens of any issuer if `sasl.oauthbearer.expected.issuer` is not set."
+    )
+    sasl_oauthbearer_clock_skew_seconds: int = setting(
+        INT, 30, "Largest difference between the clocks of broker and issuer.", at_least(0)
+    )
+    sasl_oauthbearer_sub_claim_name: str = setting(STRING, "sub", "The claim that holds the user's name.")
+    sprawl_oauthbearer_groups_claim_name: str = setting(
+        STRING,
+        "groups",
+        "The claim that holds the user's groups, which ACLs name as `Group:NAME`: for Kafka clients and for the "
+        "console. Dots lead into objects, as in `realm_access.roles`. Empty: no groups.",
+    )
+
+
+@dataclass(frozen=True, slots=True)
+class BearerRules:
+    """Tokens that one listener accepts."""
+
+    keys_url: str
+    audiences: frozenset[str]
+    """Empty if any audience is accepted."""
+    issuer: str | None
+    """None if any issuer is accepted."""
+    skew_ms: int
+    user_claim: str
+    refresh: float
+    """Times are in seconds."""
+    backoff: float
+    longest_backoff: float
+    groups_claim: str = ""
+
+
+def bearer_rules(own: BearerConfig, names: Callable[[str], str], *, insecure: bool) -> BearerRules:
+    """`names` returns the full name under which a key was set. Raises `ConfigError`."""
+    if not own.sasl_oauthbearer_expected_audience and not own.sasl_oauthbearer_allow_unverified_audience:
+        raise _missing("audience", "this cluster's audience", names)
+    if not own.sasl_oauthbearer_expected_issuer and not own.sasl_oauthbearer_allow_unverified_issuer:
+        raise _missing("issuer", "the issuer's URL", names)
+    return BearerRules(
+        _checked_url(own, names(_URL), insecure=insecure),
+        frozenset(own.sasl_oauthbearer_expected_audience),
+        own.sasl_oauthbearer_expected_issuer,
+        own.sasl_oauthbearer_clock_skew_seconds * 1000,
+        own.sasl_oauthbearer_sub_claim_name,
+        own.sasl_oauthbearer_jwks_endpoint_refresh_ms / 1000,
+        own.sasl_oauthbearer_jwks_endpoint_retry_backoff_ms / 1000,
+        own.sasl_oauthbearer_jwks_endpoint_retry_backoff_max_ms / 1000,
+        own.sprawl_oauthbearer_groups_claim_name,
+    )
+
+
+def _missing(what: str, value: str, names: Callable[[str], str]) -> ConfigError:
+    key = f"sasl.oauthbearer.expected.{what}"
+    return ConfigError(
+        names(key),
+        None,
+        f"OAUTHBEARER needs {value}, or tokens made for others would be accepted. "
+        f"sasl.oauthbearer.allow.unverified.{what}=true accepts that.",
+    )
+
+
+def _checked_url(own: BearerConfig, key: str, *, insecure: bool) -> str:
+    """Raises `ConfigError`."""
+    url = own.sasl_oauthbearer_jwks_endpoint_url or ""
+    try:
+        parts = urlsplit(url)
+        host, _ = parts.hostname or "", parts.port
+    except ValueError:
+        raise ConfigError(key, url, "is no URL.") from None
+    if parts.scheme == "file" and parts.path and not host:
+        return url
+    if parts.scheme not in ("http", "https") or not host:
+        raise ConfigError(key, url or None, "must be file:///PATH or an https URL, for the issuer's keys.")
+    if url not in own.sprawl_oauthbearer_allowed_urls:
+        raise ConfigError(key, url, "must also be in sprawl.oauthbearer.allowed.urls.")
+    if parts.scheme == "http" and not is_loopback(host) and not insecure:
+        raise ConfigError(key, url, "must be an https URL, because an attacker on the network could replace the keys.")
+    return url
+
+
+PLAIN: Final = "PLAIN"
+SCRAM: Final = ("SCRAM-SHA-256", "SCRAM-SHA-512")
+OAUTHBEARER: Final = "OAUTHBEARER"
+MECHANISMS: Final = (PLAIN, *SCRAM, OAUTHBEARER)
+_USER: Final = "user_"
+_PLAIN_MODULE: Final = "PlainLoginModule"
+
+
+@dataclass(frozen=True, kw_only=True)
+class SaslConfig(BearerConfig):
+    sasl_enabled_mechanisms: tuple[str, ...] = setting(
+        LIST,
+        ("GSSAPI",),
+        f"Login mechanisms of SASL listeners: {', '.join(MECHANISMS)}. Kafka's default, GSSAPI, is not supported.",
+    )
+    sasl_jaas_config: str | None = setting(
+        PASSWORD,
+        None,
+        'Users for PLAIN: `org.apache.kafka.common.security.plain.PlainLoginModule required user_NAME="PASSWORD";`. '
+        "Usually set for one listener, as `listener.name.NAME.plain.sasl.jaas.config`.",
+    )
+    sasl_server_max_receive_size: int = setting(
+        INT, 65_536, "The largest request before login. (Kafka: 524288.)", at_least(1)
+    )
+    connections_max_reauth_ms: int = setting(
+        LONG, 0, "A client must log in again after this time, on the same connection (KIP-368); 0: never."
+    )
+    connection_failed_authentication_delay_ms: int = setting(
+        INT,
+        100,
+        "Delay of the answer to a failed login. From the eleventh from one address on it doubles each time, up to 5 s.",
+        at_least(0),
+    )
+    delegation_token_secret_key: str | None = setting(
+        PASSWORD,
+        None,
+        "Key from which the passwords of delegation tokens are derived, the same on all nodes. Not set: no tokens.",
+    )
+    delegation_token_max_lifetime_ms: int = setting(
+        LONG, 604_800_000, "Longest lifetime of a delegation token, including renewals.", at_least(1)
+    )
+    delegation_token_expiry_time_ms: int = setting(
+        LONG, 86_400_000, "A delegation token expires after this time unless renewed.", at_least(1)
+    )
+    delegation_token_expiry_check_interval_ms: int = setting(
+        LONG, 3_600_000, "Time between two removals of expired delegation tokens.", at_least(1)
+    )
+    sprawl_initial_users_file: str = setting(
+        STRING,
+        "",
+        "File with the SCRAM users of a new cluster, one NAME:PASSWORD per line. The node that creates the "
+        "cluster reads it once.",
+    )
+    sprawl_login_timeout_ms: int = setting(
+        INT, 10_000, "Time after which a client without a login is disconnected.", at_least(1)
+    )
+
+
+@dataclass(frozen=True, slots=True)
+class ListenerLogins:
+    max_reauth_ms: Mapping[str, int]
+    """Longest session by mechanism, for all enabled ones, in the order of the setting; 0: no limit."""
+    users: Mapping[str, str] = field(repr=False)
+    """Passwords for PLAIN, by user name."""
+    bearer: BearerRules | None = None
+    """Present if OAUTHBEARER is enabled."""
+
+    @property
+    def mechanisms(self) -> list[str]:
+        return list(self.max_reauth_ms)
+
+
+def logins_on(
+    endpoint: ListenerEndpoint,
+    own: SaslConfig,
+    settings: Callable[[str], SaslConfig],
+    names: Callable[[str], str],
+    *,
+    insecure: bool,
+) -> ListenerLogins:
+    """`own` holds the settings of this listener. `settings` returns those of one mechanism on it, `names` the full name
+    under which a key was set. Raises `ConfigError`."""
+    enabled = own.sasl_enabled_mechanisms
+    key = "sasl.enabled.mechanisms"
+    unknown = [mechanism for mechanism in enabled if mechanism not in MECHANISMS]
+    if unknown or not enabled:
+        raise ConfigError(
+            names(key),
+            ",".join(enabled),
+            f"listener {endpoint.name} needs mechanisms out of {', '.join(MECHANISMS)}, such as {key}=SCRAM-SHA-512.",
+        )
+    users: Mapping[str, str] = {}
+    if PLAIN in enabled:
+        if not endpoint.encrypted and not insecure:
+            raise ConfigError(
+                names(key),
+                ",".join(enabled),
+                f"PLAIN sends passwords as clear text, and listener {endpoint.name} is not encrypted. Use SASL_SSL, "
+                "use SCRAM-SHA-512, or accept that with --insecure.",
+            )
+        users = _users(settings(PLAIN).sasl_jaas_config or "", endpoint, names)
+    bearer = bearer_rules(settings(OAUTHBEARER), names, insecure=insecure) if OAUTHBEARER in enabled else None
+    return ListenerLogins(
+        {mechanism: max(settings(mechanism).connections_max_reauth_ms, 0) for mechanism in enabled}, users, bearer
+    )
+
+
+def _users(jaas: str, endpoint: ListenerEndpoint, names: Callable[[str], str]) -> Mapping[str, str]:
+    """Raises `ConfigError`, which does not show the text."""
+    try:
+        modules = parse_jaas(jaas)
+    except JaasError as problem:
+        raise ConfigError(names("sasl.jaas.config"), "(hidden)", f"{problem}.") from None
+    users: dict[str, str] = {}
+    for module in modules:
+        if module.module.endswith(_PLAIN_MODULE):
+            passwords = {
+                name.removeprefix(_USER): value for name, value in module.options.items() if name.startswith(_USER)
+            }
+            users.update(passwords)
+    if not users:
+        raise ConfigError(
+            names("sasl.jaas.config"),
+            None,
+            f"PLAIN needs users on listener {endpoint.name}: set listener.name.{endpoint.name.lower()}.plain."
+            f'sasl.jaas.config to `{_PLAIN_MODULE} required user_alice="PASSWORD";`.',
+        )
+    return users
+
+
+_FLAGS: Final = frozenset({"required", "requisite", "sufficient", "optional"})
+_SPACE: Final = re.compile(r"(?:\s+|//[^\n]*|/\*.*?\*/)*", re.DOTALL)
+_WORD: Final = re.compile(r"""[^\s=;"'{}]+""")
+_VALUE: Final = re.compile(r""""((?:[^"\\]|\\.)*)"|'((?:[^'\\]|\\.)*)'|([^\s;"']+)""", re.DOTALL)
+_ESCAPE: Final = re.compile(r"\\(.)", re.DOTALL)
+_ESCAPES: Final = {"n": "\n", "t": "\t", "r": "\r"}
+
+
+class JaasError(ValueError):
+    """Text that is no JAAS configuration. The message names the place, and never a value."""
+
+
+@dataclass(frozen=True, slots=True)
+class JaasEntry:
+    module: str
+    options: Mapping[str, str] = field(repr=False)
+
+
+def parse_jaas(text: str) -> list[JaasEntry]:
+    """Parses JAAS entries, by which Kafka's settings name users. Raises `JaasError`.
+
+        org.apache.kafka.common.security.plain.PlainLoginModule required username="admin" user_alice="secret";
+
+    A module is only a name here: no class is loaded.
+    """
+    reader = _JaasReader(text)
+    entries = []
+    while not reader.at_end:
+        entries.append(_entry(reader))
+    return entries
+
+
+def _entry(reader: _JaasReader) -> JaasEntry:
+    module = reader.word("the name of a login module")
+    if reader.word("`required`").lower() not in _FLAGS:
+        raise JaasError(f"`required` must follow {module}")
+    options: dict[str, str] = {}
+    while not reader.take(";"):
+        if reader.at_end:
+            raise JaasError("a semicolon must end the entry")
+        name = reader.word("an option, or a semicolon")
+        if not reader.take("="):
+            raise JaasError(f"`=` must follow the option {name}")
+        options[name] = reader.value(name)
+    return JaasEntry(module, options)
+
+
+class _JaasReader:
+    def __init__(self, text: str) -> None:
+        self._text = text
+        self._at = 0
+        self.take(_SPACE)
+
+    @property
+    def at_end(self) -> bool:
+        return self._at >= len(self._text)
+
+    def take(self, pattern: re.Pattern[str] | str) -> re.Match[str] | None:
+        """Moves behind the match and the space that follows it."""
+        matched = re.compile(pattern).match(self._text, self._at)
+        if matched is not None:
+            self._at = (_SPACE.match(self._text, matched.end()) or matched).end()
+        return matched
+
+    def word(self, expected: str) -> str:
+        word = self.take(_WORD)
+        if word is None:
+            raise JaasError(f"{expected} is missing at character {self._at + 1}")
+        return word[0]
+
+    def value(self, option: str) -> str:
+        value = self.take(_VALUE)
+        if value is None:
+            raise JaasError(f"the option {option} has no value, or a quote is not closed")
+        return value[3] or _ESCAPE.sub(lambda escape: _ESCAPES.get(escape[1], escape[1]), value[1] or value[2] or "")
+
+
+_AUTHORIZERS: Final = frozenset(
+    {
+        "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
+        "StandardAuthorizer",
+        "kafka.security.authorizer.AclAuthorizer",
+        "AclAuthorizer",
+    }
+)
+"""Kafka's authorizers, all with the same rules. The name switches access control on; no class is loaded."""
+_PRINCIPAL: Final = re.compile(r"[^:]+:.+", re.DOTALL)
+
+
+def principals_in(text: str) -> frozenset[str]:
+    """Splits at semicolons, because the subjects of certificates have commas."""
+    return frozenset(principal.strip() for principal in text.split(";")) - {""}
+
+
+@dataclass(frozen=True, kw_only=True)
+class AccessConfig:
+    """The authorizer, super users, and resources without ACLs."""
+
+    authorizer_class_name: str = setting(
+        STRING,
+        "",
+        "Enables access control lists (ACLs): `StandardAuthorizer`, or Kafka's full class name. Empty: all "
+        "clients may do everything.",
+        Allowed(
+            "empty or StandardAuthorizer, because Sprawl cannot load Java classes",
+            lambda name: not name or name in _AUTHORIZERS,
+        ),
+    )
+    super_users: str = setting(
+        STRING,
+        "",
+        "Principals that may do everything without ACLs, separated by semicolons, such as "
+        "`User:admin;User:CN=ops,O=Example;Group:operators`.",
+        Allowed(
+            "principals such as User:admin, separated by semicolons",
+            lambda text: all(_PRINCIPAL.fullmatch(principal) for principal in principals_in(text)),
+        ),
+    )
+    allow_everyone_if_no_acl_found: bool = setting(BOOLEAN, False, "Allows everything on resources without ACLs.")
+
+    @property
+    def has_authorizer(self) -> bool:
+        return bool(self.authorizer_class_name)
+
+    @property
+    def refuses_first_acl(self) -> bool:
+        """True if no client has any right, so that no client can create the first ACL either."""
+        return self.has_authorizer and not self.super_principals and not self.allow_everyone_if_no_acl_found
+
+    @property
+    def super_principals(self) -> frozenset[str]:
+        return principals_in(self.super_users)

@@ -1,0 +1,694 @@
+"""A broker's settings: every key that acts, by Kafka's names, and Sprawl's own under `sprawl.`.
+
+In: keys and values as text (`sprawl.base.config.loading` gathers them from files, variables and the command line).
+Out: a `BrokerConfig` with typed values, or a `ConfigError` naming the key. Kafka's keys that have no meaning here are
+in `sprawl.base.config.ignored_settings`; this module holds those that act, and those that give topics their defaults.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import dataclass, field, replace
+from enum import Enum
+from functools import cached_property
+from typing import Any, Final
+
+from sprawl import __version__
+from sprawl.base.config.access import AccessConfig, ListenerLogins, SaslConfig, logins_on
+from sprawl.base.config.balance import BalanceConfig, ForecastConfig
+from sprawl.base.config.cluster import ClusterConfig
+from sprawl.base.config.consumer_groups import ConsumerGroupConfig
+from sprawl.base.config.definitions import (
+    BOOLEAN,
+    INT,
+    LIST,
+    LONG,
+    MIB,
+    SHORT,
+    STRING,
+    UNSET_OR_POSITIVE,
+    ConfigError,
+    Definition,
+    InvalidValueError,
+    at_least,
+    attribute,
+    definitions_of,
+    one_of,
+    setting,
+)
+from sprawl.base.config.http_settings import ADDRESS_RANGES, PATH_PREFIX, HttpConfig
+from sprawl.base.config.identity import SECRET_FILE
+from sprawl.base.config.listeners import (
+    BY_DEFAULT,
+    CONNECTION_LIMITS,
+    HTTP,
+    HTTP_LISTENER,
+    REGISTRY_LISTENER,
+    HttpAddress,
+    ListenerEndpoint,
+    Seed,
+    endpoints_of,
+    http_address,
+    is_loopback,
+    lack_of,
+    name_of,
+    seeds_of,
+    settings_of_listener,
+)
+from sprawl.base.config.log_settings import CleanerConfig
+from sprawl.base.config.openid import OpenIdConfig, OpenIdRules, openid_rules
+from sprawl.base.config.quotas import ListenerLimits, QuotaConfig
+from sprawl.base.config.share_groups import ShareGroupConfig
+from sprawl.base.config.streams_groups import StreamsGroupConfig
+from sprawl.base.config.tables import TableConfig
+from sprawl.base.config.telemetry import TelemetryConfig
+from sprawl.base.config.tiers import WITHOUT_VOLUME, DisklessConfig, TierConfig
+from sprawl.base.config.tls import REQUIRED, TlsConfig
+from sprawl.base.config.topics import TopicDefaults
+from sprawl.base.config.transactions import TransactionConfig
+
+
+class Routing(Enum):
+    """Addresses that clients get."""
+
+    DIRECT = "direct"
+    """The addresses of the leaders, as in Kafka."""
+    ANY = "any"
+    """The address of the node that the client has reached, so that one address serves a whole cluster."""
+
+
+@dataclass(frozen=True, kw_only=True)
+class BrokerConfig(
+    HttpConfig,
+    OpenIdConfig,
+    ClusterConfig,
+    TierConfig,
+    TableConfig,
+    DisklessConfig,
+    CleanerConfig,
+    ForecastConfig,
+    BalanceConfig,
+    TlsConfig,
+    SaslConfig,
+    QuotaConfig,
+    TelemetryConfig,
+    TransactionConfig,
+    AccessConfig,
+    ConsumerGroupConfig,
+    ShareGroupConfig,
+    StreamsGroupConfig,
+    TopicDefaults,
+):
+    # Identity and addresses
+    node_id: int = setting(INT, 1, "Number of this node, unique in the cluster.", at_least(0))
+    broker_id: int = setting(INT, -1, "Older name of `node.id`, used if that is not set.", at_least(-1))
+    broker_rack: str | None = setting(STRING, None, "Rack or zone label of this node.")
+    log_dirs: tuple[str, ...] | None = setting(LIST, None, "The data directory. One per node.")
+    log_dir: tuple[str, ...] = setting(LIST, ("data",), "The data directory if `log.dirs` is not set.")
+    listeners: tuple[str, ...] = setting(
+        LIST, ("PLAINTEXT://127.0.0.1:9092",), "Addresses to listen on: `NAME://host:port`, separated by commas."
+    )
+    advertised_listeners: tuple[str, ...] | None = setting(
+        LIST, None, "Addresses that clients use, by listener name. Not set: those of `listeners`."
+    )
+    listener_security_protocol_map: str = setting(
+        STRING,
+        "SASL_SSL:SASL_SSL,PLAINTEXT:PLAINTEXT,SSL:SSL,SASL_PLAINTEXT:SASL_PLAINTEXT",
+        "Security protocol of each listener, by listener name.",
+    )
+    inter_broker_listener_name: str | None = setting(
+        STRING, None, "The listener that other nodes connect to. Not set: the first of `listeners`."
+    )
+    controller_listener_names: tuple[str, ...] = setting(
+        LIST,
+        (),
+        "Listeners, out of `listeners`, that serve only the APIs of Kafka's controllers: for `--bootstrap-controller`.",
+    )
+    sprawl_version: str = setting(
+        STRING,
+        __version__,
+        "Version of the node, for `sprawl-admin broker list`. You cannot change it.",
+        one_of(__version__),
+    )
+    sprawl_start_command: str = setting(
+        STRING,
+        "",
+        "Command that starts this node again, such as `systemctl start sprawl`. The doctor and the console show it "
+        "while the node is down. Empty: the command that has started it.",
+    )
+    sprawl_insecure: bool = setting(
+        BOOLEAN, False, "Allows other machines to use listeners without encryption or without a login."
+    )
+    sprawl_routing: Routing = setting(
+        STRING,
+        Routing.DIRECT,
+        "`direct`: clients connect to the partition leaders; `any`: clients use the address to which they "
+        "connected first, and every node answers all requests. `listener.name.NAME.sprawl.routing` sets it for one "
+        "listener.",
+        enum=Routing,
+    )
+    sprawl_trusted_proxies: tuple[str, ...] = setting(
+        LIST,
+        (),
+        "Addresses or ranges of load balancers that name each client with the PROXY protocol, version 1 or 2. They "
+        "must send the header, and others must not. `listener.name.NAME.sprawl.trusted.proxies` sets it for one "
+        "listener.",
+        ADDRESS_RANGES,
+    )
+    sprawl_host: str = setting(
+        STRING,
+        "",
+        "Name of the machine. Replicas of a partition are placed on different machines. Empty: the host name.",
+    )
+    sprawl_peer_host: str = setting(
+        STRING,
+        "",
+        "Host at which other nodes reach this one. Empty: that of the first listener; for `0.0.0.0`, its advertised "
+        "host, or `sprawl.host` with `sprawl.routing=any`.",
+    )
+    sprawl_node_id_step: int = setting(
+        INT, 1, "With `--nodes` and `node.id`: the distance between the ids of this machine's nodes.", at_least(1)
+    )
+    sprawl_follow: tuple[str, ...] = setting(
+        LIST,
+        (),
+        "Addresses of another Kafka cluster. The first start creates the link `source`, which follows all of its "
+        "topics. Later starts ignore this.",
+    )
+    sprawl_follow_config: str = setting(
+        STRING, "", "Properties file of a Kafka client, with the addresses, TLS and login for `sprawl.follow`."
+    )
+    sprawl_seeds: tuple[str, ...] = setting(
+        LIST, (), "Kafka addresses of other nodes of the cluster, `host:port`, with which this node joins."
+    )
+    sprawl_expected_nodes: int = setting(
+        INT, 1, "Number of nodes that must have joined before a node is ready at its first start.", at_least(1)
+    )
+    sprawl_cluster_secret_file: str = setting(
+        STRING,
+        "",
+        "Secret by which the nodes of a cluster recognize each other. Empty: `cluster.secret` in the data directory.",
+    )
+    sprawl_log_level: str = setting(
+        STRING, "info", "Lowest level of messages in the log.", one_of("debug", "info", "warning", "error")
+    )
+    sprawl_shutdown_timeout_ms: int = setting(
+        INT,
+        5000,
+        "Longest time for which a stopping node hands over its partitions and completes requests.",
+        at_least(0),
+    )
+
+    # Connections and requests
+    socket_request_max_bytes: int = setting(INT, 100 * MIB, "The largest request accepted.", at_least(1))
+    socket_listen_backlog_size: int = setting(
+        INT, 50, "Largest number of connections that wait to be accepted.", at_least(1)
+    )
+    sprawl_produce_pacing_enable: bool = setting(
+        BOOLEAN,
+        True,
+        "Lets a node with a standing queue of requests slow down its producers' small batches, so that they gather "
+        "larger ones.",
+        dynamic=True,
+    )
+    connections_max_idle_ms: int = setting(
+        LONG, 600_000, "Time without a request after which a connection is closed; negative: never."
+    )
+    max_connections: int = setting(
+        INT,
+        2**31 - 1,
+        "Largest number of connections of the node; others wait. The limit is never more than half of the open "
+        "files that the system allows. `listener.name.NAME.max.connections` limits one listener.",
+        at_least(0),
+        dynamic=True,
+    )
+    max_connections_per_ip: int = setting(
+        INT,
+        2**31 - 1,
+        "Largest number of connections from one address. 0 refuses all except those in "
+        "`max.connections.per.ip.overrides`.",
+        at_least(0),
+        dynamic=True,
+    )
+    queued_max_requests: int = setting(
+        INT,
+        500,
+        "Largest number of unanswered requests of a connection. The node reads further requests after it has "
+        "answered some.",
+        at_least(1),
+    )
+    queued_max_request_bytes: int = setting(
+        LONG,
+        -1,
+        "Size of all requests in memory at which the node stops reading more; -1: a quarter of "
+        "`sprawl.memory.bytes`, but at least `socket.request.max.bytes`.",
+        UNSET_OR_POSITIVE,
+    )
+    sprawl_request_read_timeout_ms: int = setting(
+        INT,
+        30_000,
+        "While there is too little memory for requests or answers, a client that uses some of it must continue to "
+        "send or read within this time. Otherwise its connection is closed.",
+        at_least(1),
+    )
+    fetch_max_bytes: int = setting(
+        INT, 55 * MIB, "Largest fetch response, even if the client requests more.", at_least(1024)
+    )
+    max_incremental_fetch_session_cache_slots: int = setting(
+        INT, 1000, "Largest number of fetch sessions of the node.", at_least(0)
+    )
+    max_request_partition_size_limit: int = setting(
+        INT, 2000, "Largest number of partitions in a response to DescribeTopicPartitions.", at_least(1)
+    )
+
+    # Topics
+    auto_create_topics_enable: bool = setting(
+        BOOLEAN, False, "Creates a topic when a client first requests it. (Kafka: true.)"
+    )
+    delete_topic_enable: bool = setting(BOOLEAN, True, "Allows topics to be deleted.")
+    sprawl_deleted_topic_retention_ms: int = setting(
+        LONG,
+        86_400_000,
+        "Time for which `topic undelete` can bring a deleted topic back, unless a disk gets full; 0: its records go at "
+        "once.",
+        at_least(0),
+        dynamic=True,
+    )
+    num_partitions: int = setting(
+        INT, 1, "Number of partitions of a new topic, if the request does not specify it.", at_least(1)
+    )
+    default_replication_factor: int = setting(
+        INT,
+        1,
+        "Replicas of a new topic whose request names no number. Unless it is set, such topics get one for each "
+        "machine, up to 3, also when machines join later. -1: each request must name a number.",
+        at_least(-1),
+    )
+    sprawl_topic_replicas_min: int = setting(
+        INT,
+        1,
+        "Smallest number of replicas of a new topic. It does not concern internal topics, diskless topics and mirrors.",
+        at_least(1),
+        dynamic=True,
+    )
+    sprawl_topic_partitions_max: int = setting(
+        INT,
+        2**31 - 1,
+        "Largest number of partitions that a topic can get. It does not concern internal topics and mirrors.",
+        at_least(1),
+        dynamic=True,
+    )
+
+    # Storage
+    sprawl_memory_bytes: int = setting(
+        LONG,
+        64 * MIB,
+        "Size of the newest records that the node keeps in memory, for all partitions together.",
+        at_least(MIB),
+    )
+    sprawl_disk_reserve_bytes: int = setting(
+        LONG, 16 * MIB, "After the disk was full, the node refuses writes until this many bytes are free.", at_least(0)
+    )
+    log_retention_check_interval_ms: int = setting(
+        LONG, 300_000, "Time between two checks for segments to delete.", at_least(1)
+    )
+    metadata_log_segment_bytes: int = setting(INT, 1024 * MIB, "Segment size of the metadata log.", at_least(8 * MIB))
+    metadata_log_max_record_bytes_between_snapshots: int = setting(
+        LONG, 20 * MIB, "Size of new metadata records after which the node writes a snapshot.", at_least(1)
+    )
+    metadata_log_max_snapshot_interval_ms: int = setting(
+        LONG, 3_600_000, "Longest time between two snapshots of the metadata; 0: no limit.", at_least(0)
+    )
+    producer_id_expiration_ms: int = setting(
+        INT,
+        86_400_000,
+        "Time without new records after which a partition removes the state of a producer.",
+        at_least(1),
+        dynamic=True,
+    )
+
+    # Groups
+    group_initial_rebalance_delay_ms: int = setting(
+        INT, 3000, "Time for which an empty group waits for more members before its first rebalance."
+    )
+    group_min_session_timeout_ms: int = setting(INT, 6000, "Shortest session timeout that a member may request.")
+    group_max_session_timeout_ms: int = setting(INT, 1_800_000, "Longest session timeout that a member may request.")
+    group_max_size: int = setting(INT, 2**31 - 1, "Largest number of members of a group.", at_least(1))
+    offset_metadata_max_bytes: int = setting(INT, 4096, "Largest metadata text of a committed offset.")
+    offsets_commit_timeout_ms: int = setting(
+        INT, 5000, "Longest time for which an offset commit waits for its replicas.", at_least(1)
+    )
+    offsets_retention_minutes: int = setting(
+        INT, 10_080, "Time after which the offsets of an empty group are deleted.", at_least(1)
+    )
+    offsets_retention_check_interval_ms: int = setting(
+        LONG, 600_000, "Time between two checks for expired offsets.", at_least(1)
+    )
+    offsets_topic_num_partitions: int = setting(
+        INT,
+        50,
+        "Number of partitions of `__consumer_offsets`. It cannot change after the topic is created.",
+        at_least(1),
+    )
+    offsets_topic_replication_factor: int = setting(
+        SHORT, 3, "Replicas of `__consumer_offsets`: this many, or as many as there are nodes.", at_least(1)
+    )
+    offsets_topic_segment_bytes: int = setting(INT, 100 * MIB, "Segment size of `__consumer_offsets`.", at_least(MIB))
+
+    given: Mapping[str, str] = field(default_factory=dict, repr=False, compare=False)
+    """Every key that was set, known or not, as text."""
+    sources: Mapping[str, str] = field(default_factory=dict, repr=False, compare=False)
+    """Source of each setting, in words."""
+
+    @classmethod
+    def of(cls, given: Mapping[str, str], sources: Mapping[str, str] | None = None) -> BrokerConfig:
+        """Parse and check. Keys that are not here are kept in `given` and otherwise ignored. Blanks around a value do
+        not count, as in Kafka. Raises `ConfigError`."""
+        given = {key: text.strip() for key, text in given.items()}
+        if given.get("sprawl.diskless.node", "").lower() == "true":
+            given = {**WITHOUT_VOLUME, **given}
+        config = cls(**_parsed(given, sources or {}), given=given, sources=dict(sources or {}))
+        if config.confluent_schema_registry_url and "sprawl.schema.registry.url" not in given:
+            return cls.of({**given, "sprawl.schema.registry.url": config.confluent_schema_registry_url}, sources)
+        config.check()
+        return config
+
+    def with_dynamic(self, changes: Mapping[str, str]) -> BrokerConfig:
+        """Returns these settings with changes made while running (IncrementalAlterConfigs on a broker)."""
+        merged = {**self.given, **changes}
+        return BrokerConfig.of(merged, {**self.sources, **dict.fromkeys(changes, "the cluster's metadata")})
+
+    def for_listener(self, name: str) -> BrokerConfig:
+        """Returns the settings as they are for one listener, or for a SASL mechanism there (`LISTENER.MECHANISM`).
+
+        Raises `ConfigError`."""
+        own = settings_of_listener(self.given, name)
+        sources = {key: self.sources.get(f"listener.name.{name.lower()}.{key}", "") for key in own}
+        return replace(
+            self,
+            **_parsed(own, sources, f"listener.name.{name.lower()}."),
+            given={**self.given, **own},
+            sources={**self.sources, **sources},
+        )
+
+    def asks_for_certificate(self, endpoint: ListenerEndpoint) -> str:
+        """Returns `ssl.client.auth` as it is for a listener. SASL_SSL goes by the listener's own setting only."""
+        if not endpoint.uses_sasl:
+            return self.for_listener(endpoint.name).ssl_client_auth
+        return settings_of_listener(self.given, endpoint.name).get("ssl.client.auth", "none")
+
+    def knows_clients_of(self, endpoint: ListenerEndpoint) -> bool:
+        """Returns True if every client of a listener has to log in, by SASL or by its certificate."""
+        return endpoint.uses_sasl or self.asks_for_certificate(endpoint) == REQUIRED
+
+    def check(self) -> None:
+        """Checks that the settings fit together. Raises `ConfigError`."""
+        if self.log_dirs == ():
+            raise self._error("log.dirs", "is empty: name a directory, or remove the setting.")
+        if len(self.log_dirs or self.log_dir) != 1:
+            raise self._error("log.dirs", "a node has exactly one data directory; start one node per disk.")
+        if self.group_min_session_timeout_ms > self.group_max_session_timeout_ms:
+            raise self._error(
+                "group.min.session.timeout.ms",
+                f"must not be above group.max.session.timeout.ms ({self.group_max_session_timeout_ms}).",
+            )
+        if self.log_cleaner_min_compaction_lag_ms > self.log_cleaner_max_compaction_lag_ms:
+            raise self._error(
+                "log.cleaner.min.compaction.lag.ms",
+                f"must not be above log.cleaner.max.compaction.lag.ms ({self.log_cleaner_max_compaction_lag_ms}).",
+            )
+        if self.sprawl_diskless_node and (not self.sprawl_tier_url or self.sprawl_seeds):
+            raise self._error(
+                "sprawl.diskless.node",
+                "is for a cluster of one node, with sprawl.tier.url and without sprawl.seeds. Several nodes need their "
+                "data directories; their topics can be diskless all the same (diskless.enable).",
+            )
+        if self.diskless_storage_system_enable and not self.remote_log_storage_system_enable:
+            raise self._error(
+                "diskless.storage.system.enable",
+                "needs the cloud tier: set remote.log.storage.system.enable=true and sprawl.tier.url, too.",
+            )
+        for problem in (self.consumer_group_problem(), self.share_group_problem(), self.streams_group_problem()):
+            if problem is not None:
+                raise self._error(*problem)
+        _ = self.endpoints, self.logins, self.http_listeners, self.seeds, self.listener_limits, self.any_node_listeners
+        if self.openid is not None and not PATH_PREFIX.test(self.redirect_prefix):
+            raise self._error("sprawl.openid.redirect.url", f"before /v1/ there may only be {PATH_PREFIX.words}.")
+
+    def _error(self, name: str, problem: str) -> ConfigError:
+        return ConfigError(name, self.given.get(name), problem, self.sources.get(name, ""))
+
+    @property
+    def id(self) -> int:
+        """`node.id`, or `broker.id` where only that is set."""
+        if "node.id" not in self.given and self.broker_id >= 0:
+            return self.broker_id
+        return self.node_id
+
+    @property
+    def id_given(self) -> bool:
+        return "node.id" in self.given or self.broker_id >= 0
+
+    @property
+    def names_replicas(self) -> bool:
+        """False if the replicas of new topics follow the number of machines."""
+        return "default.replication.factor" in self.given
+
+    @property
+    def data_dir(self) -> str:
+        return (self.log_dirs or self.log_dir)[0]
+
+    @cached_property
+    def endpoints(self) -> tuple[ListenerEndpoint, ...]:
+        """The Kafka listeners, without those of controllers. Raises `ConfigError`."""
+        return endpoints_of(
+            self.listeners,
+            self.advertised_listeners,
+            self.listener_security_protocol_map,
+            self.controller_listener_names,
+            insecure=self.sprawl_insecure,
+            knows_clients=self.knows_clients_of,
+            between_nodes=self.inter_broker_listener_name or "",
+            sources=self.sources,
+        )
+
+    @property
+    def controller_endpoints(self) -> tuple[ListenerEndpoint, ...]:
+        """The listeners for clients with `bootstrap.controllers`."""
+        return tuple(each for each in self.controller_listeners if isinstance(each, ListenerEndpoint))
+
+    @cached_property
+    def controller_listeners(self) -> tuple[ListenerEndpoint | ConfigError, ...]:
+        """Has the problem in place of a listener that stays closed, because the node can serve clients without it."""
+        names = {name.upper() for name in self.controller_listener_names}
+        return tuple(self._controller_listener(each) for each in self.listeners if name_of(each) in names)
+
+    def _controller_listener(self, text: str) -> ListenerEndpoint | ConfigError:
+        name, protocols = name_of(text), self.listener_security_protocol_map
+        if "listener.security.protocol.map" not in self.given and all(
+            one.protocol == "PLAINTEXT" for one in self.endpoints
+        ):
+            protocols = f"{name}:PLAINTEXT,{protocols}"  # as in Kafka
+        try:
+            (found,) = endpoints_of(
+                [text],
+                [each for each in self.advertised_listeners or () if name_of(each) == name],
+                protocols,
+                insecure=self.sprawl_insecure,
+                knows_clients=self.knows_clients_of,
+                sources=self.sources,
+            )
+            if found.uses_sasl:
+                self._logins_on(found)
+            if all(map(self.knows_clients_of, self.endpoints)) and not self.knows_clients_of(found):
+                source = self.sources.get("listeners", "")
+                raise ConfigError("listeners", text, "needs no login, but the listeners for clients do.", source)
+            self._limits_on(found)
+        except ConfigError as problem:
+            return problem
+        return found
+
+    @property
+    def all_endpoints(self) -> tuple[ListenerEndpoint, ...]:
+        return *self.endpoints, *self.controller_endpoints
+
+    @cached_property
+    def logins(self) -> Mapping[str, ListenerLogins]:
+        """Returns the login settings of each SASL listener, by its name. Raises `ConfigError`."""
+        return {each.name: self._logins_on(each) for each in self.all_endpoints if each.uses_sasl}
+
+    @cached_property
+    def openid(self) -> OpenIdRules | None:
+        """Returns the rules for logins with an identity provider; None: there is none. Raises `ConfigError`."""
+        known = (each.bearer for each in self.logins.values() if each.bearer is not None)
+        return openid_rules(self, self, known, insecure=self.sprawl_insecure)
+
+    def _logins_on(self, endpoint: ListenerEndpoint) -> ListenerLogins:
+        own = self.for_listener(endpoint.name)
+
+        def name_of(key: str) -> str:
+            prefix = f"listener.name.{endpoint.name.lower()}."
+            return next((name for name in (f"{prefix}plain.{key}", f"{prefix}{key}") if name in self.given), key)
+
+        return logins_on(
+            endpoint,
+            own,
+            lambda mechanism: own.for_listener(f"{endpoint.name}.{mechanism}"),
+            name_of,
+            insecure=self.sprawl_insecure,
+        )
+
+    @cached_property
+    def any_node_listeners(self) -> frozenset[str]:
+        """Returns the names of the listeners with `sprawl.routing=any`. Raises `ConfigError`."""
+        names = (each.name for each in self.all_endpoints)
+        return frozenset(name for name in names if self.for_listener(name).sprawl_routing is Routing.ANY)
+
+    @cached_property
+    def listener_limits(self) -> Mapping[str, ListenerLimits]:
+        """Returns the limits of each listener that has its own, by its name. Raises `ConfigError`."""
+        found = {each.name: self._limits_on(each) for each in self.all_endpoints}
+        return {name: limits for name, limits in found.items() if limits is not None}
+
+    def _limits_on(self, endpoint: ListenerEndpoint) -> ListenerLimits | None:
+        prefix = f"listener.name.{endpoint.name.lower()}."
+        own = {key: self.given[prefix + key] for key in CONNECTION_LIMITS if prefix + key in self.given}
+        sources = {key: self.sources.get(prefix + key, "") for key in own}
+        return ListenerLimits(**_parsed(own, sources, prefix)) if own else None
+
+    @cached_property
+    def http(self) -> HttpAddress | None:
+        """Address for status and metrics; None if there is none. Raises `ConfigError`."""
+        return http_address(
+            self.sprawl_http_listener,
+            insecure=self.sprawl_insecure or bool(self.sprawl_http_trusted_proxies),
+            source=self.sources.get(HTTP_LISTENER, ""),
+        )
+
+    @property
+    def http_is_optional(self) -> bool:
+        return self.sources.get(HTTP_LISTENER) == BY_DEFAULT
+
+    def without_http(self) -> BrokerConfig:
+        """Returns settings that tell clients of no HTTP address either, because another program may have it."""
+        return self.changed(sprawl_http_listener="", given={**self.given, HTTP_LISTENER: ""})
+
+    @cached_property
+    def registry_http(self) -> HttpAddress | None:
+        """Address for the schema registry alone; None if there is none. Raises `ConfigError`."""
+        return http_address(
+            self.sprawl_schema_registry_listener,
+            setting=REGISTRY_LISTENER,
+            insecure=self.sprawl_insecure or bool(self.sprawl_http_trusted_proxies),
+            source=self.sources.get(REGISTRY_LISTENER, ""),
+        )
+
+    @property
+    def http_listeners(self) -> tuple[HttpAddress, ...]:
+        return tuple(each for each in (self.http, self.registry_http) if each is not None)
+
+    @property
+    def exposed(self) -> tuple[str, ...]:
+        """Returns the listeners that other machines reach and that lack protection, each with what it lacks."""
+        reached = [each for each in self.all_endpoints if not is_loopback(each.host)]
+        found = {each.name: lack_of(each, self.knows_clients_of(each)) for each in reached}
+        for http in self.http_listeners:
+            encrypted = http.encrypted or (bool(self.sprawl_http_trusted_proxies) and not self.sprawl_insecure)
+            needs_login = self.http_needs_login if http is self.http else self.registry_needs_login
+            if not is_loopback(http.host) and not (encrypted and needs_login):
+                found[HTTP] = "needs no login, or does not encrypt it"
+        return tuple(f"{name} {lack}" for name, lack in found.items() if lack)
+
+    @property
+    def uses_tls(self) -> bool:
+        return any(each.encrypted for each in self.all_endpoints) or any(each.encrypted for each in self.http_listeners)
+
+    @property
+    def http_needs_login(self) -> bool:
+        """Returns True if callers of the HTTP API must log in. Health checks and metrics never need a login."""
+        return bool(self.sprawl_openid_issuer) or self.registry_needs_login
+
+    @property
+    def registry_needs_login(self) -> bool:
+        """Returns True if other machines reach an HTTP address, or if every Kafka client has to log in.
+
+        An identity provider does not close the registry's own address, because serializers cannot log in there."""
+        if not self.sprawl_insecure and not all(is_loopback(each.host) for each in self.http_listeners):
+            return True
+        return all(self.knows_clients_of(each) for each in self.endpoints)
+
+    @property
+    def http_path_prefix(self) -> str:
+        """Returns the path under which a proxy shows this node, without a slash at its end."""
+        return self.sprawl_http_path_prefix.rstrip("/") or (self.redirect_prefix if self.sprawl_openid_issuer else "")
+
+    @property
+    def http_asks_for_certificate(self) -> str:
+        """Returns `ssl.client.auth` as it is for HTTP. Probes have no certificates, so only the setting of the HTTP
+        listener itself can require one."""
+        general = self.for_listener(HTTP).ssl_client_auth
+        own = settings_of_listener(self.given, HTTP).get("ssl.client.auth")
+        return own or ("none" if general == "none" else "requested")
+
+    @cached_property
+    def seeds(self) -> tuple[Seed, ...]:
+        """Addresses of other nodes of the cluster. Raises `ConfigError`."""
+        return seeds_of(self.sprawl_seeds, self.sources.get("sprawl.seeds", ""))
+
+    @property
+    def secret_file(self) -> str:
+        return self.sprawl_cluster_secret_file or f"{self.data_dir}/{SECRET_FILE}"
+
+    @property
+    def table_url(self) -> str:
+        """Location of tables. Empty if no common place is known, so that only a single node can have tables."""
+        if self.sprawl_table_url or not self.sprawl_tier_url:
+            return self.sprawl_table_url
+        place, separator, profile = self.sprawl_tier_url.partition("?")
+        return f"{place.rstrip('/')}/tables{separator}{profile}"
+
+    @property
+    def request_memory_bytes(self) -> int:
+        """`queued.max.request.bytes` with its default worked out."""
+        if self.queued_max_request_bytes > 0:
+            return self.queued_max_request_bytes
+        return max(self.sprawl_memory_bytes // 4, self.socket_request_max_bytes)
+
+    @property
+    def answer_memory_bytes(self) -> int:
+        """Limit for records that were read for clients and are not sent yet."""
+        return max(self.sprawl_memory_bytes // 4, self.fetch_max_bytes)
+
+    @property
+    def drain_seconds(self) -> float:
+        """Time of a stop for handing over leaders, and again for answering requests. The rest is for closing files."""
+        return 0.4 * self.sprawl_shutdown_timeout_ms / 1000
+
+    def value_of(self, name: str) -> Any:
+        return getattr(self, attribute(name))
+
+    def changed(self, **values: Any) -> BrokerConfig:
+        """A copy with some attributes replaced: for tests and embedding."""
+        copy = replace(self, **values)
+        copy.check()
+        return copy
+
+
+def _parsed(given: Mapping[str, str], sources: Mapping[str, str], prefix: str = "") -> dict[str, Any]:
+    """Returns typed values by attribute. `prefix` stood before the keys. Raises `ConfigError`."""
+    values: dict[str, Any] = {}
+    for name, text in given.items():
+        definition = BROKER_DEFINITIONS.get(name)
+        if definition is None:
+            continue
+        try:
+            value = definition.parse(text)
+        except InvalidValueError as problem:
+            shown = "(hidden)" if definition.sensitive else text
+            raise ConfigError(prefix + name, shown, f"{problem}.", sources.get(name, "")) from None
+        values[attribute(name)] = value if definition.enum is None else definition.enum(value)
+    return values
+
+
+BROKER_DEFINITIONS: Final[Mapping[str, Definition]] = definitions_of(BrokerConfig)
+"""The broker keys declared here, by name: those that act, and the defaults of topic settings."""

@@ -1,0 +1,165 @@
+"""A broker's settings of what it serves by HTTP: metrics, alerts, the console and the schema registry."""
+
+from __future__ import annotations
+
+import ipaddress
+import re
+from collections.abc import Iterable
+from dataclasses import dataclass
+from datetime import UTC, datetime
+from typing import Final
+from urllib.parse import quote, unquote
+
+from sprawl.base.config.definitions import INT, LIST, PASSWORD, STRING, Allowed, at_least, parses, setting
+
+_PREFIX: Final = re.compile(r"(?!/(?:v1|console|iceberg|subjects|schemas|config)(?:/|$))(?:/\w[\w.~-]*)*/?", re.ASCII)
+PATH_PREFIX: Final = Allowed(
+    "a path such as /kafka that does not begin with /v1, /console, /iceberg, /subjects, /schemas or /config",
+    lambda path: _PREFIX.fullmatch(path) is not None,
+)
+ADDRESS_RANGES: Final = Allowed("a list of IP addresses or ranges", lambda value: parses(_address_range, *value))
+
+
+@dataclass(frozen=True, kw_only=True)
+class HttpConfig:
+    sprawl_http_listener: str = setting(
+        STRING,
+        "",
+        "Address for the console, the HTTP API, the schema registry, status and metrics: `host:port` or "
+        "`https://host:port`; empty: none. Not set: `sprawl start` takes 127.0.0.1, 552 ports above the first listener "
+        "(9644 for 9092), if that port is free.",
+    )
+    sprawl_http_names: tuple[str, ...] = setting(
+        LIST,
+        (),
+        "Names by which a proxy on this machine passes on requests, such as `kafka.example.com`. A node whose HTTP "
+        "address only this machine reaches, and that asks for no login, refuses other names, because a page in a "
+        "browser could use them to reach it.",
+    )
+    sprawl_http_trusted_proxies: tuple[str, ...] = setting(
+        LIST,
+        (),
+        "Addresses or ranges of proxies, such as `10.0.0.0/8`, whose headers `X-Forwarded-For`, `X-Forwarded-Proto` "
+        "and `X-Forwarded-Host` count. With them, a proxy may end TLS for the HTTP address.",
+        ADDRESS_RANGES,
+    )
+    sprawl_http_path_prefix: str = setting(
+        STRING,
+        "",
+        "Path under which a proxy shows this node, such as `/kafka`. The node serves all paths with and without it. "
+        "Empty: as in `sprawl.openid.redirect.url`, or none.",
+        PATH_PREFIX,
+    )
+    sprawl_metrics_series_max: int = setting(
+        INT, 1000, "Largest number of label sets of a metric. Further ones are combined under `other`.", at_least(1)
+    )
+    sprawl_alerts_webhook_url: str = setting(
+        PASSWORD,
+        "",
+        "URL that receives alerts in the format of Alertmanager's webhooks; empty: none. It is hidden, because it "
+        "often contains a secret.",
+    )
+    sprawl_alerts_silenced: tuple[str, ...] = setting(
+        LIST,
+        (),
+        "Alerts that are not sent to the webhook until a time: `NAME@TIME` or `NAME/SUBJECT@TIME`. `sprawl-admin alert "
+        "silence` changes it.",
+        Allowed("a list of NAME@TIME or NAME/SUBJECT@TIME", lambda value: parses(AlertSilence.parse, *value)),
+        dynamic=True,
+    )
+    sprawl_masked_fields: tuple[str, ...] = setting(
+        LIST,
+        (),
+        "Fields that the console and the HTTP API show only to users who may alter the topic: `TOPIC:PATH`, such as "
+        "`customers.*:value.card.number`.",
+        Allowed("a list of TOPIC:PATH", lambda value: parses(MaskedField.parse, *value)),
+        dynamic=True,
+    )
+    sprawl_schema_registry_url: str = setting(
+        PASSWORD,
+        "",
+        "Another schema registry for validation, tables, the console and commands: `http://HOST:PORT`, with "
+        "a login as `http://USER:PASSWORD@HOST:PORT`; empty: the cluster's own.",
+    )
+    confluent_schema_registry_url: str = setting(PASSWORD, "", "Another name for `sprawl.schema.registry.url`.")
+    sprawl_schema_registry_listener: str = setting(
+        STRING,
+        "",
+        "Address for the schema registry alone: `host:port` or `https://host:port`, such as `127.0.0.1:8081`. Empty: "
+        "none; the HTTP address serves it, too.",
+    )
+    sprawl_connect_url: str = setting(
+        PASSWORD,
+        "",
+        "Kafka Connect for the web console: `http://HOST:PORT`, with a login as `http://USER:PASSWORD@HOST:PORT`. "
+        "Several workers are separated by commas. Empty: none.",
+    )
+
+
+def _address_range(text: str) -> ipaddress.IPv4Network | ipaddress.IPv6Network:
+    """Raises `ValueError`."""
+    return ipaddress.ip_network(text, strict=False)
+
+
+@dataclass(frozen=True, slots=True)
+class AlertSilence:
+    """One silence, as the setting `sprawl.alerts.silenced` stores it: `NAME/SUBJECT@TIME`.
+
+    The subject is encoded as in a URL, because names of topics and groups may contain any character. Without a subject,
+    the silence is for all alerts of that name.
+    """
+
+    name: str
+    subject: str
+    """Empty: all subjects."""
+    until_ms: int
+
+    def __str__(self) -> str:
+        until = datetime.fromtimestamp(self.until_ms // 1000, UTC).isoformat().replace("+00:00", "Z")
+        return f"{self.name}{'/' if self.subject else ''}{quote(self.subject, safe='')}@{until}"
+
+    @classmethod
+    def parse(cls, text: str) -> AlertSilence:
+        """Raises `ValueError`."""
+        what, _, until = text.strip().rpartition("@")
+        name, _, subject = what.partition("/")
+        if not name:
+            raise ValueError(f"{text}: a silence is NAME@TIME or NAME/SUBJECT@TIME")
+        moment = datetime.fromisoformat(until)
+        if moment.tzinfo is None:
+            moment = moment.replace(tzinfo=UTC)
+        return cls(name, unquote(subject), int(moment.timestamp() * 1000))
+
+
+def silenced_until(silences: Iterable[AlertSilence], name: str, subject: str, now_ms: int) -> int | None:
+    """Returns the end of the longest silence that covers the alert; None if it is not silenced."""
+    ends = [each.until_ms for each in silences if each.name == name and each.subject in ("", subject)]
+    last = max(ends, default=0)
+    return last if last > now_ms else None
+
+
+_PARTS: Final = ("key", "value", "headers")
+
+
+@dataclass(frozen=True, slots=True)
+class MaskedField:
+    """A field that the console and the HTTP API hide, as the setting `sprawl.masked.fields` names it."""
+
+    topic: str
+    """Name of the topic. A `*` at the end stands for all names that begin so."""
+    part: str
+    """`key`, `value` or `headers`."""
+    steps: tuple[str, ...] = ()
+    """Names of the fields below it. None: the whole part."""
+
+    @classmethod
+    def parse(cls, text: str) -> MaskedField:
+        """Raises `ValueError`."""
+        topic, found, path = text.strip().rpartition(":")
+        part, *steps = path.split(".")
+        if not found or not topic or part not in _PARTS or not all(steps):
+            raise ValueError(f"{text}: a masked field is TOPIC:PATH, such as customers.*:value.card.number")
+        return cls(topic, part, tuple(steps))
+
+    def is_in(self, topic: str) -> bool:
+        return topic.startswith(self.topic[:-1]) if self.topic.endswith("*") else topic == self.topic

@@ -1,0 +1,249 @@
+"""The identity of a node: its number, its cluster, and the id of its data directory; and the files that keep it.
+
+The first start or `sprawl format` creates the identity in the data directory, and nothing changes it afterwards. A new
+disk has a new directory id, and so becomes a new voter.
+"""
+
+from __future__ import annotations
+
+import base64
+import json
+import logging
+import re
+from collections.abc import Iterator
+from dataclasses import asdict, dataclass
+from typing import TYPE_CHECKING, Any, Final
+
+from crc32c import crc32c
+
+from sprawl.base.config.definitions import ConfigError
+from sprawl.base.config.text_files import decode_text
+from sprawl.base.runtime import SmallState
+from sprawl_protocol.identifiers import new_uuid, text_of
+
+if TYPE_CHECKING:
+    from sprawl.base.runtime import Runtime
+
+log = logging.getLogger("sprawl.config.identity")
+
+STATE_FILE: Final = "node.sqlite"
+"""File in the data directory, readable with any SQLite tool."""
+LOCK_FILE: Final = ".lock"
+"""File that a running node locks. The name is Kafka's."""
+SECRET_FILE: Final = "cluster.secret"  # noqa: S105 - a file name
+CACHE_FILE: Final = "cache-of-object-store"
+"""File that marks a data directory which a start may replace, because everything is in the object store."""
+_SECRET_BYTES: Final = 32
+_LEAST_SECRET_BYTES: Final = 16
+_NEXT: Final = "next:"
+_KEY: Final = "identity"
+_ID: Final = re.compile(r"[A-Za-z0-9_-]{22}", re.ASCII)
+
+
+@dataclass(frozen=True, slots=True)
+class Identity:
+    cluster_id: str
+    node_id: int
+    directory_id: str
+    """A UUID as Kafka writes them: 22 characters of URL-safe base64."""
+
+
+def new_secret(runtime: Runtime) -> bytes:
+    """A secret for a new cluster, as its file holds it: one line of base64."""
+    return base64.b64encode(runtime.token_bytes(_SECRET_BYTES)) + b"\n"
+
+
+def secrets_in(text: bytes, path: str) -> tuple[bytes, ...]:
+    """Returns the secrets of a file, the newest last. Raises `ConfigError`, which does not show them.
+
+    `next:` begins a further secret. A line break does not, because tools wrap long base64."""
+    try:
+        parts = "".join(decode_text(text).split()).removeprefix(_NEXT).split(_NEXT)
+        secrets = [base64.b64decode(part, validate=True) for part in parts]
+    except ValueError:  # of the encoding, of what is no ASCII, or of base64
+        secrets = [b""]
+    if min(map(len, secrets)) < _LEAST_SECRET_BYTES:
+        raise ConfigError(
+            "cluster secret",
+            path,
+            f"must be base64 of at least {_LEAST_SECRET_BYTES} bytes, such as the {SECRET_FILE} that another node has. "
+            f"A further secret follows after `{_NEXT}`.",
+        )
+    return tuple(dict.fromkeys(secrets))
+
+
+def check_cluster_id(text: str) -> str:
+    """Raises `ConfigError`."""
+    if not _ID.fullmatch(text):
+        raise ConfigError("cluster id", text, "must be 22 characters of A-Z, a-z, 0-9, _ and -.")
+    return text
+
+
+def identity_in(state: SmallState) -> Identity | None:
+    stored = state.get(_KEY)
+    return None if stored is None else Identity(**stored)
+
+
+def establish(state: SmallState, runtime: Runtime, *, node_id: int | None = None, cluster_id: str = "") -> Identity:
+    """The identity in `state`, made if there is none. `node_id` and `cluster_id` must agree with it if they are given.
+
+    Raises `ConfigError`.
+    """
+    identity = identity_in(state)
+    if identity is None:
+        identity = Identity(
+            cluster_id=check_cluster_id(cluster_id) if cluster_id else text_of(new_uuid(runtime.token_bytes)),
+            node_id=1 if node_id is None else node_id,
+            directory_id=text_of(new_uuid(runtime.token_bytes)),
+        )
+        state[_KEY] = asdict(identity)
+    if node_id is not None and node_id != identity.node_id:
+        raise ConfigError(
+            "node.id",
+            str(node_id),
+            f"the data directory belongs to node {identity.node_id}: use this id, or another directory.",
+        )
+    if cluster_id and cluster_id != identity.cluster_id:
+        raise ConfigError(
+            "cluster id",
+            cluster_id,
+            f"the data directory belongs to cluster {identity.cluster_id}; use another directory.",
+        )
+    return identity
+
+
+COPY_FILE: Final = STATE_FILE + ".copy"
+_DAMAGED: Final = ".damaged"
+_JOURNAL: Final = "-journal"
+"""SQLite's own: it must not be taken for that of the next file of the name."""
+_ROW: Final = frozenset({"value", "generation", "crc32c"})
+
+
+def has_state(runtime: Runtime, directory: str) -> bool:
+    return any(runtime.files.exists(f"{directory}/{name}") for name in (STATE_FILE, COPY_FILE))
+
+
+def open_kept_twice(runtime: Runtime, directory: str) -> KeptTwice:
+    """Raises `OSError` if neither file can be read."""
+    files = runtime.files
+    paths = [f"{directory}/{name}" for name in (STATE_FILE, COPY_FILE)]
+    opened: dict[str, SmallState] = {}
+    damaged: dict[str, OSError] = {}
+    for path in [path for path in paths if files.exists(path)] or paths:
+        try:
+            opened[path] = runtime.open_state(path)
+        except OSError as problem:
+            damaged[path] = problem
+    if not opened:
+        raise OSError(f"{next(iter(damaged.values()))}. {_WITHOUT}")
+    for path, damage in damaged.items():
+        log.error("%s; renamed, and restored from its copy", damage)
+        for ending in (_JOURNAL, ""):
+            if files.exists(path + ending):
+                files.rename(path + ending, path + _DAMAGED + ending)
+    try:
+        return KeptTwice(*(opened.get(path) or runtime.open_state(path) for path in paths))
+    except OSError:
+        for state in opened.values():
+            state.close()
+        raise
+
+
+_WITHOUT: Final = (
+    f"Its copy ({COPY_FILE}) is missing or damaged too, so the node does not know its identity and its vote. "
+    "Remove both files, and run `sprawl format` with the node's number and the cluster's id and secret. The node "
+    "then returns like one with a new disk"
+)
+
+
+class KeptTwice(SmallState):
+    """Stores the small state of a node (`node.sqlite`) in two files, because one may be damaged, lost or outdated.
+
+    Values are JSON, by name. A value is durable in both files once it is set. Each has a growing number and a checksum:
+
+        {"value": {"epoch": 7, ...}, "generation": 41, "crc32c": 1234567890}
+
+    The newest undamaged value counts, name by name. Code uses a value only after both files have it, so either file
+    is enough. The next start repairs the other file. If both are unreadable, the node does not start, because a voter
+    that has forgotten its vote must not vote again.
+    """
+
+    __slots__ = ("_copies", "_rows")
+
+    def __init__(self, first: SmallState, second: SmallState) -> None:
+        """Raises `OSError`."""
+        self._copies = (second, first)
+        """The two copies in the order of writing."""
+        self._rows: dict[str, dict[str, Any]] = {}
+        used = [copy for copy in (first, second) if len(copy)]
+        for name in sorted({*first, *second}):
+            values = [_read(name, copy) for copy in used if name in copy]
+            rows = [row for row in values if row is not None]
+            if not rows and len(values) < len(used):
+                log.error("%s or its copy has something under the name %r that nobody wrote", STATE_FILE, name)
+                continue
+            if not rows:
+                raise OSError(f"what {STATE_FILE} says of {name!r} is damaged. {_WITHOUT}")
+            newest = max(rows, key=lambda row: int(row["generation"]))
+            behind = max(int(newest["generation"]) - int(row["generation"]) for row in rows)
+            if len(rows) < len(values):
+                log.error("%s or its copy is damaged at %r: using the other. Check the disk", STATE_FILE, name)
+            elif behind > 1:
+                log.warning(
+                    "%s or its copy is %d changes behind at %r, like an old backup: using the newest value",
+                    STATE_FILE,
+                    behind,
+                    name,
+                )
+            elif behind:
+                log.info("the node was killed while it stored %r: using the new value", name)
+            self._put(name, newest)
+
+    def __getitem__(self, name: str) -> Any:
+        return json.loads(json.dumps(self._rows[name]["value"]))
+
+    def __setitem__(self, name: str, value: Any) -> None:
+        before = self._rows.get(name)
+        generation = 1 if before is None else int(before["generation"]) + 1
+        self._put(name, _row(name, value, generation))
+
+    def __delitem__(self, name: str) -> None:
+        """Deletes a value. A crash in between leaves it in place."""
+        del self._rows[name]
+        for copy in self._copies:
+            copy.pop(name, None)
+
+    def __iter__(self) -> Iterator[str]:
+        return iter(list(self._rows))
+
+    def __len__(self) -> int:
+        return len(self._rows)
+
+    def close(self) -> None:
+        for copy in self._copies:
+            copy.close()
+
+    def _put(self, name: str, row: dict[str, Any]) -> None:
+        for copy in self._copies:
+            if copy.get(name) != row:
+                copy[name] = row
+        self._rows[name] = row
+
+
+def _row(name: str, value: Any, generation: int) -> dict[str, Any]:
+    return {"value": value, "generation": generation, "crc32c": _checksum(name, value, generation)}
+
+
+def _checksum(name: str, value: Any, generation: int) -> int:
+    return crc32c(json.dumps([name, value, generation], sort_keys=True, separators=(",", ":")).encode())
+
+
+def _read(name: str, copy: SmallState) -> dict[str, Any] | None:
+    """Returns a row, or None if it is damaged. Rows of old versions have no checksum, and rank lowest."""
+    try:
+        value = copy[name]
+    except ValueError:
+        return None
+    if not isinstance(value, dict) or value.keys() != _ROW:
+        return _row(name, value, 0)
+    return value if value == _row(name, value["value"], value["generation"]) else None

@@ -1,0 +1,77 @@
+"""Settings of quotas, by Kafka's names. The quotas themselves are in the metadata (`kafka-configs`, `sprawl-admin
+quota`)."""
+
+from __future__ import annotations
+
+import re
+from dataclasses import dataclass
+from functools import lru_cache
+from ipaddress import ip_address
+from typing import Final
+
+from sprawl.base.config.definitions import INT, STRING, Allowed, at_least, setting
+
+UNLIMITED: Final = 2**31 - 1
+OPEN_FILES: Final = "the limit of open files"
+"""Source of a `max.connections` that leaves files for segments. No later change may exceed it."""
+_HOST_NAME: Final = re.compile(r"(?:[A-Za-z0-9_-]+\.)*(?![0-9]+\.?$)[A-Za-z0-9_-]+\.?", re.ASCII)
+"""A name that ends in a number would be a mistyped address."""
+
+
+@lru_cache(maxsize=16)
+def counts_by_host(text: str) -> dict[str, int] | None:
+    """Returns None if the text is malformed. Addresses of IPv6 contain colons, so the last one counts."""
+    counts: dict[str, int] = {}
+    for item in filter(None, (part.strip() for part in text.split(","))):
+        host, _, count = (part.strip() for part in item.rpartition(":"))
+        address = usual_address(host.strip("[]"))
+        if not re.fullmatch(r"[0-9]{1,10}", count, re.ASCII) or not (address or _HOST_NAME.fullmatch(host)):
+            return None
+        counts[address or host.lower()] = int(count)
+    return counts
+
+
+@lru_cache(maxsize=4096)
+def usual_address(text: str) -> str | None:
+    """Returns an IP address in the form of sockets; None if `text` is not an address."""
+    try:
+        address = ip_address(text.partition("%")[0])
+    except ValueError:
+        return None
+    return str(getattr(address, "ipv4_mapped", None) or address)
+
+
+@dataclass(frozen=True, kw_only=True)
+class QuotaConfig:
+    quota_window_num: int = setting(
+        INT, 11, "Number of time windows over which the rate of a client is averaged.", at_least(1)
+    )
+    quota_window_size_seconds: int = setting(INT, 1, "Length of each time window.", at_least(1))
+    controller_quota_window_num: int = setting(
+        INT,
+        11,
+        "Number of time windows whose quota a client may use at once to create and delete partitions.",
+        at_least(1),
+    )
+    controller_quota_window_size_seconds: int = setting(INT, 1, "Length of each time window.", at_least(1))
+    max_connections_per_ip_overrides: str = setting(
+        STRING,
+        "",
+        "Largest number of connections from certain hosts: `ADDRESS:COUNT` or `NAME:COUNT`, separated by commas.",
+        Allowed("HOST:COUNT, several with commas", lambda value: counts_by_host(value) is not None),
+        dynamic=True,
+    )
+    max_connection_creation_rate: int = setting(
+        INT,
+        UNLIMITED,
+        "Number of connections that the node accepts per second. Further ones wait. "
+        "`listener.name.NAME.max.connection.creation.rate` limits one listener.",
+        at_least(1),
+        dynamic=True,
+    )
+
+
+@dataclass(frozen=True, slots=True)
+class ListenerLimits:
+    max_connections: int = UNLIMITED
+    max_connection_creation_rate: int = UNLIMITED

@@ -1,0 +1,91 @@
+"""A broker's settings for tables, and the check of a topic's table settings."""
+
+from __future__ import annotations
+
+import re
+from dataclasses import dataclass
+from importlib.util import find_spec
+from typing import TYPE_CHECKING, Final
+
+from sprawl.base.config.definitions import BOOLEAN, STRING, setting
+
+if TYPE_CHECKING:
+    pass
+
+TABLES_FILE: Final = "tables.json"
+"""File in the data directory that lists the tables that are deleted together with their topics."""
+TABLE_MODE: Final = "sprawl.table.mode"
+OTHER_TABLES: Final = ("automq.table.topic.", "redpanda.iceberg.")
+"""Beginnings of the same settings in other products."""
+_TYPES: Final = {
+    "boolean": ("bool",),
+    "int": ("integer", "int4", "int32", "smallint", "tinyint", "int2"),
+    "long": ("bigint", "int8", "int64"),
+    "float": ("real", "float4"),
+    "double": ("double precision", "float8", "float64"),
+    "date": (),
+    "timestamp": ("datetime", "timestamp without time zone"),
+    "timestamptz": ("timestamp with time zone",),
+    "string": ("text", "varchar", "char", "json"),
+    "uuid": (),
+}
+"""Types of columns, and their names in SQL."""
+_NAMES: Final = {other: name for name, others in _TYPES.items() for other in (name, *others)}
+_COLUMN: Final = re.compile(
+    rf"(.*\S)\s+(?:({'|'.join(sorted(_NAMES, key=len, reverse=True))})|"
+    r"(?:decimal|numeric)\(\s*([1-9]|[12]\d|3[0-8])\s*(?:,\s*(\d\d?)\s*)?\))",
+    re.IGNORECASE,
+)
+_COLUMN_ENDS: Final = re.compile(r",(?![^()]*\))")
+"""Commas outside of parentheses."""
+_NO_NAME: Final = re.compile(r"[\"'`;:=()\[\]{}<>]")
+"""Characters that are in a name by mistake."""
+
+
+@dataclass(frozen=True, kw_only=True)
+class TableConfig:
+    sprawl_table_url: str = setting(
+        STRING,
+        "",
+        "Location of the tables of topics, in the form of `sprawl.tier.url`. Empty: `tables` below "
+        "`sprawl.tier.url`, or the directory `tables` in the data directory, for a single node.",
+    )
+    sprawl_table_worker: bool = setting(
+        BOOLEAN, True, "Lets this node write tables. `sprawl-admin table run` can do it on other machines."
+    )
+
+
+def column_types(text: str) -> dict[str, str]:
+    """Reads `amount double, customer.since timestamptz`. Raises `ValueError`."""
+    types = {}
+    for each in filter(None, map(str.strip, _COLUMN_ENDS.split(text))):
+        column = _COLUMN.fullmatch(each)
+        if column is None:
+            raise ValueError(
+                f"`{each}` is no NAME TYPE. Types are {', '.join(_TYPES)} and decimal(DIGITS,DIGITS BEHIND THE POINT)"
+            )
+        name, kind, digits, scale = column.groups()
+        if wrong := _NO_NAME.search(name):
+            raise ValueError(f"leave out the {wrong[0]} in `{name}`: a column is its field's name and its type")
+        if any(word.lower() in _NAMES for word in name.split()[1:-1]):
+            raise ValueError(f"`{each}` has several types: separate columns by commas")
+        if int(scale or 0) > int(digits or 0):
+            raise ValueError(f"`{each}`: more digits behind the point than in all")
+        if name in types:
+            raise ValueError(f"`{name}` has two types")
+        types[name] = _NAMES[kind.lower()] if kind else f"decimal({digits},{scale or 0})"
+    return types
+
+
+def column_problem(text: str) -> str:
+    """Returns the reason why `text` has no types of columns; empty if it has."""
+    try:
+        column_types(text)
+    except ValueError as problem:
+        return str(problem)
+    return ""
+
+
+def can_write_tables() -> bool:
+    """Returns True if the libraries of the extra are installed. Arrow takes 170 MB."""
+    return all(find_spec(module) is not None for module in ("fastavro", "pyarrow"))

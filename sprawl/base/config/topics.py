@@ -1,0 +1,609 @@
+"""A topic's settings: Kafka's keys with Kafka's meaning, and `sprawl.durability`.
+
+In: a topic's own values as text, and the broker's settings, which give the defaults. Out: a `TopicConfig` with typed
+values, or an `ApiError` with INVALID_CONFIG. Each key is declared once, below: from there come parsing, checks, the
+answers of DescribeConfigs and the documentation. Keys that do not act (yet) are accepted, checked, and say why.
+"""
+
+from __future__ import annotations
+
+import difflib
+import logging
+from collections.abc import Mapping
+from dataclasses import dataclass, fields, replace
+from functools import cached_property
+from typing import Any, Final
+
+from sprawl.base.config.append_rules import AppendRules
+from sprawl.base.config.append_rules import Durability as Durability
+from sprawl.base.config.definitions import (
+    BOOLEAN,
+    DOUBLE,
+    HOURS,
+    INT,
+    LIST,
+    LONG,
+    MINUTES,
+    STRING,
+    UNSET_OR_POSITIVE,
+    Allowed,
+    ConfigType,
+    Definition,
+    InvalidValueError,
+    Synonym,
+    at_least,
+    attribute,
+    between,
+    definitions_of,
+    list_of,
+    one_of,
+    setting,
+)
+from sprawl.base.config.delays import LONGEST_DELAY_MS
+from sprawl.base.config.tables import OTHER_TABLES, column_problem
+from sprawl.base.config.validation import DEFAULT_STRATEGY, STRATEGY, SchemaRule, SubjectStrategy
+from sprawl_protocol.errors import ApiError, ErrorCode
+
+log = logging.getLogger("sprawl.config.topics")
+
+WAIT_FREE_PART: Final = 0.10
+"""Free part of the disk below which retention waits for no group."""
+TRAFFIC_DROP_LEVEL: Final = "sprawl.traffic.drop.level"
+WAIT_BYTES: Final = "sprawl.retention.wait.bytes"
+WAIT_GROUPS: Final = "sprawl.retention.wait.groups"
+FOREVER: Final = 2**63 - 1
+_DISKLESS_SEGMENT_BYTES: Final = 64 * 1024 * 1024
+"""Largest segment of a diskless topic. A new leader reads as many bytes of each partition."""
+
+
+SET_BY_USERS: Final = one_of(*(each.value for each in (Durability.FSYNC, Durability.DISK, Durability.MEMORY)))
+
+
+class _Derives:
+    """Gives settings with slots a `__dict__` too, where `cached_property` keeps what is asked for with each batch."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class TopicConfig(_Derives):
+    cleanup_policy: tuple[str, ...] = setting(
+        LIST,
+        ("delete",),
+        "Treatment of old segments: `delete` by time and size, `compact` to the newest record of each key, or "
+        "both. Empty: nothing.",
+        list_of("compact", "delete"),
+    )
+    compression_type: str = setting(
+        STRING,
+        "producer",
+        "Compression of stored batches: the producer's, or another.",
+        one_of("uncompressed", "zstd", "lz4", "snappy", "gzip", "producer"),
+    )
+    compression_gzip_level: int = setting(
+        INT,
+        -1,
+        "The level if `compression.type` is `gzip`; -1 is the library's default.",
+        Allowed("from 1 to 9, or -1", lambda value: 1 <= value <= 9 or value == -1),
+    )
+    compression_lz4_level: int = setting(INT, 9, "The level if `compression.type` is `lz4`.", between(1, 17))
+    compression_zstd_level: int = setting(INT, 3, "The level if `compression.type` is `zstd`.", between(-131072, 22))
+    delete_retention_ms: int = setting(LONG, 86_400_000, "Time that a tombstone stays after compaction.", at_least(0))
+    diskless_enable: bool = setting(
+        BOOLEAN,
+        False,
+        "Keeps the records in the object store only, so that any node can lead. Can be set only when the topic is "
+        "created.",
+    )
+    diskless_segment_ms: int = setting(
+        LONG, 900_000, "Longest time until records of a diskless topic are in a segment of the cloud tier.", at_least(1)
+    )
+    errors_deadletterqueue_group_enable: bool = setting(
+        BOOLEAN, False, "Share groups may use this topic as their dead-letter queue."
+    )
+    file_delete_delay_ms: int = setting(
+        LONG, 60_000, "Time that the file of a removed segment stays before it is deleted.", at_least(0)
+    )
+    flush_messages: int = setting(
+        LONG, FOREVER, "Number of records after which the log is synced to stable storage.", at_least(1)
+    )
+    flush_ms: int = setting(LONG, FOREVER, "Time after which the log is synced to stable storage.", at_least(0))
+    follower_replication_throttled_replicas: tuple[str, ...] = setting(
+        LIST, (), "Replicas whose fetching is throttled: `partition:broker` pairs, or `*`."
+    )
+    index_interval_bytes: int = setting(
+        INT,
+        4096,
+        "Least bytes of records between two index entries. Small batches get one for each 64 KB or so.",
+        at_least(0),
+    )
+    internal_segment_bytes: int | None = setting(
+        INT, None, "A segment size below the public minimum, for tests.", at_least(1), internal=True
+    )
+    leader_replication_throttled_replicas: tuple[str, ...] = setting(
+        LIST, (), "Replicas whose serving is throttled: `partition:broker` pairs, or `*`."
+    )
+    local_retention_bytes: int = setting(
+        LONG,
+        -2,
+        "Size of the uploaded records that stay on the disk; -2: the value of `retention.bytes`.",
+        at_least(-2),
+    )
+    local_retention_ms: int = setting(
+        LONG, -2, "Time for which uploaded records stay on the disk; -2: the value of `retention.ms`.", at_least(-2)
+    )
+    max_compaction_lag_ms: int = setting(LONG, FOREVER, "Longest time until a record is compacted.", at_least(1))
+    max_decompressed_message_bytes: int = setting(
+        INT,
+        2_147_483_639,
+        "Largest record in a compressed batch from a producer, after decompression.",
+        at_least(1),
+    )
+    max_message_bytes: int = setting(
+        INT, 1_048_588, "Largest record batch that the broker accepts, after compression by the client.", at_least(0)
+    )
+    message_timestamp_after_max_ms: int = setting(
+        LONG, 3_600_000, "Largest lead of a record's timestamp over the broker's clock.", at_least(0)
+    )
+    message_timestamp_before_max_ms: int = setting(
+        LONG, FOREVER, "Largest lag of a record's timestamp behind the broker's clock.", at_least(0)
+    )
+    message_timestamp_type: str = setting(
+        STRING,
+        "CreateTime",
+        "Timestamps of records: the producer's, or the time at which the broker appended them.",
+        one_of("CreateTime", "LogAppendTime"),
+    )
+    min_cleanable_dirty_ratio: float = setting(
+        DOUBLE, 0.5, "The share of uncompacted bytes at which compaction starts.", between(0, 1)
+    )
+    min_compaction_lag_ms: int = setting(LONG, 0, "Time for which a new record is not compacted.", at_least(0))
+    min_insync_replicas: int = setting(INT, 1, "Number of in-sync replicas that `acks=all` needs.", at_least(1))
+    preallocate: bool = setting(
+        BOOLEAN,
+        False,
+        "Creates the file of a new segment at its full size.",
+        inert="segment files grow with each append, and modern file systems need no preallocation",
+    )
+    remote_copy_lag_bytes: int = setting(
+        LONG,
+        -1,
+        "A closed segment is uploaded when this many bytes follow it; 0: at once, -1: the value of "
+        "`local.retention.bytes`.",
+        at_least(-1),
+    )
+    remote_copy_lag_ms: int = setting(
+        LONG,
+        0,
+        "A closed segment is uploaded when its newest record has this age; 0: at once, -1: the value of "
+        "`local.retention.ms`.",
+        at_least(-1),
+    )
+    remote_log_copy_disable: bool = setting(BOOLEAN, False, "Stops uploads. Consumers can still read uploaded records.")
+    remote_log_delete_on_disable: bool = setting(
+        BOOLEAN, False, "Deletes the uploaded records when `remote.storage.enable` is set to false."
+    )
+    remote_storage_enable: bool = setting(BOOLEAN, False, "Uploads the records to the cloud tier.")
+    retention_bytes: int = setting(
+        LONG, -1, "The oldest segments are deleted if a partition is larger than this; -1: no limit."
+    )
+    retention_ms: int = setting(
+        LONG, 604_800_000, "A segment is deleted if its newest record is older than this; -1: never.", at_least(-1)
+    )
+    segment_bytes: int = setting(
+        INT,
+        1_073_741_824,
+        "Largest size of a segment. A new one starts before a batch that does not fit.",
+        at_least(1_048_576),
+    )
+    segment_index_bytes: int = setting(
+        INT,
+        10_485_760,
+        "The size of a segment's index file.",
+        at_least(4),
+        inert="the message index is in RocksDB, which needs no fixed size",
+    )
+    segment_jitter_ms: int = setting(
+        LONG,
+        0,
+        "A random time up to this value is subtracted from `segment.ms`, so that not all logs start a new segment "
+        "at the same time.",
+        at_least(0),
+    )
+    segment_ms: int = setting(
+        LONG, 604_800_000, "A new segment starts when the present one is older than this.", at_least(1)
+    )
+    unclean_leader_election_enable: bool = setting(
+        BOOLEAN, False, "Allows a replica that may lack records to become the leader."
+    )
+    sprawl_durability: Durability = setting(
+        STRING,
+        Durability.FSYNC,
+        "When a record counts as stored on a replica: `fsync` on stable storage, `disk` in the page cache, "
+        "`memory` in the node's memory (if the node fails, only other replicas have it).",
+        SET_BY_USERS,
+        enum=Durability,
+    )
+    sprawl_delete_protection: bool = setting(
+        BOOLEAN,
+        False,
+        "Refuses requests that delete the topic or its records. Retention and compaction go on. Internal topics and "
+        "`_schemas` have the default true.",
+    )
+    sprawl_retention_wait_groups: tuple[str, ...] = setting(
+        LIST,
+        (),
+        "Consumer groups whose offsets do not expire, and whose unread records and tombstones stay, unless "
+        "`sprawl.retention.wait.bytes` is exceeded or less than 10 % of the disk is free.",
+    )
+    sprawl_retention_wait_bytes: int = setting(
+        LONG, 1024**3, "Size of each partition up to which retention waits for these groups.", at_least(0)
+    )
+    sprawl_traffic_drop_level: str = setting(
+        STRING,
+        "advice",
+        "Level at which the cluster reports far fewer records than usual. A `warning` raises an alert.",
+        one_of("advice", "warning", "off"),
+    )
+    sprawl_link: str = setting(
+        STRING,
+        "",
+        "Name of the link through which the topic follows another cluster; empty: it follows none. Only "
+        "`sprawl-admin link` changes it.",
+    )
+    sprawl_link_stopped: str = setting(
+        STRING, "", "Reason why the topic no longer follows; empty: it follows. Only the link changes it."
+    )
+    sprawl_link_promoted: str = setting(
+        STRING,
+        "",
+        "The link that the topic followed until it was promoted, and where its partitions ended then. Only the link "
+        "changes it.",
+    )
+    sprawl_link_epochs: str = setting(
+        STRING,
+        "",
+        "For a topic that was returned to its source: how leader epochs here relate to those of the source. Only the "
+        "link changes it.",
+    )
+    sprawl_link_stale: str = setting(STRING, "", "Reason why a copy may have deleted keys. Only the link changes it.")
+    sprawl_link_begun: int = setting(LONG, 0, "Time at which a compacted copy was created. Only the link changes it.")
+    sprawl_deliver_to: str = setting(
+        STRING,
+        "",
+        "Makes a delay topic: its records get to this topic when they are due. Can be set only when the topic is "
+        "created.",
+    )
+    sprawl_deliver_after_ms: int = setting(
+        LONG,
+        0,
+        "Time after which a delay topic delivers records without the headers `deliverAt` and `deliverAfter`. 0: the "
+        "topic refuses such records. Can be set only when the topic is created.",
+        between(0, LONGEST_DELAY_MS),
+    )
+    confluent_value_schema_validation: bool = setting(
+        BOOLEAN, False, "Refuses records whose value does not have the id of a schema of the topic's subject."
+    )
+    confluent_key_schema_validation: bool = setting(BOOLEAN, False, "The same for keys.")
+    confluent_value_subject_name_strategy: str = setting(
+        STRING, DEFAULT_STRATEGY, "Subject that the schemas of values must belong to, as serializers name it.", STRATEGY
+    )
+    confluent_key_subject_name_strategy: str = setting(STRING, DEFAULT_STRATEGY, "The same for keys.", STRATEGY)
+    redpanda_value_schema_id_validation: bool = setting(
+        BOOLEAN, False, "Another name for `confluent.value.schema.validation`."
+    )
+    redpanda_key_schema_id_validation: bool = setting(
+        BOOLEAN, False, "Another name for `confluent.key.schema.validation`."
+    )
+    redpanda_value_subject_name_strategy: str = setting(
+        STRING, SubjectStrategy.TOPIC.value, "Another name for `confluent.value.subject.name.strategy`.", STRATEGY
+    )
+    redpanda_key_subject_name_strategy: str = setting(
+        STRING, SubjectStrategy.TOPIC.value, "Another name for `confluent.key.subject.name.strategy`.", STRATEGY
+    )
+    sprawl_schema_content_validation: bool = setting(
+        BOOLEAN,
+        False,
+        "Refuses values whose content does not fit their schema, and keys if these are validated. JSON without an id "
+        "must fit the subject's newest JSON Schema.",
+    )
+    sprawl_table_mode: str = setting(
+        STRING,
+        "off",
+        "Makes the topic an Apache Iceberg table, too. Values are read by their schema or as JSON (`auto`), as JSON "
+        "only, by the schema that they name, by the newest one of the topic's subject, or stay bytes "
+        "(`key_value`).",
+        one_of("off", "auto", "json", "value_schema_id_prefix", "value_schema_latest", "key_value"),
+    )
+    sprawl_table_target_lag_ms: int = setting(
+        LONG, 60_000, "Time until a record is in the topic's table.", at_least(1000)
+    )
+    sprawl_table_columns: str = setting(
+        STRING,
+        "",
+        "Types of fields in the table, in place of those that follow from values or schemas: `amount decimal(10,2), "
+        "customer.since timestamptz`.",
+        Allowed(
+            "a list of NAME TYPE, such as `amount double, created timestamptz`",
+            lambda text: not column_problem(text),
+            column_problem,
+        ),
+    )
+    sprawl_table_invalid_record_action: str = setting(
+        STRING,
+        "dlq_table",
+        "Stores records that do not fit `sprawl.table.mode` in the table `invalid/<topic>`, or drops them.",
+        one_of("dlq_table", "drop"),
+    )
+    sprawl_table_retention_ms: int = setting(
+        LONG,
+        -1,
+        "Age at which rows leave the table, a file at a time; -1: never, -2: the value of `retention.ms`.",
+        at_least(-2),
+    )
+    sprawl_table_history_expire_max__snapshot__age__ms: int = setting(
+        LONG,
+        432_000_000,
+        "Age at which snapshots of the table leave, as Iceberg's property of this name says. The newest 100 always "
+        "stay, and at most 3000.",
+        at_least(0),
+    )
+    sprawl_table_erase_lag_ms: int = setting(
+        LONG,
+        -1,
+        "Time in which a tombstone in the table of a compacted topic removes the rows of its key from all files. The "
+        "table then loses its older snapshots. -1: never.",
+        Allowed("-1 or at least 60000", lambda lag: lag == -1 or lag >= 60_000),
+    )
+    sprawl_table_delete: bool = setting(BOOLEAN, True, "Deletes the table with its topic.")
+
+    @cached_property
+    def durability(self) -> Durability:
+        return Durability.STORE if self.diskless_enable else self.sprawl_durability
+
+    @cached_property
+    def deletes(self) -> bool:
+        """True if old segments are deleted by time or size."""
+        return "delete" in self.cleanup_policy
+
+    @cached_property
+    def compacts(self) -> bool:
+        return "compact" in self.cleanup_policy
+
+    @cached_property
+    def value_strategy(self) -> SubjectStrategy:
+        return SubjectStrategy.of(self.confluent_value_subject_name_strategy, self.redpanda_value_subject_name_strategy)
+
+    @cached_property
+    def schema_rules(self) -> tuple[SchemaRule, ...]:
+        """Empty if the topic takes records of any schema."""
+        content = self.sprawl_schema_content_validation
+        rules = []
+        if self.confluent_key_schema_validation or self.redpanda_key_schema_id_validation:
+            names = self.confluent_key_subject_name_strategy, self.redpanda_key_subject_name_strategy
+            rules.append(SchemaRule("key", SubjectStrategy.of(*names), content))
+        if self.confluent_value_schema_validation or self.redpanda_value_schema_id_validation or content:
+            rules.append(SchemaRule("value", self.value_strategy, content))
+        return tuple(rules)
+
+    @cached_property
+    def may_validate_schemas(self) -> bool:
+        """A delay topic obeys the rules of its target, too. A mirror leaves validation to its source."""
+        return bool(self.schema_rules or self.sprawl_deliver_to) and not self.sprawl_link
+
+    @cached_property
+    def roll_ms(self) -> int:
+        """Age at which a segment is closed."""
+        return min(self.segment_ms, self.max_compaction_lag_ms) if self.compacts else self.segment_ms
+
+    @cached_property
+    def max_segment_bytes(self) -> int:
+        if self.internal_segment_bytes is not None:
+            return self.internal_segment_bytes
+        return min(self.segment_bytes, _DISKLESS_SEGMENT_BYTES) if self.diskless_enable else self.segment_bytes
+
+    @cached_property
+    def max_batch_bytes(self) -> int:
+        return min(self.max_message_bytes, self.max_segment_bytes)
+
+    @cached_property
+    def closing_ms(self) -> int:
+        """Age at which a segment is closed although no further record comes."""
+        return min(self.roll_ms, self.diskless_segment_ms) if self.diskless_enable else self.roll_ms
+
+    @cached_property
+    def has_short_ages(self) -> bool:
+        """True if segments are synced or closed after less than ten minutes, so that each second counts."""
+        return min(self.flush_ms, self.closing_ms) < 600_000
+
+    @property
+    def local_ms(self) -> int:
+        """Time for which records of a tiered topic stay on the local disk. Compacted topics have no limit."""
+        if self.diskless_enable and self.local_retention_ms == -2:
+            return 0
+        inherited = self.retention_ms if self.deletes else -1
+        return inherited if self.local_retention_ms == -2 else self.local_retention_ms
+
+    @property
+    def local_bytes(self) -> int:
+        inherited = self.retention_bytes if self.deletes else -1
+        return inherited if self.local_retention_bytes == -2 else self.local_retention_bytes
+
+    @property
+    def copy_lag_ms(self) -> int:
+        """Age at which a closed segment is uploaded; -1: at any age."""
+        if self.diskless_enable:
+            return 0  # the journal keeps these records until they are uploaded
+        return self.local_ms if self.remote_copy_lag_ms == -1 else self.remote_copy_lag_ms
+
+    @property
+    def copy_lag_bytes(self) -> int:
+        return self.local_bytes if self.remote_copy_lag_bytes == -1 else self.remote_copy_lag_bytes
+
+    @cached_property
+    def is_backed_up(self) -> bool:
+        """True if records reach the bucket within `sprawl.tier.backup.age.ms`."""
+        is_prompt = 0 in (self.copy_lag_ms, self.copy_lag_bytes) and not self.remote_log_copy_disable
+        return self.diskless_enable or (self.remote_storage_enable and is_prompt)
+
+    @cached_property
+    def log_append_time(self) -> bool:
+        return self.message_timestamp_type == "LogAppendTime"
+
+    @property
+    def compression_level(self) -> int | None:
+        """The level for `compression_type`; None if it has none."""
+        match self.compression_type:
+            case "gzip":
+                return None if self.compression_gzip_level == -1 else self.compression_gzip_level
+            case "lz4":
+                return self.compression_lz4_level
+            case "zstd":
+                return self.compression_zstd_level
+            case _:
+                return None
+
+    @cached_property
+    def append_rules(self) -> AppendRules:
+        return AppendRules(**{rule.name: getattr(self, rule.name) for rule in fields(AppendRules)})
+
+    @classmethod
+    def of(cls, overrides: Mapping[str, str], broker: TopicDefaults | None = None) -> TopicConfig:
+        """The topic's own values over the broker's. Raises `ApiError(INVALID_CONFIG)`."""
+        return cls.over({name: parse_topic_setting(name, text) for name, text in overrides.items()}, broker)
+
+    @classmethod
+    def accepted(cls, overrides: Mapping[str, str], broker: TopicDefaults) -> TopicConfig:
+        """As `of`, for values that a cluster has accepted before. Never raises."""
+        return cls.over(accepted_values(overrides), broker)
+
+    @classmethod
+    def over(cls, values: Mapping[str, Any], broker: TopicDefaults | None) -> TopicConfig:
+        """Puts parsed values over the broker's defaults."""
+        defaults = {} if broker is None else broker.topic_defaults
+        return cls(**{**defaults, **{attribute(name): value for name, value in values.items()}})
+
+    def value_of(self, name: str) -> Any:
+        return getattr(self, attribute(name))
+
+
+_OWN: Final = definitions_of(TopicConfig)
+_UNITS: Final = {"minutes": MINUTES, "hours": HOURS}
+
+
+def _default(topic_key: str, value: Any = ..., kind: ConfigType | None = None) -> Any:
+    """A broker's key for the default of a topic key, with the same type and value, unless others are given."""
+    topic = _OWN[topic_key]
+    if value is ...:
+        value = topic.default if topic.enum is None else topic.enum(topic.default)
+    return setting(
+        kind or topic.type,
+        value,
+        f"Default of the topic setting `{topic_key}`.",
+        UNSET_OR_POSITIVE if topic_key == "retention.ms" else topic.allowed,
+        inert=topic.inert,
+        dynamic=True,
+        enum=topic.enum,
+        topic_key=topic_key,
+    )
+
+
+@dataclass(frozen=True, kw_only=True)
+class TopicDefaults:
+    """A broker's defaults for the settings of topics."""
+
+    log_cleanup_policy: tuple[str, ...] = _default("cleanup.policy")
+    compression_type: str = _default("compression.type")
+    compression_gzip_level: int = _default("compression.gzip.level")
+    compression_lz4_level: int = _default("compression.lz4.level")
+    compression_zstd_level: int = _default("compression.zstd.level")
+    log_cleaner_delete_retention_ms: int = _default("delete.retention.ms")
+    log_segment_delete_delay_ms: int = _default("file.delete.delay.ms")
+    diskless_segment_ms: int = _default("diskless.segment.ms")
+    log_flush_interval_messages: int = _default("flush.messages")
+    log_flush_interval_ms: int | None = _default("flush.ms", None)
+    log_flush_scheduler_interval_ms: int = _default("flush.ms")
+    log_index_interval_bytes: int = _default("index.interval.bytes")
+    log_index_size_max_bytes: int = _default("segment.index.bytes")
+    log_local_retention_bytes: int = _default("local.retention.bytes")
+    log_local_retention_ms: int = _default("local.retention.ms")
+    log_cleaner_max_compaction_lag_ms: int = _default("max.compaction.lag.ms")
+    log_cleaner_min_compaction_lag_ms: int = _default("min.compaction.lag.ms")
+    log_cleaner_min_cleanable_ratio: float = _default("min.cleanable.dirty.ratio")
+    max_decompressed_message_bytes: int = _default("max.decompressed.message.bytes")
+    message_max_bytes: int = _default("max.message.bytes")
+    log_message_timestamp_after_max_ms: int = _default("message.timestamp.after.max.ms")
+    log_message_timestamp_before_max_ms: int = _default("message.timestamp.before.max.ms")
+    log_message_timestamp_type: str = _default("message.timestamp.type")
+    min_insync_replicas: int = _default("min.insync.replicas")
+    log_preallocate: bool = _default("preallocate")
+    log_remote_copy_lag_bytes: int = _default("remote.copy.lag.bytes")
+    log_remote_copy_lag_ms: int = _default("remote.copy.lag.ms")
+    log_retention_bytes: int = _default("retention.bytes")
+    log_retention_ms: int | None = _default("retention.ms", None)
+    log_retention_minutes: int | None = _default("retention.ms", None, INT)
+    log_retention_hours: int = _default("retention.ms", 168, INT)
+    log_segment_bytes: int = _default("segment.bytes")
+    log_roll_jitter_ms: int | None = _default("segment.jitter.ms", None)
+    log_roll_jitter_hours: int = _default("segment.jitter.ms", 0, INT)
+    log_roll_ms: int | None = _default("segment.ms", None)
+    log_roll_hours: int = _default("segment.ms", 168, INT)
+    unclean_leader_election_enable: bool = _default("unclean.leader.election.enable")
+    sprawl_durability: Durability = _default("sprawl.durability")
+
+    @cached_property
+    def topic_defaults(self) -> Mapping[str, Any]:
+        """The first value that is set among the synonyms of each topic key, by the attribute of `TopicConfig`."""
+        values: dict[str, Any] = {}
+        for name, definition in TOPIC_DEFINITIONS.items():
+            for synonym in definition.synonyms:
+                value = synonym.convert(getattr(self, attribute(synonym.name)))
+                if value is not None:
+                    values[attribute(name)] = value
+                    break
+        return values
+
+
+def _synonyms(topic_key: str) -> tuple[Synonym, ...]:
+    """The broker's keys that give a topic key its default. The unit of some is in their names."""
+    names = (name for name, one in definitions_of(TopicDefaults).items() if one.topic_key == topic_key)
+    return tuple(Synonym(name, _UNITS.get(name.rpartition(".")[2], 1)) for name in names)
+
+
+TOPIC_DEFINITIONS: Final[Mapping[str, Definition]] = {
+    name: replace(definition, synonyms=_synonyms(name)) for name, definition in _OWN.items()
+}
+"""Every topic key, by name."""
+
+
+def parse_topic_setting(name: str, text: str) -> Any:
+    """Raises `ApiError(INVALID_CONFIG)`."""
+    definition = TOPIC_DEFINITIONS.get(name)
+    if definition is None:
+        near = difflib.get_close_matches(name, TOPIC_DEFINITIONS, n=1)
+        hint = f" Did you mean {near[0]}?" if near else ""
+        if name.startswith(OTHER_TABLES):
+            hint = " Use sprawl.table.mode."
+        raise ApiError(ErrorCode.INVALID_CONFIG, f"Unknown topic config name: {name}.{hint}")
+    try:
+        value: Any = definition.parse(text)
+        if name.endswith("throttled.replicas") and not _throttle_list(value):
+            raise InvalidValueError("must be * or a list of partition:broker pairs, such as 0:1,1:2")
+    except InvalidValueError as problem:
+        raise ApiError(ErrorCode.INVALID_CONFIG, f"Invalid value {text} for configuration {name}: {problem}.") from None
+    return value if definition.enum is None else definition.enum(value)
+
+
+def _throttle_list(items: tuple[str, ...]) -> bool:
+    if items in ((), ("*",), ("none",)):
+        return True
+    return all(len(pair := item.split(":")) == 2 and pair[0].isdecimal() and pair[1].isdecimal() for item in items)
+
+
+def accepted_values(texts: Mapping[str, str]) -> dict[str, Any]:
+    """Parses stored settings. Leaves out values that this version does not allow."""
+    values = {}
+    for name, text in texts.items():
+        try:
+            values[name] = parse_topic_setting(name, text)
+        except ApiError as problem:
+            log.error("a topic's setting is ignored, and its default applies: %s", problem.message)
+    return values

@@ -1,0 +1,134 @@
+"""Access control lists, users, and the sessions and rights of HTTP callers."""
+
+from __future__ import annotations
+
+from typing import Annotated, Final, Literal
+
+from msgspec import UNSET, Struct
+
+from sprawl.base.contract.fields import Omittable, Spec
+
+_RESOURCE_TYPES: Final = ("topic", "group", "cluster", "transactional-id", "delegation-token", "user")
+_OPERATIONS: Final = (
+    "all",
+    "read",
+    "write",
+    "create",
+    "delete",
+    "alter",
+    "describe",
+    "cluster-action",
+    "describe-configs",
+    "alter-configs",
+    "idempotent-write",
+    "create-tokens",
+    "describe-tokens",
+    "two-phase-commit",
+)
+_Name = Annotated[str, Spec(1)]
+_Allowed = Annotated[list[str], "Operations by Kafka's names, such as `alter-configs`."]
+
+
+class Acl(Struct):
+    resource_type: Annotated[str, Spec(choices=_RESOURCE_TYPES)]
+    resource: Annotated[_Name, "Name, or the beginning of names for `prefixed`. `*` stands for all."]
+    pattern: Annotated[str, Spec(choices=("literal", "prefixed"))]
+    principal: Annotated[_Name, "For example `User:ann`; `User:*` stands for all users."]
+    host: Annotated[_Name, "Address or range of addresses; `*` stands for all."]
+    operation: Annotated[str, Spec(choices=_OPERATIONS)]
+    permission: Annotated[str, Spec(choices=("allow", "deny"))]
+
+
+class ListedAcl(Struct, order=True):
+    """An `Acl` by the names that commands print."""
+
+    name: str
+    resource: str
+    pattern: str
+    principal: str
+    permission: str
+    operation: str
+    host: str
+
+
+class ExplainedAccess(Struct):
+    name: str
+    resource: str
+    operation: str
+    allowed: bool | None
+    why: str
+    to_allow: list[str]
+    through: list[str]
+
+
+class GrantedTopics(Struct, kw_only=True):
+    read: Annotated[tuple[_Name, ...], "Topics to read; `*`: all.", Spec(maximum=1000)] = ()
+    group: Annotated[_Name, "The consumer group as which the user reads."] = ""
+    write: Annotated[tuple[_Name, ...], "Topics to write; `*`: all.", Spec(maximum=1000)] = ()
+    transactional_id: Annotated[_Name, "For producers with transactions."] = ""
+    prefixed: Annotated[bool, "True: all names are the beginnings of names."] = False
+
+
+class PrincipalGrant(GrantedTopics):
+    principal: Annotated[_Name, "For example `User:ann`."]
+
+
+class ListedUser(Struct):
+    name: str
+    mechanisms: list[str]
+    iterations: list[int]
+
+
+class PasswordChange(Struct):
+    name: _Name
+    password: _Name
+    new: Annotated[bool, "True: create the user. False: change the password."]
+    mechanism: Omittable[
+        Annotated[Literal["SCRAM-SHA-256", "SCRAM-SHA-512"], "Default: SCRAM-SHA-512, and all others of the user."]
+    ] = UNSET
+    end_sessions: Annotated[bool, "True: close the user's connections, and delete its delegation tokens."] = False
+    grant: Omittable[GrantedTopics] = UNSET
+
+
+class ChangedUser(Struct):
+    name: str
+    mechanism: str
+    acls: Omittable[list[ListedAcl]] = UNSET
+
+
+class CallerRights(Struct):
+    cluster: _Allowed
+    create_topics: Annotated[bool, "True: topics of some names."]
+    write_topics: Annotated[bool, "True: at least one topic."]
+    sees_all_topics: Annotated[bool, "False: lists of topics and schemas leave some out, if there are any."]
+    sees_all_groups: Annotated[bool, "False: lists of groups leave some out, if there are any."]
+    topic: Omittable[_Allowed] = UNSET
+    group: Omittable[_Allowed] = UNSET
+
+
+class CallerSession(Struct):
+    principal: Annotated[str, "The caller as ACLs name it, for example `User:ann`."]
+    groups: Annotated[list[str], "The caller's groups at the identity provider, for example `Group:billing`."]
+    logged_in: Annotated[bool, "True if the caller has a session."]
+    has_users: Annotated[bool, "True if callers can log in."]
+    node: Annotated[int, "Node id of the node that answers."]
+    cluster: Annotated[str, "Cluster id."]
+
+
+class LoginMethods(Struct):
+    password: Annotated[bool, "True: with the name and password of a Kafka user."]
+    provider: Annotated[str | None, "Host of the identity provider, for `/v1/session/openid`; null: none."]
+
+
+class PasswordLogin(Struct):
+    user: Annotated[str, Spec(1, 1000)]
+    password: Annotated[str, Spec(1, 10_000)]
+
+
+class ProviderAnswer(Struct):
+    """The parameters with which an identity provider sends a browser back."""
+
+    code: str
+    state: str
+    error: str
+    iss: str

@@ -1,0 +1,147 @@
+"""The balancer's state and moves, and the forecasts that it uses."""
+
+from __future__ import annotations
+
+from typing import Annotated, Final
+
+from msgspec import UNSET, Struct, field
+
+from sprawl.base.contract.calls import CONTROLLER, NodeCall, NoQuery
+from sprawl.base.contract.fields import Omittable, Spec
+
+UsedPart = Annotated[float | None, "Used part of its capacity, 0 to 1; null: unknown."]
+
+
+class MoveRow(Struct):
+    id: str
+    time: Annotated[int, "When the move was made or planned, in milliseconds since 1970."]
+    topic: str
+    partition: int
+    what: Annotated[
+        str, "`leader`: another in-sync replica leads. `replica`: one is copied.", Spec(choices=("leader", "replica"))
+    ]
+    source: Annotated[int, "Node id."] = field(name="from")
+    target: Annotated[int, "Node id."] = field(name="to")
+    goal: Annotated[str, Spec(choices=("rack", "disk", "network", "cpu", "leaders", "replicas"))]
+    reason: str
+    minutes: Annotated[int, "Horizon of the forecast behind the move; 0: it is due to the present load."]
+    foreseen: Annotated[list[float] | None, "Upper limit of the load of `from` and `to`, with 90% probability."]
+    came: Annotated[list[float] | None, "Actual load of `from` and `to`; null: not known yet."]
+    undoes: Annotated[str | None, "Id of the move that this one reverts."]
+
+    @property
+    def place(self) -> str:
+        return f"{self.topic}-{self.partition}"
+
+
+class WaitingPlan(Struct):
+    id: str
+    moves: list[MoveRow]
+
+
+class NewPlan(Struct):
+    """The result of `balancer plan`."""
+
+    plan: str | None
+    held: str
+    moves: list[MoveRow]
+
+
+class MadeMoves(Struct):
+    moves: list[MoveRow]
+    refused: Annotated[str | None, "Reason why the other moves were dropped; null: all done."]
+
+
+class NeededNodes(Struct):
+    hours: Annotated[int, "Hours from now."] = field(name="in")
+    nodes: Annotated[int, "Number of nodes needed then."]
+
+
+class SizeAdvice(Struct):
+    nodes: Annotated[int, "Number of active nodes."]
+    advised: Annotated[int, "Recommended number of nodes."]
+    reason: str
+    hours: list[NeededNodes]
+
+
+class BalancedNode(Struct):
+    id: int
+    cpu: UsedPart
+    network: UsedPart
+
+
+class BalancerState(Struct):
+    mode: Annotated[str, Spec(choices=("off", "advise", "auto"))]
+    paused: bool
+    controller: Annotated[int, "Node id of the active controller, which balances."]
+    looked_at: Annotated[int | None, "Last evaluation, in milliseconds since 1970; null: none yet."] = None
+    foreseen_by: Annotated[str | None, "Source of the forecast: `model`, `baseline` or `now`; null: no loads."] = None
+    held: Annotated[str, "Reason why no move is planned; mostly empty."] = ""
+    worst: Annotated[float | None, "Expected peak of the fullest node within half an hour; 1 is its capacity."] = None
+    nodes: list[BalancedNode] = field(default_factory=list)
+    plan: WaitingPlan | None = None
+    size: SizeAdvice | None = None
+
+
+class PlanApproval(Struct):
+    plan: Annotated[str, "Id of the plan.", Spec(1, 64)]
+
+
+class PauseOrder(Struct):
+    paused: bool
+
+
+class ForeseenPartition(Struct):
+    topic: str
+    partition: int
+    now: Annotated[int, "Bytes per second, in and out, in the last minute."]
+    bytes_in: Annotated[float | None, "Bytes per second from producers; null: unknown."]
+    bytes_out: Annotated[float | None, "Bytes per second to consumers and in-sync followers; null: unknown."]
+    requests_in: Annotated[float | None, "Batches per second from producers; null: unknown."]
+    requests_out: Annotated[float | None, "Fetch requests per second that returned records; null: unknown."]
+    lag: Annotated[int | None, "Largest lag of any consumer group, in records; null: no group, or unknown."]
+    cpu: Annotated[float | None, "Part of its leader that the partition fills; null: unknown."]
+    median: Annotated[list[int], "Expected bytes per second, by horizon (`minutes`): the median."]
+    upper: Annotated[list[int], "Expected upper limit in bytes per second, exceeded with 10% probability."]
+    batches: Annotated[Omittable[list[float]], "Median of `requests_in` plus `requests_out`, by horizon."] = UNSET
+
+
+class BusyPartition(Struct):
+    """A row of `partition load`."""
+
+    id: str
+    bytes_in: float | None
+    bytes_out: float | None
+    requests_in: float | None
+    requests_out: float | None
+    lag: int | None
+    cpu: float | None
+    soon: int
+
+
+class ClusterForecast(Struct):
+    at: Annotated[int | None, "Time of the forecast, in milliseconds since 1970; null: there is none."]
+    why: Annotated[str | None, "Reason why there is no forecast; null: there is one."]
+    foreseen_by: Annotated[str | None, "Source: `model`, `baseline`, or `now` while too little history is known."]
+    minutes: Annotated[list[int], "Horizons of the forecasts."]
+    errors: Annotated[
+        dict[str, float],
+        "Recent errors of 15-minute forecasts, as a part of the actual load: of the ones that were `followed`, of "
+        "the `model`, and of the best `baseline`.",
+    ]
+    partitions: list[ForeseenPartition]
+
+
+class RowLimit(Struct):
+    limit: int
+
+
+BALANCER_STATE: Final = NodeCall[NoQuery, BalancerState]("balancer", variant=("order", "state"), answered_by=CONTROLLER)
+PLAN_MOVES: Final = NodeCall[NoQuery, BalancerState]("balancer", variant=("order", "plan"), answered_by=CONTROLLER)
+PAUSE: Final = NodeCall[PauseOrder, BalancerState]("balancer", variant=("order", "pause"), answered_by=CONTROLLER)
+APPROVE: Final = NodeCall[PlanApproval, MadeMoves]("balancer", variant=("order", "approve"), answered_by=CONTROLLER)
+UNDO_MOVES: Final = NodeCall[NoQuery, MadeMoves]("balancer", variant=("order", "undo"), answered_by=CONTROLLER)
+MOVES: Final = NodeCall[RowLimit, list[MoveRow]]("balancer", variant=("order", "history"), answered_by=CONTROLLER)
+FORECAST: Final = NodeCall[RowLimit, ClusterForecast]("forecast", answered_by=CONTROLLER)
+RECENT_LOAD: Final = NodeCall[NoQuery, bytes | None]("recent-load")
+"""Returns a load report of the last twenty seconds; None if the node has none. Nodes answer it since 0.5.0."""

@@ -1,0 +1,84 @@
+"""Declares calls between nodes: a name, the type of the query and the type of the answer.
+
+    WAITING = NodeCall[WaitingQuery, list[WaitingRecord]]("waiting")
+
+`sprawl.cluster.calls` sends and answers them.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from dataclasses import KW_ONLY, dataclass
+from enum import Enum, auto
+from typing import Any, Final, Generic, TypeVar, get_args
+
+import msgspec
+
+Q = TypeVar("Q")
+A = TypeVar("A")
+A_co = TypeVar("A_co", covariant=True)
+Row = TypeVar("Row")
+
+
+class AnsweredBy(Enum):
+    EVERY_NODE = auto()
+    CONTROLLER = auto()
+
+
+EVERY_NODE: Final = AnsweredBy.EVERY_NODE
+CONTROLLER: Final = AnsweredBy.CONTROLLER
+
+
+class NoQuery(msgspec.Struct, frozen=True):
+    """The query of a call without arguments."""
+
+
+@dataclass(eq=False)
+class NodeCall(Generic[Q, A]):
+    """One call between nodes. Its type arguments are required, because they decode the JSON."""
+
+    name: str
+    _: KW_ONLY
+    answered_by: AnsweredBy = EVERY_NODE
+    seconds: float | None = None
+    """Timeout. Default: 2 s if several nodes are asked, 10 s for one node, 30 s for the controller."""
+    lane: str = ""
+    """Name of the connection. A slow call needs its own, because calls on one connection wait for each other."""
+    cancellable: bool = False
+    """True for long calls: each has its own connection instead of a `lane`, and ends when its caller is cancelled."""
+    variant: tuple[str, str | bool] | None = None
+    """A field of the query's JSON with its value, which tell apart calls that were released under one name."""
+    needs_metadata: bool = True
+    """False for calls that a starting node answers before it knows the cluster's topics and ACLs."""
+
+    @property
+    def full_name(self) -> str:
+        return self.name if self.variant is None else f"{self.name} {self.variant[1]}"
+
+    def query_json(self, query: Q) -> object:
+        return query if self.variant is None else dict([self.variant]) | msgspec.to_builtins(query)
+
+    def parse_query(self, json_value: object) -> Q:
+        """Raises `msgspec.ValidationError`."""
+        query: Q = msgspec.convert(json_value, self._types[0], str_keys=True)
+        return query
+
+    def parse_answer(self, json_value: object) -> A:
+        """Raises `msgspec.ValidationError`."""
+        answer: A = msgspec.convert(json_value, self._types[1], str_keys=True)
+        return answer
+
+    @property
+    def _types(self) -> tuple[Any, ...]:
+        return get_args(vars(self)["__orig_class__"])
+
+
+@dataclass(frozen=True)
+class NodeAnswers(Generic[A_co]):
+    by_node: dict[int, A_co]
+    silent: list[int]
+    """Nodes without an answer: they are down, overloaded, or too old for the call."""
+
+    def rows(self: NodeAnswers[Iterable[Row]]) -> list[Row]:
+        """Joins answers that are lists."""
+        return [row for answer in self.by_node.values() for row in answer]

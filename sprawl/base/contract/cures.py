@@ -1,0 +1,83 @@
+"""Cures that verdicts offer, their plans, and warnings before a change deletes unread records."""
+
+from __future__ import annotations
+
+import shlex
+from enum import StrEnum
+from typing import Annotated
+
+from msgspec import Struct
+
+from sprawl.base.contract.fields import INT32, INT64, Live, OnlyPlan, Spec
+
+
+class CureKind(StrEnum):
+    KEEP = "keep"
+    """Keeps the group's unread records, tombstones and offsets."""
+    RESUME = "resume"
+    """Moves the group to the oldest record, in partitions whose next record is deleted."""
+    REWIND = "rewind"
+    """Moves the group back to records that it has skipped."""
+    REJOIN = "rejoin"
+    """Makes the owner of a partition join anew."""
+
+
+class SkippedOffsets(Struct, frozen=True):
+    partition: Annotated[int, Spec(0, INT32)]
+    first: Annotated[int, Spec(0, INT64)]
+    last: Annotated[int, Spec(0, INT64)]
+
+
+class Cure(Struct, frozen=True, omit_defaults=True):
+    """Names an aim. The changes are computed when the cure runs."""
+
+    kind: Annotated[str, "Later releases may add kinds.", Spec(choices=tuple(map(str, CureKind)))]
+    topic: Annotated[str, Spec(1, 249)]
+    partition: Annotated[int | None, "For `rejoin`: the partition that stands still."] = None
+    skipped: Annotated[tuple[SkippedOffsets, ...], "For `rewind`."] = ()
+
+    @property
+    def has_its_fields(self) -> bool:
+        wanted = self.kind == CureKind.REJOIN, self.kind == CureKind.REWIND
+        return wanted == (self.partition is not None, bool(self.skipped))
+
+    @property
+    def moves_offsets(self) -> bool:
+        return self.kind in (CureKind.RESUME, CureKind.REWIND)
+
+    def command(self, group: str) -> str:
+        """Returns the command that shows the plan."""
+        words = ["sprawl-admin", "group", "cure", group, self.kind, "--topic", self.topic]
+        if self.partition is not None:
+            words += ["--partition", str(self.partition)]
+        for offsets in self.skipped:
+            words += ["--skipped", f"{offsets.partition}@{offsets.first}-{offsets.last}"]
+        return shlex.join(words)
+
+
+class CureOptions(Cure, frozen=True):
+    plan: OnlyPlan = False
+    live: Live = False
+
+
+class CuredPartition(Struct, frozen=True):
+    topic: str
+    partition: int
+    committed: Annotated[int | None, "The offset before the cure; null: none."]
+    target: Annotated[int | None, "The offset after the cure. The group moves once it commits a later one."]
+    skipped: Annotated[int, "Offsets that the group will never read."] = 0
+    repeated: Annotated[int, "Offsets that the group may read a second time, at most."] = 0
+    reordered: Annotated[int, "Offsets that the group reads after later ones."] = 0
+
+
+class CurePlan(Struct, frozen=True):
+    action: Annotated[str, "The change, as a sentence."]
+    effects: Annotated[list[str], "Sentences about skipped, repeated and reordered records, and about limits."]
+    partitions: Annotated[list[CuredPartition], "The partitions that the cure touches."]
+    obstacle: Annotated[str | None, "A step that must come first. Until then, only the plan is possible."] = None
+
+
+class UnreadWarning(Struct, frozen=True):
+    group: Annotated[str | None, "null: the groups could not be asked, or the warning concerns all readers."]
+    records: Annotated[int | None, "Unread records that the change concerns; null: unknown."]
+    message: str

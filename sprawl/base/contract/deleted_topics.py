@@ -1,0 +1,84 @@
+"""Deleted topics whose records are still kept."""
+
+from __future__ import annotations
+
+from typing import Annotated, Final
+from uuid import UUID
+
+from msgspec import UNSET, Struct
+
+from sprawl.base.contract.calls import CONTROLLER, NodeCall, NoQuery
+from sprawl.base.contract.fields import Omittable, OnlyPlan, Spec
+from sprawl.base.contract.topics import OneTopic, TopicId
+
+DELETED_TOPICS: Final = "/v1/deleted-topics"
+
+
+class FormerTopic(Struct):
+    name: str
+    id: TopicId
+    partitions: int
+    deleted: Annotated[int, "Time of the deletion: milliseconds since 1970."]
+
+
+class KeptTopic(FormerTopic, kw_only=True):
+    left_ms: Annotated[int, "Time for which the records are kept, unless a disk gets full."]
+    disk_bytes: Annotated[int, "Size of all replicas on the nodes that answered."]
+    tier_bytes: Annotated[int, "Size of the segments in the cloud tier, without the journal of a diskless topic."]
+    copies: Annotated[Omittable[list[list[int]]], "Lists of brokers. An undeletion needs one broker of each list."] = (
+        UNSET
+    )
+    problem: Annotated[str, "The reason why the topic cannot be undeleted now; empty if it can."]
+
+
+class UndeleteOptions(Struct, omit_defaults=True):
+    name: Annotated[str, "Default: the former name.", Spec(1, 249)] = ""
+    replace: Annotated[bool, "Deletes a topic that has the name, and keeps it among the deleted ones."] = False
+    plan: OnlyPlan = False
+    drop_protection: Annotated[bool, "Proceeds even if masks or ACLs protect the new name less."] = False
+
+
+class UndeletedTopic(FormerTopic):
+    warnings: Annotated[list[str], "What is left to do."]
+    replaced: Annotated[Omittable[UUID], "Id of the topic that is deleted in exchange."] = UNSET
+
+
+class KeptTopics(Struct):
+    topics: list[KeptTopic]
+    silent: list[int]
+
+
+class UndeleteQuery(OneTopic):
+    new_name: str | None = None
+    plan: bool = False
+    replace: bool | None = None
+    drop_protection: Omittable[bool] = UNSET
+
+
+class KeptLogsQuery(Struct):
+    offset: int
+    """The node answers once it has applied the metadata up to this offset."""
+    topic_id: UUID | None
+    """None: all topics."""
+
+
+class KeptLog(Struct, frozen=True):
+    """Describes a log of a deleted topic. Nodes also store it beside the log."""
+
+    topic_id: UUID
+    partition: int
+    last_epoch: int
+    end_offset: int
+    size_bytes: int
+
+    @property
+    def end(self) -> tuple[int, int]:
+        """Is greater for a log with newer records."""
+        return self.last_epoch, self.end_offset
+
+
+_LANE: Final = "deleted-topics"
+LIST_DELETED: Final = NodeCall[NoQuery, KeptTopics]("deleted-topics", answered_by=CONTROLLER, lane=_LANE)
+UNDELETE_TOPIC: Final = NodeCall[UndeleteQuery, UndeletedTopic]("undelete-topic", answered_by=CONTROLLER, lane=_LANE)
+PURGE_TOPIC: Final = NodeCall[OneTopic, None]("purge-topic", answered_by=CONTROLLER, lane=_LANE)
+KEPT_LOGS: Final = NodeCall[KeptLogsQuery, list[KeptLog]]("kept-logs", seconds=6, lane="kept-logs")

@@ -1,0 +1,120 @@
+"""Records on their way to consumers: deliveries of share groups, dead letters, and records of delay topics."""
+
+from __future__ import annotations
+
+from enum import StrEnum
+from typing import Annotated, Final
+
+from msgspec import UNSET, Struct, field
+
+from sprawl.base.contract.calls import NodeCall
+from sprawl.base.contract.fields import INT32, INT64, Omittable, Spec
+from sprawl.base.contract.groups import OneGroup
+from sprawl.base.contract.topics import OneTopic
+
+
+class DeliveryCount(Struct):
+    count: Annotated[int, "Deliveries so far."]
+    records: Annotated[int, "Unfinished records with this count."]
+
+
+class PartitionDeliveries(Struct):
+    topic: str
+    partition: int
+    locked: Annotated[int, "Records that members have at the moment."]
+    oldest_lock_seconds: Annotated[float | None, "Time since the oldest of these deliveries; null: none is locked."]
+    deliveries: list[DeliveryCount]
+
+
+class WaitReason(StrEnum):
+    KEY = "key"
+    PAUSE = "pause"
+
+
+class WaitingRecord(Struct):
+    topic: str
+    partition: int
+    offset: int
+    key: Annotated[str | None, "Key of the record; null: none, or hidden. Bytes that are no UTF-8 are `\\xff`."]
+    written_ms: Annotated[int, "Timestamp of the record: milliseconds since 1970."] = field(name="written")
+    reason: Annotated[WaitReason, "`key`: an earlier record of the key is unfinished. `pause`: a delivery has failed."]
+    deliveries: Annotated[int, "Deliveries so far."]
+    pause_seconds: Annotated[float | None, "Rest of the pause, of this record or of the one that it waits for."]
+    behind: Annotated[int | None, "Offset of the first unfinished record of the key, for which this one waits."]
+    member_id: Annotated[str | None, "Member that has this first record; null: none has it now."] = field(name="member")
+    held_seconds: Annotated[float | None, "Time since the member got it."]
+
+
+class WaitingQuery(OneGroup):
+    most: int
+    """Records of each partition."""
+
+
+class ListedLetter(Struct):
+    id: str
+    time: str
+    origin: str = field(name="from")
+    by: str
+    tries: int | None
+    why: str
+
+
+class LetterPlace(Struct, frozen=True):
+    partition: Annotated[int, Spec(0, INT32)]
+    offset: Annotated[int, Spec(0, INT64)]
+
+
+class ChosenLetters(Struct):
+    letters: Annotated[list[LetterPlace], Spec(1, 1000)]
+
+
+class ReturnedLetter(Struct, kw_only=True):
+    id: Annotated[str, "The dead letter: TOPIC-PARTITION@OFFSET."]
+    origin: Annotated[str, "The original record, likewise."] = field(name="from")
+    into: Annotated[str | None, "Topic of the original."]
+    why: Annotated[Omittable[str], "Never sent over HTTP, because the reason may quote masked fields."] = UNSET
+    problem: Annotated[str | None, "Reason why it was not sent back; null: it was."]
+
+
+class DueQuery(Struct):
+    topic: str
+    most: int
+    """Number of hours."""
+    now: bool
+    """True delivers the records at once."""
+
+
+class DuePartition(Struct):
+    id: int
+    records: int | None
+    """None while the leader counts them."""
+    hours: list[tuple[int, int]]
+    late_seconds: float | None
+    problem: str
+    refused: str = ""
+
+
+class DueHour(Struct):
+    start: Annotated[int, "Start of the hour: milliseconds since 1970."] = field(name="from")
+    records: int
+
+
+class DueProblem(Struct):
+    partition: int
+    problem: str
+
+
+class DueRecords(Struct):
+    target: Annotated[str, "Topic that gets the records."]
+    records: Annotated[int, "Records that wait, without those of the partitions in `problems` that are not counted."]
+    hours: Annotated[list[DueHour], "The first hours in which records are due."]
+    later: Annotated[int, "Records that are due after these hours."]
+    late_seconds: Annotated[float | None, "Longest wait of a record that is due; null: unknown."]
+    problems: Annotated[list[DueProblem], "Partitions that are not counted, or keep due records."]
+
+
+DELIVERIES: Final = NodeCall[OneGroup, list[PartitionDeliveries]]("deliveries", seconds=10)
+WAITING: Final = NodeCall[WaitingQuery, list[WaitingRecord]]("waiting", seconds=10)
+DUE: Final = NodeCall[DueQuery, list[DuePartition]]("due-records", seconds=9)
+WAITING_COUNT: Final = NodeCall[OneTopic, list[tuple[int, int | None]]]("waiting-count", seconds=5, lane="key promises")
+"""Returns each led partition of a delay topic with its waiting records; None while the leader counts them."""

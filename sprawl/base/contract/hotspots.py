@@ -1,0 +1,198 @@
+"""Partitions that are hot or expected to get hot, with the record of earlier warnings."""
+
+from __future__ import annotations
+
+from enum import StrEnum
+from typing import Annotated, Final, Literal
+
+from msgspec import Struct, field
+
+from sprawl.base.contract.calls import CONTROLLER, NodeCall, NoQuery
+
+MOST_HOT: Final = 10
+
+
+class LoadMeasure(StrEnum):
+    BYTES = "bytes"
+    BATCHES = "batches"
+    """Batches in and reads out."""
+
+
+LEAST_HOT: Final = {LoadMeasure.BYTES: 10_000.0, LoadMeasure.BATCHES: 10.0}
+"""Traffic per second below which no partition is hot."""
+
+
+class HotspotSource(StrEnum):
+    SHIPPED = "lightgbm-shipped"
+    TRAINED = "lightgbm"
+    BLEND = "lightgbm-and-regression"
+    REGRESSION = "regression"
+    BASELINE = "baseline"
+
+
+class HotspotReason(StrEnum):
+    HOURLY = "hourly"
+    YESTERDAY = "yesterday"
+    LAST_WEEK = "last-week"
+    RISING = "rising"
+    UNSTEADY = "unsteady"
+
+
+_Rates = list[float | None]
+
+
+class ForecastStep(Struct):
+    at: Annotated[int, "Start of these five minutes, in milliseconds since 1970."]
+    median: float
+    upper: Annotated[float, "Exceeded with 10% probability."]
+    source: HotspotSource
+
+
+class LoadCourse(Struct):
+    """A partition's traffic per second, in steps of five minutes. Lists of numbers have one length; null: no value."""
+
+    measure: LoadMeasure
+    source: Annotated[HotspotSource, "Source of the forecast's highest step."]
+    times: Annotated[list[int], "Start of each step, in milliseconds since 1970."]
+    actual: Annotated[_Rates, "Measured traffic of the last three hours."]
+    said: Annotated[_Rates, "The forecast for this step that was made 15 minutes before its end."]
+    median: Annotated[_Rates, "The present forecast for 5, 15 and 30 minutes."]
+    upper: Annotated[_Rates, "Its upper limit, exceeded with 10% probability."]
+    ahead: Annotated[list[ForecastStep], "The whole half hour; empty: no forecast yet."] = field(default_factory=list)
+
+    @property
+    def peak(self) -> ForecastStep | None:
+        return max(self.ahead, key=lambda step: step.median, default=None)
+
+
+class LoadRise(Struct, kw_only=True):
+    at: Annotated[int, "Start of the hotspot, in milliseconds since 1970."]
+    chance: Annotated[float | None, "Probability of the hotspot, at most 0.9; null: it has begun."]
+    reason: Annotated[HotspotReason | None, "What in the history supports the forecast; null: it has begun."]
+    usual: Annotated[float, "Mean traffic per second in the hour before."]
+    peak: Annotated[float, "Expected traffic per second, or the present one if the hotspot has begun."]
+
+
+class CourseOfPartition(Struct):
+    topic: str
+    partition: int
+    course: LoadCourse
+
+    @property
+    def name(self) -> str:
+        return f"{self.topic}-{self.partition}"
+
+
+class NodePeak(Struct):
+    """The expected peak of a node within half an hour."""
+
+    full: Annotated[float | None, "1 is full; null: unknown."] = None
+    network: Annotated[float | None, "Used part of `sprawl.capacity.network.bytes`; null: unknown or not set."] = None
+    full_at: Annotated[
+        int | None, "Time at which steady growth fills the node, in milliseconds since 1970; null: not within 12 hours."
+    ] = None
+
+
+class HotKey(Struct):
+    key: Annotated[str | None, "Text, or JSON if it has a schema; null: hidden. Bytes that are no UTF-8 are `\\xff`."]
+    share: Annotated[float, "Part of the sample's bytes, or of its records if the partition is hot by batches."]
+
+
+class HotClient(Struct):
+    client_id: str
+    principal: str
+    host: str
+    writes: Annotated[bool, "False: it reads."]
+    share: Annotated[float, "Part of the partition's writes, or of its reads."]
+
+
+class HotspotCause(Struct):
+    seconds: Annotated[float, "Length of the sample of clients."]
+    written: Annotated[float, "Bytes or batches per second, from producers."]
+    read: Annotated[float, "Bytes or reads per second, of consumers."]
+    made_by: Annotated[Literal["writes", "reads"] | None, "Null: the sample has no traffic."]
+    keys: Annotated[list[HotKey], "Up to three keys with a tenth of the newest records or more."]
+    clients: Annotated[list[HotClient], "Up to three producers and three consumers."]
+    advice: str
+
+
+class Hotspot(CourseOfPartition):
+    rise: LoadRise
+    leader: Annotated[int, "Node id; -1: no leader."]
+    leader_peak: NodePeak
+    proposal: Annotated[str, "What the balancer has done or proposes."]
+    text: Annotated[str, "All of this in one line, without keys and clients."]
+    traffic: Annotated[float | None, "Bytes or batches per second in the last minute; null: unknown."] = None
+    peak_at: Annotated[int | None, "Start of the forecast's highest step; null: no further rise is expected."] = None
+    topic_share: Annotated[float | None, "Part of its topic's traffic; null: not far above the other partitions."] = (
+        None
+    )
+    cause: Annotated[HotspotCause | None, "Null: not sampled, for the reason in `no_cause`."] = None
+    no_cause: str = ""
+
+
+class EndedWarning(Struct):
+    topic: str
+    partition: int
+    due: Annotated[int, "Time for which the hotspot was expected, in milliseconds since 1970."]
+    why: Annotated[Literal["passed", "withdrawn"], "Its time has passed, or a newer forecast no longer expects it."]
+
+
+class HotspotRecord(Struct):
+    """Counts since the forecaster started, which happens on each new controller."""
+
+    since: Annotated[int, "Milliseconds since 1970."]
+    foreseen: Annotated[int, "Hotspots that began within 45 minutes of a warning."] = 0
+    missed: Annotated[int, "Hotspots without a warning."] = 0
+    false: Annotated[int, "Warnings without a hotspot within 45 minutes."] = 0
+    open: Annotated[int, "Warnings whose 45 minutes have not passed."] = 0
+
+
+class ClusterHotspots(Struct):
+    summary: Annotated[str, "The first hotspot in one line, or why none is named."]
+    at: Annotated[int | None, "End of the traffic behind the forecast, in milliseconds since 1970; null: none."] = None
+    hotspots: Annotated[list[Hotspot], "At most ten, the most harmful first."] = field(default_factory=list)
+    busiest: Annotated[CourseOfPartition | None, "The partition with the most bytes; null: no forecast."] = None
+    record: HotspotRecord | None = None
+    note: Annotated[str, "The setting `sprawl.forecast.note`."] = ""
+    heat: Annotated[list[CourseOfPartition], "Bytes of up to 12 partitions: hotspots, then the busiest."] = field(
+        default_factory=list
+    )
+    ended: Annotated[list[EndedWarning], "Warnings that have ended without a hotspot in the last half hour."] = field(
+        default_factory=list
+    )
+    unlisted: Annotated[int, "Least number of further, less harmful hotspots."] = 0
+
+
+class SamplesQuery(Struct):
+    partitions: list[tuple[str, int]]
+
+
+class SampledKey(Struct):
+    key: bytes
+    headers: list[tuple[str, bytes]] | None
+    """Those of one record with this key, because they may name its schema or its original topic; None: too large."""
+    records_share: float
+    bytes_share: float
+
+
+class SampledClient(Struct):
+    client_id: str
+    principal: str
+    host: str
+    writes: bool
+    bytes: int
+    batches: int
+
+
+class PartitionSample(Struct):
+    seconds: float
+    clients: list[SampledClient]
+    written: SampledClient
+    """The sum of all producers."""
+    read: SampledClient
+    keys: list[SampledKey]
+
+
+HOTSPOTS: Final = NodeCall[NoQuery, ClusterHotspots]("hotspots", answered_by=CONTROLLER)
+HOT_SAMPLES: Final = NodeCall[SamplesQuery, list[PartitionSample | None]]("hot-samples", lane="hot-samples")

@@ -1,0 +1,165 @@
+"""The load, the traffic and the disk of each node, and the age of the backup."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import dataclass
+from typing import Annotated, Final
+from uuid import UUID
+
+from msgspec import Struct, field
+
+from sprawl.base.contract.calls import NodeCall, NoQuery
+
+OVERDUE_FACTOR: Final = 2
+"""A backup is overdue at this multiple of `sprawl.tier.backup.age.ms`."""
+WhyUnknown = Annotated[str | None, "Reason why all figures of this node are null; otherwise null."]
+
+
+class ClientLoad(Struct, kw_only=True):
+    client_id: Annotated[str | None, "Null: all clients that were too many to count one by one."]
+    principal: str
+    host: Annotated[str, "Address of one of the client's connections."]
+    cost: Annotated[float, "Estimated part of the work that all producers give this node, 0 to 1."]
+    batches_per_second: float
+    bytes_per_second: float
+    batch_bytes: Annotated[float, "Mean size of a batch."]
+    batch_records: Annotated[float, "Mean number of records in a batch."]
+
+
+class ClientLoadRow(ClientLoad):
+    node: int
+
+
+class NodeLoad(Struct, kw_only=True):
+    """None: unknown. For latencies: there was no such request."""
+
+    busy: Annotated[float | None, "Part of the time in which the event loop did not wait for events, 0 to 1."] = None
+    cores: Annotated[float | None, "Part of a core that the event loop has used."] = None
+    batches_per_second: Annotated[float | None, "From producers, as are records and bytes."] = None
+    records_per_second: float | None = None
+    bytes_per_second: float | None = None
+    produce_p50_ms: Annotated[
+        float | None, "Median time from reading a Produce request to its response. An overloaded node reads late."
+    ] = None
+    produce_p99_ms: Annotated[float | None, "Its 99th percentile. Latencies are null without such requests."] = None
+    commit_p99_ms: Annotated[float | None, "The same for commits of offsets."] = None
+    loop_lag_ms: Annotated[float | None, "Longest delay of a timer, and so of a request before it is read."] = None
+    clients: Annotated[list[ClientLoad], "The ten costliest producers, in order."] = field(default_factory=list)
+    compiled: Annotated[bool | None, "False if the data path runs as plain Python, which takes more CPU time."] = False
+    wait_ms: Annotated[
+        float | None,
+        "Mean time until the node starts a Produce request, estimated for full sockets. Null without requests.",
+    ] = None
+    full: Annotated[
+        float | None,
+        "Traffic as a part of the most that the node serves within `within_ms`; overloaded from 1, and at most 2. "
+        "Null for nodes of version 0.3.0 or earlier, as are `wait_ms` and the next two.",
+    ] = None
+    highest_records_per_second: Annotated[
+        float | None, "Estimated rate from producers at which the node is full. Null with too little traffic to tell."
+    ] = None
+    within_ms: Annotated[int | None, "The setting `sprawl.capacity.latency.ms`."] = None
+    paced_producers: Annotated[
+        int | None, "Connections that the node makes gather their records. Null for nodes of version 0.4.0 or earlier."
+    ] = None
+    pause_ms: Annotated[float | None, "Mean pause that pacing asks of a producer with each response."] = None
+
+
+class LoadRow(NodeLoad):
+    node: int
+    unknown: WhyUnknown = None
+
+
+class TrafficQuery(Struct):
+    topic: str | None
+    times: list[int]
+
+
+class TrafficPoint(Struct):
+    time: Annotated[int, "End of the step, in milliseconds since 1970."]
+    bytes_in: Annotated[float | None, "Bytes from producers per second; null: unknown."] = None
+    bytes_out: Annotated[float | None, "Bytes to consumers per second; null: unknown."] = None
+    records_in: Annotated[float | None, "Records from producers per second; null: unknown."] = None
+
+
+class ClusterTraffic(Struct):
+    points: list[TrafficPoint]
+    missing: Annotated[list[int], "Nodes that are down or did not answer: their traffic may be missing."]
+
+
+class DiskFigures(Struct, kw_only=True):
+    unknown: WhyUnknown = None
+    path: Annotated[str | None, "The data directory."] = None
+    used_bytes: Annotated[int | None, "Of the whole disk, which other nodes and programs may share."] = None
+    log_bytes: Annotated[int | None, "The part of `used_bytes` that this node's partitions take."] = None
+    free_bytes: int | None = None
+    fills: Annotated[bool | None, "True if the disk is expected to get full. Null in the first ten minutes."] = None
+    days_until_full: Annotated[float | None, "By the recent rate and retention; null unless `fills` is true."] = None
+    sync_ms: Annotated[float | None, "Mean time of recent syncs, or the age of a sync that does not end."] = None
+
+
+class DiskRow(DiskFigures):
+    node: int
+    stepped_aside: Annotated[bool, "True while the node leaves its partitions to others, because its disk is slow."]
+
+
+@dataclass(frozen=True, slots=True)
+class NodeBackup:
+    age_seconds: float
+    """The highest known age of anything that the bucket lacks. The true age may be higher if `unknown` is set."""
+    oldest: str
+    """The partition that has this age, or the cluster's own state."""
+    unknown: str
+    """The reason why an age is unknown; empty if all are known."""
+    target_seconds: float | None
+    """None if the age has no limit."""
+    left_out: tuple[str, ...]
+    """Topics of users whose uploads are off or delayed. The age does not cover them."""
+    rehearsed_seconds: float | None = None
+    """Time since this node last read the bucket as a restore would, without a problem. None: it never has."""
+    problems: tuple[str, ...] = ()
+    trash_bytes: Mapping[UUID, int] | None = None
+    """By topic; None if unknown."""
+    cache_bytes: Mapping[UUID, int] | None = None
+
+    @property
+    def is_overdue(self) -> bool:
+        return self.target_seconds is not None and self.age_seconds > OVERDUE_FACTOR * self.target_seconds
+
+
+class ClusterBackup(Struct):
+    enabled: Annotated[bool, "False if the cluster has no cloud tier, and so no backup."]
+    age_seconds: Annotated[float | None, "Age of the oldest record that the bucket lacks; null: unknown."] = None
+    unknown: Annotated[str | None, "Reason why the age is null."] = None
+    oldest: Annotated[str | None, "The partition that has this record, or `metadata and offsets`."] = None
+    target_seconds: Annotated[float | None, "`sprawl.tier.backup.age.ms`; null: no limit."] = None
+    overdue: Annotated[bool, "True if the bucket lacks a record of more than twice that age."] = False
+    topics_without_backup: Annotated[tuple[str, ...], "They have no cloud tier, or uploads are off or delayed."] = ()
+    rehearsed_seconds: Annotated[float | None, "Time since a trial read of the backup last worked; null: not yet."] = (
+        None
+    )
+    problems: Annotated[tuple[str, ...], "Objects that are missing, damaged or about to expire."] = ()
+    trash_bytes: Annotated[Mapping[str, int] | None, "Deleted segments that still stay, by topic; null: unknown."] = (
+        None
+    )
+    cache_bytes: Annotated[Mapping[str, int] | None, "Read back from the bucket to disks; null: unknown."] = None
+
+
+AT_RISK_STEP: Final = "check the bucket; if objects are missing or expire, remove the lifecycle rule that deletes them"
+
+
+def rehearsal_text(seconds: float | None) -> str:
+    if seconds is None:
+        return "No trial read of the backup has passed since the nodes started"
+    return f"The last trial read of the backup that passed was {max(seconds / 60, 1):.0f} min ago"
+
+
+LOAD: Final = NodeCall[NoQuery, NodeLoad | None]("load")
+"""Returns None if nothing watches the node."""
+TRAFFIC: Final = NodeCall[TrafficQuery, list[tuple[float, float, float] | None]]("traffic")
+KEPT_TRAFFIC: Final = NodeCall[TrafficQuery, list[tuple[float, float, float] | None]]("kept-traffic")
+"""Returns bytes in, bytes out and records in per millisecond between each two times; None before the first sample."""
+DISK: Final = NodeCall[NoQuery, DiskFigures]("disk")
+BACKUP: Final = NodeCall[NoQuery, NodeBackup | None]("backup")
+"""Returns None without a cloud tier."""

@@ -1,0 +1,78 @@
+"""Calls that nodes send for their own work, without a user."""
+
+from __future__ import annotations
+
+from enum import IntEnum
+from typing import Final
+from uuid import UUID
+
+from msgspec import Struct
+
+from sprawl.base.contract.calls import CONTROLLER, NodeCall, NoQuery
+from sprawl.base.contract.topics import OneTopic
+
+HANDOVER_SECONDS: Final = 1.0
+"""Time for replicating all records of the old leader."""
+LEAVE_FILE: Final = "leave"
+"""`sprawl prepare-stop --leave` keeps this file in the data directory while it runs."""
+CHART_DEFAULTS_PAGE: Final = "/defaultsz"
+"""Tells a pod with an empty volume the Helm chart's `defaults` of this cluster."""
+
+
+class StopVerdict(IntEnum):
+    """The HTTP status of `/availablez`, `/stopz`, `/grantz` and `/leavez`."""
+
+    YES = 200
+    UNKNOWN = 409
+    """The node cannot tell, and waiting does not help."""
+    WAIT = 503
+
+
+class StopAnswer(Struct, frozen=True):
+    verdict: StopVerdict
+    reason: str
+
+
+class DepartingBroker(Struct):
+    broker: int
+
+
+class HandedPartitions(Struct):
+    partitions: list[tuple[UUID, int]]
+
+
+class WantedNodeIds(Struct):
+    count: int
+
+
+class PaddedProbe(Struct):
+    padding: str
+
+
+class UnreachableBrokers(Struct):
+    broker: int
+    unreachable: list[int]
+
+
+HANDOVER: Final = NodeCall[HandedPartitions, None]("hand-over", seconds=HANDOVER_SECONDS, lane="hand-over")
+"""Tells a leader to hand over its partitions."""
+RESERVE_NODE_IDS: Final = NodeCall[WantedNodeIds, int]("reserve-node-ids")
+"""Returns the first id for a joining machine."""
+PROBE: Final = NodeCall[PaddedProbe, PaddedProbe]("probe", seconds=2, lane="probe", needs_metadata=False)
+UNREACHABLE_BROKERS: Final = NodeCall[UnreachableBrokers, None](
+    "unreachable", answered_by=CONTROLLER, seconds=0.5, lane="unreachable"
+)
+DEPART: Final = NodeCall[DepartingBroker, None]("depart", answered_by=CONTROLLER, seconds=3, lane="depart")
+"""Drains the host of a broker, and has its brokers unregistered after their stop."""
+GRANT_STOP: Final = NodeCall[DepartingBroker, StopAnswer](
+    "grant-stop", answered_by=CONTROLLER, seconds=3, lane="depart"
+)
+"""Reserves the next stop for the host of a broker, or tells a reason to wait."""
+LOADING: Final = NodeCall[NoQuery, str]("loading", seconds=1, lane="loading")
+"""Names what clients need, and a node still loads after its start; empty if there is nothing."""
+RELAY: Final = NodeCall[NoQuery, None]("relay", needs_metadata=False)
+"""Turns its connection into a relay."""
+RELAY_WITH_WINDOWS: Final = NodeCall[NoQuery, None]("relay-with-windows", needs_metadata=False)
+"""The same, for a relay with flow control and receipts. Nodes of 0.4.0 lack it."""
+COMMIT_TABLE: Final = NodeCall[OneTopic, None]("tables", lane="tables")
+"""Asks the node that writes a topic's table for a commit."""

@@ -1,0 +1,131 @@
+"""Pauses of groups, and moves of their offsets while the members run."""
+
+from __future__ import annotations
+
+from datetime import UTC, datetime
+from typing import Annotated, Final
+from uuid import UUID
+
+from msgspec import Struct
+
+from sprawl.base.contract.calls import CONTROLLER, NodeCall
+from sprawl.base.contract.client_facts import LONGEST_NAME, ClientName
+from sprawl.base.contract.fields import INT32, INT64, OnlyPlan, Spec
+from sprawl.base.contract.groups import OneGroup, RebalanceMember
+
+LONGEST_PAUSE_SECONDS: Final = 365 * 86_400
+
+MoveId = Annotated[
+    str, "Names the pause of one live move. Such a pause neither replaces nor ends that of an operator.", Spec(0, 64)
+]
+
+
+class GroupPause(Struct, frozen=True):
+    """The names of its fields are stored."""
+
+    user: str
+    reason: str
+    since: Annotated[int, "Milliseconds since 1970."]
+    until: Annotated[int | None, "The group resumes by itself at this time; null: never."]
+
+    def __str__(self) -> str:
+        end = "a resume" if self.until is None else f"{datetime.fromtimestamp(self.until // 1000, UTC):%F %T} UTC"
+        return f"paused by {self.user} until {end}" + (self.reason and f" ({self.reason})")
+
+
+class PauseStatus(Struct):
+    group: str
+    pause: Annotated[GroupPause | None, "null: the group is not paused."]
+    members: int
+    holders: Annotated[list[RebalanceMember], "Members that have partitions. In a rebalance, those that hold it up."]
+    open_offsets: Annotated[int, "Partitions with an offset in an open transaction."]
+    uncommitted: Annotated[
+        dict[str, list[int]],
+        "Subscribed partitions without a committed offset, by the topics that the user may see. "
+        "After a pause, the group resumes there at the offset at which its member started.",
+    ] = {}
+
+    @property
+    def stands_still(self) -> bool:
+        return self.pause is not None and not self.holders and not self.open_offsets
+
+
+class PauseOptions(Struct, omit_defaults=True):
+    seconds: Annotated[Annotated[int, Spec(1, LONGEST_PAUSE_SECONDS)] | None, "Length; null: until a resume."] = None
+    reason: Annotated[str, Spec(0, 500)] = ""
+    move_id: MoveId = ""
+    plan: OnlyPlan = False
+
+
+class MovedOffset(Struct):
+    topic: Annotated[str, Spec(1, 249)]
+    partition: Annotated[int, Spec(0, INT32)]
+    offset: Annotated[Annotated[int, Spec(0, INT64)] | None, "null deletes the offset."]
+
+
+class MovedOffsets(Struct):
+    offsets: list[MovedOffset]
+
+
+class PauseQuery(OneGroup):
+    options: PauseOptions
+
+
+class ResumeQuery(OneGroup):
+    move_id: str
+
+
+class PausedMoveQuery(OneGroup):
+    offsets: list[MovedOffset]
+
+
+class StartOffset(Struct, frozen=True, array_like=True):
+    """Where a resumed group starts in a partition without a commit. The order of its fields is stored."""
+
+    topic_id: UUID
+    partition: int
+    offset: int | None
+    """None if the log end is unknown. The leader then looks up `timestamp_ms`."""
+    timestamp_ms: int
+
+
+class ResettingClient(Struct, frozen=True):
+    """Identifies a consumer in OffsetFetch and ListOffsets requests. The names of its fields are stored."""
+
+    id: str
+    host: str
+    principal: str
+
+    @classmethod
+    def of(cls, client_id: str, host: str, principal: str) -> ResettingClient:
+        name = ClientName.of(client_id, host)
+        return cls(name.id, name.host, principal[:LONGEST_NAME])
+
+
+class LatestLimit(Struct, frozen=True):
+    """The highest offsets that a member of a resumed group gets for `latest`. The names of its fields are stored."""
+
+    group: str
+    client: ResettingClient
+    starts: list[StartOffset]
+
+
+class LatestLimitChanges(Struct, frozen=True):
+    added: dict[UUID, LatestLimit] = {}
+    remaining: dict[UUID, list[StartOffset]] = {}
+    """The starts that existing limits keep. A limit without any is removed."""
+
+
+class MetadataOffset(Struct, frozen=True):
+    offset: int
+
+
+PAUSE_STATUS: Final = NodeCall[OneGroup, PauseStatus]("pause status")
+PAUSE_GROUP: Final = NodeCall[PauseQuery, PauseStatus]("pause group", lane="pauses")
+RESUME_GROUP: Final = NodeCall[ResumeQuery, PauseStatus]("resume group", lane="pauses")
+MOVE_PAUSED: Final = NodeCall[PausedMoveQuery, PauseStatus]("move paused group", lane="pauses")
+RELOAD_SHARES: Final = NodeCall[OneGroup, None]("reload share partitions")
+CHANGE_LATEST_LIMITS: Final = NodeCall[LatestLimitChanges, MetadataOffset](
+    "change latest limits", answered_by=CONTROLLER, seconds=5.0, lane="latest limits"
+)
+AWAIT_METADATA: Final = NodeCall[MetadataOffset, None]("await metadata", lane="await metadata")

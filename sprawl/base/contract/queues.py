@@ -1,0 +1,83 @@
+"""Queues over HTTP: received records of share groups, and their receipts."""
+
+from __future__ import annotations
+
+from typing import Annotated, Final
+from uuid import UUID
+
+from msgspec import Struct
+
+from sprawl.base.contract.calls import NodeCall
+from sprawl.base.contract.fields import Spec
+from sprawl.base.contract.records import MOST_RECORDS, FoundRecord, LeftOutRecord
+
+_Receipt = Annotated[str, "Acknowledges this delivery, on any node."]
+_DeliveryCount = Annotated[int, "1 for the first delivery."]
+_Receipts = Annotated[tuple[str, ...], "Receipts.", Spec(maximum=MOST_RECORDS)]
+
+
+class ReceiveRequest(Struct):
+    topics: Annotated[list[str], Spec(1, 100)]
+    max: Annotated[int, "Most records. Default: 10.", Spec(1, MOST_RECORDS)] = 10
+    wait_ms: Annotated[int, "Longest wait for the first record. Default: 0.", Spec(0, 30_000)] = 0
+
+
+class QueueRecord(FoundRecord, kw_only=True):
+    receipt: _Receipt
+    topic: str
+    delivery_count: _DeliveryCount
+
+
+class LeftOutQueueRecord(LeftOutRecord):
+    receipt: _Receipt
+    topic: str
+    delivery_count: _DeliveryCount
+
+
+class UnavailablePartition(Struct):
+    topic: str
+    partition: int
+    problem: str
+
+
+class QueueRecords(Struct):
+    records: list[QueueRecord]
+    left_out: Annotated[list[LeftOutQueueRecord], "Locked records that cannot be read here. Reject or release them."]
+    lock_ms: Annotated[int, "Time in which the records must be acknowledged or renewed."]
+    unavailable: Annotated[list[UnavailablePartition], "Partitions that could not be read now."]
+
+
+class ReceiptLists(Struct):
+    accept: _Receipts = ()
+    release: _Receipts = ()
+    reject: _Receipts = ()
+    renew: _Receipts = ()
+
+
+class AcknowledgedCount(Struct):
+    acknowledged: Annotated[int, "Number of receipts."]
+
+
+class ReceivedRecords(Struct):
+    """Records of one partition that one member has."""
+
+    topic_id: UUID
+    partition: int
+    member_id: str
+    types: list[tuple[int, int]]
+    """Offsets in their order, each with Kafka's number for its acknowledgement."""
+
+
+class ReceiptsQuery(Struct):
+    group: str
+    parts: list[ReceivedRecords]
+
+
+class RecordRefusal(Struct):
+    offset: int
+    code: int
+    message: str
+
+
+ReceiptsCall = NodeCall[ReceiptsQuery, list[list[RecordRefusal]]]
+ACKNOWLEDGE_RECEIPTS: Final = ReceiptsCall("acknowledge-receipts")

@@ -1,0 +1,59 @@
+"""Quotas of clients, and their use."""
+
+from __future__ import annotations
+
+from typing import Annotated, Final
+
+from msgspec import UNSET, Struct
+
+from sprawl.base.contract.calls import NodeCall, NoQuery
+from sprawl.base.contract.fields import Omittable, Spec
+
+_Limit = Annotated[float | None, "Per second; null: no limit of this kind."]
+_Entity = Annotated[Omittable[str], "`*` stands for all others."]
+
+
+class ListedQuota(Struct):
+    name: Annotated[str, "The clients it is for, such as `user=alice,client-id=app`."]
+    producer_byte_rate: _Limit
+    consumer_byte_rate: _Limit
+    request_percentage: _Limit
+    controller_mutation_rate: _Limit
+    connection_creation_rate: _Limit
+
+
+class ChangedLimits(Struct):
+    producer_byte_rate: Omittable[_Limit] = UNSET
+    consumer_byte_rate: Omittable[_Limit] = UNSET
+    request_percentage: Omittable[_Limit] = UNSET
+    controller_mutation_rate: Omittable[_Limit] = UNSET
+    connection_creation_rate: Omittable[_Limit] = UNSET
+
+
+QUOTA_LIMITS: Final = ChangedLimits.__struct_fields__
+"""Kafka's names of the limits."""
+
+
+class LimitedClients(Struct, rename="kebab"):
+    user: _Entity = UNSET
+    client_id: _Entity = UNSET
+    ip: _Entity = UNSET
+
+
+class QuotaAlteration(Struct):
+    entity: LimitedClients
+    limits: ChangedLimits
+
+
+class NodeQuotaUse(Struct):
+    node: Annotated[int, "Node that the client is connected to. Each node counts by itself."]
+    quota: Annotated[str, Spec(choices=QUOTA_LIMITS)]
+    user: Annotated[str | None, "Null: clients of all users."]
+    client_id: Annotated[str | None, "Null: all clients of the user."]
+    limit: Annotated[float, "Per second."]
+    used: Annotated[float, "Per second, over the last windows."]
+    throttle_seconds: Annotated[float, "Time that the client had to wait since the start."]
+    throttled_for: Annotated[float, "Seconds since it got over the quota; 0: it is within."]
+
+
+QUOTA_USE: Final = NodeCall[NoQuery, list[NodeQuotaUse]]("quota-use")

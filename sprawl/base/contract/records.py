@@ -1,0 +1,184 @@
+"""Records as the HTTP API produces, reads and finds them."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from enum import StrEnum
+from typing import Annotated, Final, Literal
+
+from msgspec import UNSET, Struct
+
+from sprawl.base.contract.fields import INT32, INT64, LongText, Omittable, RecordText, Spec
+from sprawl.base.contract.stored_keys import StoragePlace
+
+MOST_RECORDS: Final = 1000
+MOST_MATCHES: Final = 500
+MOST_SEARCHED_PARTITIONS: Final = 100
+
+
+class Base64Bytes(Struct):
+    base64: RecordText
+
+
+class PlainJson(Struct):
+    json: object
+
+
+class JsonBySchema(Struct):
+    schema: Annotated[str, "Id, GUID or subject; a Protobuf message may follow `#`.", Spec(1)]
+    text: Annotated[RecordText, "JSON."]
+
+
+ShownBytes = Annotated[RecordText | Base64Bytes | None, "UTF-8 as a string, other bytes in base64."]
+NewContent = Annotated[
+    RecordText | Base64Bytes | PlainJson | JsonBySchema | None,
+    "UTF-8 as a string, bytes in base64, JSON, or JSON as text that a schema of the registry encodes.",
+]
+
+
+class ShownHeader(Struct):
+    name: RecordText
+    value: ShownBytes
+
+
+class PostedRecord(Struct):
+    value: NewContent
+    key: NewContent = None
+    headers: tuple[ShownHeader, ...] = ()
+    partition: Annotated[Omittable[int], "Default: by the hash of the key, or any without one.", Spec(0, INT32)] = UNSET
+    timestamp: Annotated[Omittable[int], "Milliseconds since the epoch; default: now.", Spec(0, INT64)] = UNSET
+
+
+class PostedRecords(Struct):
+    records: Annotated[list[PostedRecord], Spec(1, MOST_RECORDS)]
+    validate_only: Annotated[bool, "Only check the records, append none."] = False
+
+
+class RecordPosition(Struct):
+    partition: int
+    offset: int
+
+
+class ProducedRange(Struct):
+    """A row of `topic produce`."""
+
+    topic: str
+    partition: int
+    first: int
+    last: int = -1
+    records: int = 0
+
+
+class ShownRecord(Struct):
+    offset: int
+    timestamp: Annotated[int, "Milliseconds since the epoch; -1: none."]
+    key: ShownBytes
+    value: ShownBytes
+    headers: list[ShownHeader]
+
+
+class RecordPage(Struct):
+    records: list[ShownRecord]
+    next_offset: Annotated[int, "Offset for the next request."]
+    end_offset: Annotated[int, "End of the committed records."]
+
+
+class DecodedPart(Struct):
+    json: Annotated[Omittable[str], "The content as JSON text, so that long numbers keep all digits."] = UNSET
+    schema: Annotated[Omittable[str], "Id of the schema, and the name of the message behind `#`."] = UNSET
+    problem: Annotated[Omittable[str], "Reason why the content could not be decoded."] = UNSET
+
+
+class DecodedParts(Struct):
+    key: Omittable[DecodedPart] = UNSET
+    value: Omittable[DecodedPart] = UNSET
+
+
+class FoundRecord(ShownRecord):
+    partition: int
+    decoded: Annotated[Omittable[DecodedParts], "Key and value that name a schema of the node's registry."] = UNSET
+    masked: Annotated[Omittable[bool], "True: fields are hidden, so do not produce the record again."] = UNSET
+
+
+class LeftOutCause(StrEnum):
+    TOO_LARGE = "too_large"
+    DAMAGED = "damaged"
+    """A producer has written a batch that no consumer can read. Brokers do not look into all batches."""
+    UNDECODED = "undecoded"
+    """A condition needs the fields of the record, which cannot be decoded now."""
+
+
+class LeftOutRecord(RecordPosition):
+    cause: LeftOutCause
+    problem: str
+
+
+class SearchOrder(StrEnum):
+    NEWEST = "newest"
+    OLDEST = "oldest"
+
+
+class SearchPosition(Struct):
+    partition: Annotated[int, Spec(0, INT32)]
+    offset: Annotated[int, Spec(0)]
+    time: Annotated[Omittable[int], "Timestamp of the record before this position. Keeps the order of time."] = UNSET
+
+
+class SearchRequest(Struct):
+    order: Annotated[SearchOrder, "`newest`: from the end back. `oldest`: onwards."] = SearchOrder.NEWEST
+    partitions: Annotated[tuple[Annotated[int, Spec(0, INT32)], ...], Spec(1, MOST_SEARCHED_PARTITIONS)] = ()
+    positions: Annotated[
+        tuple[SearchPosition, ...],
+        "`newest` goes on before these, `oldest` at them.",
+        Spec(1, MOST_SEARCHED_PARTITIONS),
+    ] = ()
+    since: Annotated[Omittable[int], "Leaves out older records: milliseconds since 1970.", Spec(0, INT64)] = UNSET
+    contains: Annotated[str, "Text in key, value or a header. Ignores case and JSON escapes.", Spec(maximum=1000)] = ""
+    filter: Annotated[LongText, 'Conditions for fields, such as `value.customer == "ada" && value.total > 100`.'] = ""
+    limit: Annotated[int, "Number of records. Default: 50.", Spec(1, MOST_MATCHES)] = 50
+
+
+class FoundRecords(Struct, kw_only=True):
+    records: Sequence[FoundRecord] = ()
+    left_out: Annotated[Sequence[LeftOutRecord], "Records that cannot be read or searched, and may be matches."] = ()
+    held_back: Annotated[list[int], "Partitions with records behind an open transaction, which are not searched."]
+    unavailable: Annotated[list[int], "Partitions whose leaders do not answer now. They may have matches, too."]
+
+
+class SearchResult(FoundRecords, kw_only=True):
+    positions: Annotated[list[SearchPosition], "`positions` of the next search, also for unavailable partitions."]
+    ends: Annotated[list[SearchPosition], "`positions` of a search that follows new records (`oldest`)."]
+    scanned: Annotated[int, "Number of records that were searched."]
+    left: Annotated[int, "Number of offsets that are left to search, without those of unavailable partitions."]
+    finished: Annotated[bool, "True if no records are left in this order, and no partition is unavailable."]
+
+
+class RecordsOfKey(FoundRecords, kw_only=True):
+    more: Annotated[bool, "True if the key's history has older records."]
+    searched: Annotated[list[int], "Partitions that were searched."]
+    unfinished: Annotated[list[int], "Partitions whose older records were not searched in 20 seconds and the quota."]
+    schema_problem: Annotated[str | None, "Reason why keys with a schema could not be compared."]
+
+
+class KeyCopy(Struct):
+    place: Literal["partition", StoragePlace]
+    partition: int | None = None
+    records: Annotated[int | None, "Records of the key with a value; null: not searched."] = None
+    latest: Annotated[int | None, "Timestamp of the key's last record there."] = None
+    tombstone: Annotated[Literal["missing", "written", "present"] | None, "The key's tombstone in this partition."] = (
+        None
+    )
+    gone_by: Annotated[int | None, "Time by which the values are gone, once the tombstones exist; null: no limit."] = (
+        None
+    )
+    node: Annotated[int | None, "The node of a disk."] = None
+    file: Annotated[str | None, "One of the files or objects with a value."] = None
+
+
+class KeyErasure(Struct):
+    """Times are milliseconds since 1970."""
+
+    copies: list[KeyCopy]
+    readable: Annotated[bool | None, "True if a reader, a file or an object has a value; null: unknown, see `gaps`."]
+    gaps: Annotated[list[str], "Reasons why the search may have missed records."]
+    notes: list[str]

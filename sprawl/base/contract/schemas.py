@@ -1,0 +1,60 @@
+"""Schemas of records, and requests to the schema registry."""
+
+from __future__ import annotations
+
+from enum import StrEnum
+from typing import Annotated, Final
+
+from msgspec import Struct
+
+from sprawl.base.contract.calls import NodeCall
+from sprawl.base.contract.fields import Spec
+
+
+class FieldKind(StrEnum):
+    TEXT = "text"
+    NUMBER = "number"
+    BOOLEAN = "boolean"
+    CHOICE = "choice"
+    JSON = "json"
+
+
+class SchemaField(Struct, frozen=True):
+    name: str
+    kind: Annotated[FieldKind, "`json`: lists, other records, and values of several types."]
+    optional: Annotated[bool, "The field may be null or missing."] = False
+    choices: tuple[str, ...] = ()
+    note: Annotated[str, "Description in the schema."] = ""
+    start: Annotated[str | None, "JSON with which a form begins. Null: the field may be missing."] = None
+    fields: Annotated[tuple[SchemaField, ...], "Fields of another record. They look like this one."] = ()
+
+
+class SchemaMessage(Struct):
+    name: str
+    fields: tuple[SchemaField, ...]
+
+
+class TopicSchema(Struct):
+    part: Annotated[str, Spec(choices=("key", "value"))]
+    subject: str
+    schema: Annotated[str, "Id in the registry."]
+    format: Annotated[str, Spec(choices=("AVRO", "JSON", "PROTOBUF"))]
+    fields: Annotated[tuple[SchemaField, ...], "Fields of the first level; none if the schema is no record."]
+    messages: Annotated[list[SchemaMessage], "Messages of a Protobuf schema. `fields` are of the first."]
+
+
+class RestRequest(Struct, frozen=True):
+    method: str
+    path: str
+    """Still percent-encoded."""
+    query: str = ""
+    body: str = ""
+
+
+class RestResponse(Struct):
+    status: int
+    body: str
+
+
+ASK_REGISTRY: Final = NodeCall[RestRequest, RestResponse]("schemas", seconds=30, lane="schemas")
+"""Asks the leader of `_schemas`. Comparing large schemas takes seconds."""

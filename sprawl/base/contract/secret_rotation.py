@@ -1,0 +1,30 @@
+"""The state of a change of the cluster's secret. Secrets appear only as fingerprints."""
+
+from __future__ import annotations
+
+from typing import Annotated, Final
+
+from msgspec import Struct
+
+from sprawl.base.contract.calls import NodeCall, NoQuery
+
+
+class NodeSecrets(Struct):
+    node: int
+    file: Annotated[str, "Path of the node's file."]
+    in_file: Annotated[list[str], "Fingerprints of the secrets in that file, the newest last."]
+    accepted: Annotated[list[str], "These, and removed secrets that the cluster still needs."]
+    signing: Annotated[str, "The secret with which the node proves, signs and encrypts."]
+    sealing_links: Annotated[list[str], "The secrets that passwords of links are encrypted with."]
+    problem: Annotated[str, "Reason why the node cannot use its file at present; empty if it can."] = ""
+
+
+class SecretRotation(Struct):
+    nodes: list[NodeSecrets]
+    silent: Annotated[list[int], "Registered nodes that are down, do not answer, or are older than 0.6.0."]
+    is_recent: Annotated[bool, "True if the cluster had several secrets within the last day."]
+
+
+NODE_SECRETS: Final = NodeCall[NoQuery, NodeSecrets]("node-secrets", lane="secrets", needs_metadata=False)
+SESSION_VOUCHERS: Final = NodeCall[NoQuery, list[str]]("session-vouchers", lane="secrets", needs_metadata=False)
+"""Proves the signing secret for each connection with the node that asks."""

@@ -1,0 +1,63 @@
+"""The search for a key in the files and objects of a topic."""
+
+from __future__ import annotations
+
+from enum import StrEnum
+from typing import Annotated, Final, Literal
+from uuid import UUID
+
+from msgspec import Struct
+
+from sprawl.base.contract.calls import NodeCall
+
+LONGEST_SEARCH_SECONDS: Final = 3600
+MAX_SEARCHED_KEYS: Final = 1000
+"""Encodings of the key in one search, including the typed one."""
+StoragePlace = Literal["disk", "journal", "tier", "trash", "second region", "table"]
+
+
+class StoredValues(Struct):
+    """The records with a value and the same bytes as key, in one place."""
+
+    place: StoragePlace
+    partition: int
+    node: Annotated[int | None, "The node of a disk."]
+    key: Annotated[str, "In base64."]
+    schema_header: Annotated[str | None, "The header that names the key's schema, in base64."]
+    file: Annotated[str, "One of the files or objects."]
+    records: int = 0
+
+
+class KeyInFiles(Struct):
+    values: list[StoredValues]
+    unsearched: Annotated[list[str], "Places that may have further values, each with the reason."]
+
+
+class StoredKeyQuery(Struct):
+    topic: str
+    key: bytes
+    """As it was typed."""
+    forms: list[bytes]
+    """Other bytes of the same key. The caller may know a registry that the nodes do not."""
+    seconds: float
+    only_table: bool = False
+
+
+class KeySearchStep(StrEnum):
+    JOURNAL = "journal"
+    DISK = "disk"
+    BUCKETS = "buckets"
+    TABLE = "table"
+    BUFFERS = "write-ahead log and cache"
+
+
+class KeySearchOrder(Struct):
+    query: StoredKeyQuery
+    topic_id: UUID
+    step: KeySearchStep
+    partitions: list[int]
+
+
+SEARCH_KEY: Final = NodeCall[KeySearchOrder, KeyInFiles](
+    "search-key", seconds=2 * LONGEST_SEARCH_SECONDS, cancellable=True
+)

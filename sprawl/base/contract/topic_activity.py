@@ -1,0 +1,76 @@
+"""The size and traffic of topics, and the clients that write to them."""
+
+from __future__ import annotations
+
+from typing import Annotated, Final
+
+from msgspec import Struct
+
+from sprawl.base.contract.calls import NodeCall
+from sprawl.base.contract.topics import OneTopic
+
+
+class ActivityQuery(Struct):
+    topics: list[str] | None = None
+    """None: all topics."""
+
+
+class TopicSums(Struct, array_like=True):
+    name: str
+    bytes: int = 0
+    records: int = 0
+    newest: int = -1
+    """Time of the newest record, if there are records."""
+    bytes_in: float = 0.0
+    records_in: float = 0.0
+
+
+class TierSums(Struct, array_like=True):
+    memory: int = 0
+    bucket: int = 0
+
+
+class NodeActivity(Struct):
+    topics: list[TopicSums]
+    """Sums over the partitions that the node leads."""
+    groups: dict[str, list[str]]
+    """Topics of the groups that the node coordinates."""
+    tiers: dict[str, TierSums] | None = None
+    """Bytes of the same partitions, by topic. None from nodes before 0.5.0."""
+
+
+class RecentWriter(Struct):
+    client_id: str
+    principal: str
+    host: str
+    latest: Annotated[int, "Time of a recent record, in milliseconds since 1970."]
+
+
+class TopicClients(Struct):
+    groups: list[str]
+    writers: list[RecentWriter]
+
+
+class SchemaRefusal(Struct, frozen=True):
+    client_id: str
+    principal: str
+    host: str
+    subject: Annotated[str, "Subject that the topic expects."]
+    reason: Annotated[str, "Fault of the first wrong record of a batch. Only readers without a mask get its place."]
+    records: Annotated[int, "Wrong records in all such batches."]
+    latest: Annotated[int, "Milliseconds since 1970."]
+    summary: Annotated[str | None, "`reason` without any content of the record; null from a node before 0.5.0."] = None
+
+
+class NodeSchemaRefusal(SchemaRefusal, frozen=True, kw_only=True):
+    node: Annotated[int, "Node that has refused the records."]
+
+
+class TopicRefusals(Struct):
+    validates: Annotated[bool, "True if the topic, or the target of this delay topic, validates schemas."]
+    refusals: Annotated[list[NodeSchemaRefusal], "The latest first. Each node keeps 20 for a topic, until it stops."]
+
+
+TOPIC_ACTIVITY: Final = NodeCall[ActivityQuery, NodeActivity]("topic-activity")
+TOPIC_WRITERS: Final = NodeCall[OneTopic, list[RecentWriter]]("topic-writers")
+SCHEMA_REFUSALS: Final = NodeCall[OneTopic, list[NodeSchemaRefusal]]("schema-refusals")

@@ -1,0 +1,260 @@
+"""Topics, their partitions and segments, and plans to delete their records."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from enum import StrEnum
+from typing import Annotated, Final, Literal
+from uuid import UUID
+
+from msgspec import UNSET, Struct, field
+
+from sprawl.base.contract.calls import CONTROLLER, NodeCall
+from sprawl.base.contract.fields import INT16, INT32, Omittable, OnlyPlan, Spec
+
+TopicId = Annotated[UUID, "Topic id, a UUID."]
+TopicMark = Literal["compacted", "protected", "validated", "delayed", "diskless", "tiered", "table", "mirror"]
+TopicSelection = Literal["all", "own", "unhealthy"]
+_Internal = Annotated[bool, "True for topics that the cluster creates for itself, `_schemas` too."]
+_Replicas = Annotated[int, "Number of replicas of the first partition."]
+_ReplicationFactor = Annotated[int, "The same as `replicas`.", Spec(deprecated=True)]
+_Leaderless = Annotated[int, "Partitions without a leader."]
+_UnderReplicated = Annotated[int, "Partitions with replicas out of sync."]
+_Marks = Annotated[list[TopicMark], "Kinds of the topic. Missing if the caller may not see its settings."]
+_RetentionMs = Annotated[int, "Age at which records are deleted; -1: never. Missing like `marks`."]
+_RetentionBytes = Annotated[int, "Size of a partition at which records are deleted; -1: never. Missing like `marks`."]
+
+
+class TopicFacts(Struct, kw_only=True):
+    """The fields that `topic describe` and `GET /v1/topics/{topic}` share. `describe_topic` fills them."""
+
+    name: str
+    id: TopicId
+    settings: Annotated[Omittable[dict[str, str | None]], "The topic's own settings. Missing like `marks`."] = UNSET
+    home: Annotated[Omittable[str], "For a topic of a link: the cluster that assigns the offsets."] = UNSET
+
+
+class TopicDescription(TopicFacts, kw_only=True):
+    """The output of `topic describe`."""
+
+    table: Omittable[TableSummary] = UNSET
+    store: Omittable[StoreUse] = UNSET
+    partitions: list[DescribedPartition]
+
+
+class TopicDetails(TopicFacts, kw_only=True):
+    """The answer of `GET /v1/topics/{topic}`."""
+
+    internal: _Internal
+    partitions: int
+    replicas: _Replicas
+    replication_factor: _ReplicationFactor
+    leaderless_partitions: _Leaderless
+    under_replicated_partitions: _UnderReplicated
+    marks: Omittable[_Marks] = UNSET
+    retention_ms: Omittable[_RetentionMs] = UNSET
+    retention_bytes: Omittable[_RetentionBytes] = UNSET
+    delivers_to: Annotated[Omittable[str], "Target of a delay topic."] = UNSET
+
+
+class DescribedPartition(Struct, kw_only=True):
+    """A row of `topic describe`. Offsets are None if the leader does not answer."""
+
+    id: int
+    leader: int
+    epoch: int
+    replicas: tuple[int, ...]
+    in_sync: tuple[int, ...]
+    start: int | None
+    in_segments_to: Omittable[int] = UNSET
+    in_journal: Omittable[int | None] = UNSET
+    end: int | None
+
+
+class PartitionDetails(Struct):
+    """A `DescribedPartition` by the names of the HTTP API."""
+
+    id: Annotated[int, "Partition number."]
+    leader: Annotated[int, "Node id; -1: no leader."]
+    leader_epoch: int
+    replicas: tuple[int, ...]
+    in_sync: tuple[int, ...]
+    oldest_offset: Annotated[Omittable[int], "Offset of the oldest record; missing if the leader is silent."] = UNSET
+    next_offset: Annotated[Omittable[int], "Offset of the next committed record; missing likewise."] = UNSET
+    in_segments_to: Annotated[Omittable[int], "Of a diskless topic: records from here on are in the journal."] = UNSET
+
+
+class TopicOutline(Struct):
+    name: str
+    id: TopicId
+    partitions: int
+    replicas: _Replicas
+
+
+class ListedTopic(TopicOutline):
+    internal: _Internal
+
+
+class TopicSummary(ListedTopic):
+    replication_factor: _ReplicationFactor
+    leaderless_partitions: Omittable[_Leaderless] = UNSET
+    under_replicated_partitions: Omittable[_UnderReplicated] = UNSET
+
+
+class ActiveTopic(TopicSummary, kw_only=True):
+    leaderless_partitions: _Leaderless
+    under_replicated_partitions: _UnderReplicated
+    marks: Omittable[_Marks] = UNSET
+    retention_ms: Omittable[_RetentionMs] = UNSET
+    retention_bytes: Omittable[_RetentionBytes] = UNSET
+    bytes: Annotated[int | None, "Size on the leaders' disks. With the next four, null without all leaders."] = None
+    records: Annotated[int | None, "Offsets between the oldest record and the end, over all partitions."] = None
+    newest: Annotated[int | None, "Time of the newest record, in milliseconds since 1970; null: no records."] = None
+    bytes_in: Annotated[float | None, "Bytes from producers per second, in the last minute."] = None
+    records_in: Annotated[float | None, "Records from producers per second, in the last minute."] = None
+    memory_bytes: Annotated[int | None, "Newest records in the leaders' memory; null: a leader does not tell."] = None
+    bucket_bytes: Annotated[int | None, "Segments in the object store; null likewise."] = None
+    groups: Annotated[list[str], "Groups that have committed offsets of the topic."]
+
+
+class TopicTiers(Struct):
+    """A row of `tier usage`. A record may be in several tiers. None: a leader does not tell."""
+
+    name: str
+    memory_bytes: int | None
+    disk_bytes: int | None
+    bucket_bytes: int | None
+    trash_bytes: int | None = None
+    cache_bytes: int | None = None
+    """Bytes that reads have brought back from the bucket to the disks of all nodes."""
+
+
+class NewTopic(Struct):
+    name: Annotated[str, Spec(1, 249)]
+    partitions: Annotated[int, "Default: the cluster's setting.", Spec(1, INT32)] = -1
+    replicas: Annotated[int, "Default: the cluster's setting.", Spec(1, INT16)] = -1
+    settings: Annotated[Mapping[str, str | None], "Topic settings by Kafka's names."] = field(
+        default={}, name="configs"
+    )
+
+
+class TopicCreation(NewTopic):
+    replication_factor: Annotated[_ReplicationFactor, Spec(1, INT16, deprecated=True)] = -1
+    validate_only: Annotated[bool, "Only check the request, create nothing."] = False
+
+
+class PartitionCount(Struct):
+    count: Annotated[int, "New total number of partitions.", Spec(1, INT32)]
+
+
+class NamedTopic(Struct):
+    name: str
+
+
+class PlannedDeletion(NamedTopic):
+    partitions: int
+    records: int
+    without_leader: Omittable[int] = UNSET
+    """Partitions whose records are not counted."""
+
+
+class DeclaredChange(Struct):
+    """A difference between a cluster and the files of `sprawl-admin apply`."""
+
+    name: str
+    kind: str
+    action: Literal["create", "alter", "delete", "keep"]
+    setting: str | None = None
+    present: str | None = None
+    wanted: str | None = None
+    note: str | None = None
+
+
+class PlannedPurge(NamedTopic):
+    id: UUID | None
+    partitions: int
+    state: Literal["live", "deleted"]
+
+
+class TrimmedPartition(Struct):
+    """A partition without a leader has None, and keeps its records."""
+
+    id: int
+    begins_at: int | None = None
+    deleted: int | None = None
+    kept: int | None = None
+
+
+class StoreUse(Struct):
+    unstored_bytes: Annotated[int, "New records of diskless topics that wait for the object store."]
+    waiting_ms: Annotated[int, "Time for which the oldest of them has waited."]
+    journal_objects: Annotated[int, "Objects with records that are not in segments yet."]
+    writes_per_month: Annotated[int, "Puts, copies and lists in 30 days, at the average rate since the node's start."]
+    reads_per_month: Annotated[int, "Gets in 30 days, at the same rate."]
+
+
+class RestField(Struct):
+    field: Annotated[str, "Path of the field."]
+    values: int
+
+
+class TableOfTopic(Struct):
+    mode: Annotated[str, "`sprawl.table.mode` of the topic; `off`: it has no table."]
+    location: Annotated[str | None, "Directory or bucket with the table; null until a node has written it."] = None
+    rows: int | None = None
+    files: int | None = None
+    query: Annotated[str | None, "For DuckDB: the newest rows."] = None
+    rest: Annotated[list[RestField] | None, "The 100 fields with most values that fit only the column `rest`."] = None
+
+
+class TableSummary(Struct):
+    location: str | None
+    rows: int | None
+    files: int | None
+    rest: dict[str, int]
+
+
+class Tier(StrEnum):
+    DISK = "disk"
+    CLOUD = "cloud"
+    BOTH = "both"
+
+
+class LocatedSegment(Struct):
+    id: Annotated[int, "Base offset."]
+    end_offset: Annotated[int, "Offset after the last record."]
+    bytes: int
+    newest: Annotated[int | None, "Time of the newest record, in milliseconds since 1970; null: no records."]
+    tier: Annotated[Tier, "Location of the segment."]
+    active: Annotated[bool, "True for the segment that receives new records."]
+
+
+class OneTopic(Struct):
+    topic: str
+
+
+class SegmentsQuery(OneTopic):
+    partition: int
+
+
+SEGMENTS: Final = NodeCall[SegmentsQuery, list[LocatedSegment]]("segments")
+
+
+WANTED_REPLICAS: Final = 3
+"""The replicas of a topic that names no number, once there are so many machines."""
+
+
+class GrowthOrder(Struct, omit_defaults=True):
+    topics: Annotated[list[str], "Default: all but internal and diskless topics."] = field(default_factory=list)
+    replicas: Annotated[int, "Wanted number of replicas.", Spec(2, INT16)] = WANTED_REPLICAS
+    plan: OnlyPlan = False
+
+
+class GrowingTopic(Struct):
+    name: str
+    partitions: int
+    replicas: Annotated[int, "Present number of replicas."]
+    wanted: Annotated[int, "Number of replicas once there are so many machines."]
+
+
+GROW_TOPICS: Final = NodeCall[GrowthOrder, list[GrowingTopic]]("grow-topics", answered_by=CONTROLLER)

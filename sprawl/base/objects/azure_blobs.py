@@ -1,0 +1,251 @@
+"""The backend for Azure Blob Storage: makes one attempt at one request, with Microsoft's library.
+
+Implements `Backend`. Each put has an MD5, so that Azure refuses bytes that were damaged on the way. The CRC-32C is in
+the blob's metadata. A large object is a list of blocks, whose commit has the condition. Azure lists no uncommitted
+blocks, and drops them after a week.
+"""
+
+from __future__ import annotations
+
+import os
+from collections.abc import AsyncIterator, Iterator, Sequence
+from contextlib import AsyncExitStack, asynccontextmanager, contextmanager, suppress
+from typing import Any, Final
+
+import aiohttp
+from azure.core import MatchConditions
+from azure.core.exceptions import AzureError, ClientAuthenticationError, HttpResponseError
+from azure.identity.aio import DefaultAzureCredential
+from azure.storage.blob import BlobBlock
+from azure.storage.blob.aio import ContainerClient
+
+from sprawl.base.objects.contract import ALWAYS, Condition, ListedObject, ObjectInfo, Page, Upload, UploadedPart
+from sprawl.base.objects.errors import (
+    AccessDenied,
+    NoSuchBucket,
+    NotFound,
+    PreconditionFailed,
+    StoreError,
+    StoreUnavailable,
+    Unsupported,
+    WrongCredentials,
+)
+from sprawl.base.objects.urls import BucketAt, azure_account
+from sprawl.base.runtime import Buffer, Runtime
+
+_MARK: Final = "sprawl_mark"
+_CHECKSUM: Final = "sprawl_crc32c"
+_CONTINUED: Final = "?"
+"""Begins and divides the token of the next page: the key behind which the list begins, and Azure's marker."""
+_ONE_REQUEST: Final = 1 << 32
+_OPTIONS: Final[dict[str, Any]] = {
+    "retry_total": 0,
+    "connection_timeout": 5,
+    "read_timeout": 300,  # `ObjectStore` has shorter timeouts of its own
+    "max_single_put_size": _ONE_REQUEST,
+    "max_single_get_size": _ONE_REQUEST,
+}
+_CREDENTIALS: Final = (
+    "Set AZURE_STORAGE_CONNECTION_STRING; or AZURE_STORAGE_ACCOUNT with AZURE_STORAGE_KEY, AZURE_STORAGE_SAS_TOKEN, a "
+    "managed identity or `az login`"
+)
+
+
+class AzureBlobs:
+    def __init__(self, location: BucketAt, runtime: Runtime) -> None:
+        self.url = location.url
+        self.parts_at_once = location.parts_at_once
+        self._location = location
+        self._prefix = location.prefix
+        self._clock = runtime.clock
+        self._container: Any = None
+        self._open = AsyncExitStack()
+
+    async def put(self, key: str, data: Buffer, crc32c: int, condition: Condition, mark: str) -> ObjectInfo:
+        async with self._asking(key, condition) as blob:
+            answer = await blob.upload_blob(
+                bytes(data),
+                overwrite=True,
+                validate_content=True,
+                metadata=_metadata(mark, crc32c),
+                **_headers(condition),
+            )
+        return ObjectInfo(key, len(data), answer["etag"], self._clock.wall_ms(), crc32c, mark)
+
+    async def get(self, key: str, start: int, size: int | None, etag: str | None) -> tuple[bytes, ObjectInfo]:
+        """The info of a range ends with the range."""
+        is_whole = not start and size is None
+        try:
+            async with self._asking(key) as blob:
+                download = await blob.download_blob(None if is_whole else start, size, decompress=False)
+                data: bytes = await download.readall()
+            info = _info(key, download.properties)
+            info = info if is_whole else ObjectInfo(key, start + download.size, info.etag, info.modified_ms)
+        except _BehindTheEnd:
+            data, info = b"", await self.head(key)
+        if etag is not None and info.etag != etag:
+            raise PreconditionFailed(f"{key} in {self.url} has changed", "Retry with its present version")
+        return data, info
+
+    async def head(self, key: str) -> ObjectInfo:
+        async with self._asking(key) as blob:
+            return _info(key, await blob.get_blob_properties())
+
+    async def list(self, prefix: str, after: str | None, limit: int) -> Page:
+        """A list begins at a marker of Azure, or at the prefix. So pages before the key `after` are dropped."""
+        behind, marker = after or "", None
+        if behind.startswith(_CONTINUED):
+            _, behind, marker = behind.split(_CONTINUED, 2)
+        listed: list[ListedObject] = []
+        with self._translated(prefix or "*"):
+            blobs = self._connected().list_blobs(self._prefix + prefix or None, ["metadata"], results_per_page=limit)
+            pages = blobs.by_page(marker)
+            async for page in pages:
+                listed = [
+                    ListedObject(blob.name.removeprefix(self._prefix), blob.size, _time_ms(blob))
+                    async for blob in page
+                    if "hdi_isfolder" not in (blob.metadata or {})  # a directory of a hierarchical namespace
+                ]
+                if listed := [entry for entry in listed if entry.key > behind]:
+                    break
+        marker = pages.continuation_token
+        return Page(tuple(listed), _CONTINUED.join(["", behind, marker]) if marker else None)
+
+    async def delete(self, key: str) -> None:
+        with suppress(NotFound):
+            async with self._asking(key) as blob:
+                await blob.delete_blob(delete_snapshots="include")
+
+    async def delete_many(self, keys: Sequence[str]) -> None:
+        raise Unsupported(f"{self.url} gets one request for each deletion")
+
+    async def begin_upload(self, key: str, mark: str, condition: Condition = ALWAYS) -> Upload:
+        return Upload(key, mark, self._clock.wall_ms())
+
+    async def put_part(self, upload: Upload, number: int, offset: int, data: Buffer, crc32c: int) -> UploadedPart:
+        block_id = f"{upload.id}-{number:05d}"  # all ids of a blob must have the same length
+        async with self._asking(upload.key) as blob:
+            await blob.stage_block(block_id, bytes(data), validate_content=True)
+        return UploadedPart(number, len(data), block_id, crc32c)
+
+    async def complete_upload(
+        self, upload: Upload, parts: Sequence[UploadedPart], crc32c: int, condition: Condition, mark: str
+    ) -> ObjectInfo:
+        blocks = [BlobBlock(part.etag) for part in parts]
+        async with self._asking(upload.key, condition) as blob:
+            answer = await blob.commit_block_list(blocks, metadata=_metadata(mark, crc32c), **_headers(condition))
+        size = sum(part.size for part in parts)
+        return ObjectInfo(upload.key, size, answer["etag"], self._clock.wall_ms(), crc32c, mark)
+
+    async def abort_upload(self, upload: Upload) -> None:
+        """Azure has no request for this."""
+
+    async def uploads(self, prefix: str) -> Sequence[Upload]:
+        return ()
+
+    async def close(self) -> None:
+        self._container = None
+        await self._open.aclose()
+
+    def _connected(self) -> Any:
+        """Returns the client of the container. Raises `WrongCredentials`."""
+        if self._container is None:
+            try:
+                self._container = self._new_client()
+            except ValueError as problem:
+                raise WrongCredentials(
+                    f"the credentials for {self.url} cannot be read ({problem})", _CREDENTIALS
+                ) from None
+            self._open.push_async_callback(self._container.close)
+        return self._container
+
+    def _new_client(self) -> Any:
+        """Uses the variables of Azure's command line, unless the URL names another account. Raises `ValueError`."""
+        container, account = self._location.bucket, self._location.account or azure_account()
+        variables = os.environ if account == azure_account() else {}
+        if connection := variables.get("AZURE_STORAGE_CONNECTION_STRING"):
+            return ContainerClient.from_connection_string(connection, container, **_OPTIONS)
+        if not account:
+            raise ValueError("no storage account is named")
+        credential: Any = variables.get("AZURE_STORAGE_SAS_TOKEN")
+        if key := variables.get("AZURE_STORAGE_KEY"):
+            credential = {"account_name": account, "account_key": key}
+        elif not credential:
+            credential = DefaultAzureCredential()
+            self._open.push_async_callback(credential.close)
+        endpoint = variables.get("AZURE_STORAGE_SERVICE_ENDPOINT") or f"https://{account}.blob.core.windows.net"
+        return ContainerClient(endpoint, container, credential, **_OPTIONS)
+
+    @asynccontextmanager
+    async def _asking(self, key: str, condition: Condition = ALWAYS) -> AsyncIterator[Any]:
+        """Yields the client of a blob."""
+        try:
+            with self._translated(key):
+                yield self._connected().get_blob_client(self._prefix + key)
+        except NotFound:
+            if condition.if_match is not None:
+                raise PreconditionFailed(f"{key} in {self.url} was deleted") from None
+            raise
+
+    @contextmanager
+    def _translated(self, key: str) -> Iterator[None]:
+        try:
+            yield
+        except HttpResponseError as error:
+            reason = str(error.message).partition("\n")[0]
+            if error.status_code is None and isinstance(error, ClientAuthenticationError):
+                raise WrongCredentials(f"there are no credentials for {self.url} ({reason})", _CREDENTIALS) from error
+            code = getattr(error, "error_code", None) or ""
+            raise self._refusal(key, error.status_code or 0, getattr(code, "value", code), reason) from error
+        except (AzureError, aiohttp.ClientError) as error:
+            reason = str(error).partition("?")[0]  # a URL may end with a signature
+            raise StoreUnavailable(f"{self.url} did not answer ({reason})") from None
+
+    def _refusal(self, key: str, status: int, code: str, reason: str) -> Exception:
+        answered = f"{self.url} answered {status} {code} for {key} ({reason})"
+        match status, code:
+            case 401, _:
+                return WrongCredentials(answered, _CREDENTIALS)
+            case _, "AuthenticationFailed":
+                return WrongCredentials(answered, f"{_CREDENTIALS}. Check also this machine's clock")
+            case 403, _:
+                return AccessDenied(answered, "Grant the role Storage Blob Data Contributor, and check the firewall")
+            case _, "ContainerNotFound" | "ContainerBeingDeleted":
+                return NoSuchBucket(f"the container of {self.url} does not exist", "Create it, or correct the URL")
+            case (404, _) | (_, "InvalidBlockList"):  # another upload's commit has dropped the blocks
+                return NotFound(f"{key} in {self.url}")
+            case _, "ConditionNotMet" | "BlobAlreadyExists":
+                return PreconditionFailed(f"{key} in {self.url} exists already, or has changed")
+            case 416, _:
+                return _BehindTheEnd(answered)
+            case 400 | 409 | 412, _ if code not in ("Md5Mismatch", "PendingCopyOperation"):
+                return Unsupported(
+                    answered, "Use a container without leases, immutability policies and the archive tier"
+                )
+        return StoreUnavailable(answered)
+
+
+class _BehindTheEnd(StoreError):
+    """The range begins behind the last byte."""
+
+
+def _headers(condition: Condition) -> dict[str, Any]:
+    if condition.if_absent:
+        return {"match_condition": MatchConditions.IfMissing}
+    if condition.if_match is not None:
+        return {"match_condition": MatchConditions.IfNotModified, "etag": condition.if_match}
+    return {}
+
+
+def _metadata(mark: str, crc32c: int) -> dict[str, str]:
+    return {_MARK: mark, _CHECKSUM: f"{crc32c:08x}"}
+
+
+def _info(key: str, properties: Any) -> ObjectInfo:
+    metadata = properties.metadata or {}
+    checksum = int(metadata[_CHECKSUM], 16) if _CHECKSUM in metadata else None
+    return ObjectInfo(key, properties.size, properties.etag, _time_ms(properties), checksum, metadata.get(_MARK, ""))
+
+
+def _time_ms(properties: Any) -> int:
+    return int(properties.last_modified.timestamp() * 1000)

@@ -1,0 +1,73 @@
+"""Runs the bucket's client in a process of its own: `python -m sprawl.base.objects.client_process URL`.
+
+In: calls of `Backend`, several at a time, from `sprawl.base.objects.client_proxy`. Out: their results or errors.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import sys
+from typing import Any
+
+from sprawl.base.objects.client_rpc import READY, pack, unpack
+from sprawl.base.objects.contract import Backend
+from sprawl.base.objects.errors import StoreError, StoreUnavailable
+from sprawl.base.objects.opening import new_client
+from sprawl.base.objects.urls import BucketAt, parse_url
+from sprawl.base.runtime.real import RealRuntime, run
+from sprawl.base.runtime.real.child_process import Exchange, converse
+
+log = logging.getLogger("sprawl.objects.client_process")
+
+
+class _Calls:
+    """Calls under way, by the numbers that the node gave them."""
+
+    def __init__(self) -> None:
+        self._tasks: dict[int, asyncio.Task[None]] = {}
+        self._backend: Backend | None = None
+        self._exchange: Exchange | None = None
+
+    async def serve(self, url: str) -> None:
+        """Runs until the node's process ends."""
+        self._exchange = await converse(self._heard)
+        location = parse_url(url)
+        assert isinstance(location, BucketAt), "a directory needs no client"
+        try:
+            self._backend = new_client(location, RealRuntime())
+            self._reply(READY, None)
+        except StoreError as problem:
+            self._reply(READY, problem)
+        await asyncio.Event().wait()
+
+    def _heard(self, head: Any, body: bytearray) -> None:
+        number, call, arguments = head
+        if call is None:
+            if number in self._tasks:
+                self._tasks[number].cancel()
+            return
+        self._tasks[number] = task = asyncio.create_task(self._carry_out(number, call, unpack(arguments, body)))
+        task.add_done_callback(lambda _: self._tasks.pop(number))
+
+    async def _carry_out(self, number: int, call: str, arguments: tuple[Any, ...]) -> None:
+        try:
+            self._reply(number, await getattr(self._backend, call)(*arguments))
+        except StoreError as problem:
+            self._reply(number, problem)
+        except Exception as bug:
+            log.exception("%s", call)
+            self._reply(
+                number,
+                StoreUnavailable(f"the bucket's client failed ({bug!r})", "The log has the traceback: report it"),
+            )
+
+    def _reply(self, number: int, outcome: Any) -> None:
+        assert self._exchange is not None, "serving"
+        packed, body = pack(outcome)
+        where = "" if self._backend is None else self._backend.url
+        self._exchange.send([number, where, packed], body)
+
+
+if __name__ == "__main__":
+    run(_Calls().serve(*sys.argv[1:]))

@@ -1,0 +1,165 @@
+"""The backend of a node for a bucket: passes each call to the client's own process (`client_process.py`).
+
+One request keeps a library busy for milliseconds, and producers would wait for that on the node's event loop.
+Implements `Backend`. If the process dies, the next call starts another; the outcome of the calls under way is unknown
+then. For real nodes only: simulated ones have a bucket in memory.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Awaitable, Callable, Iterator, Sequence
+from contextlib import contextmanager
+from itertools import count
+from typing import Any, Final, TypeVar, cast
+
+from sprawl.base.objects.client_rpc import READY, pack, unpack
+from sprawl.base.objects.contract import (
+    ALWAYS,
+    Backend,
+    Condition,
+    Content,
+    HasPlace,
+    ObjectInfo,
+    Page,
+    Upload,
+    UploadedPart,
+)
+from sprawl.base.objects.errors import StoreError, StoreUnavailable
+from sprawl.base.objects.urls import BucketAt
+from sprawl.base.runtime import Buffer
+from sprawl.base.runtime.real.child_process import ChildProcess
+
+log = logging.getLogger("sprawl.objects.client_proxy")
+
+R = TypeVar("R")
+_MODULE: Final = "sprawl.base.objects.client_process"
+
+
+class ClientProxy:
+    def __init__(self, location: BucketAt) -> None:
+        self.parts_at_once = location.parts_at_once
+        self._location = location
+        self._url = ""
+        self._companion: ChildProcess | None = None
+        self._starting = asyncio.Lock()
+        self._numbers = count(READY + 1)
+        self._waiting: dict[int, asyncio.Future[Any]] = {}
+
+    async def open(self) -> None:
+        """Raises `WrongCredentials` if the profile is unknown."""
+        try:
+            await self._running()
+        except StoreUnavailable as problem:
+            log.warning("%s; the next request starts it again", problem.what)
+
+    @property
+    def url(self) -> str:
+        return self._url
+
+    async def put(self, key: str, data: Buffer, crc32c: int, condition: Condition, mark: str) -> ObjectInfo:
+        return await self._ask(Backend.put, key, data, crc32c, condition, mark)
+
+    async def get(self, key: str, start: int, size: int | None, etag: str | None) -> tuple[Content, ObjectInfo]:
+        return await self._ask(Backend.get, key, start, size, etag)
+
+    async def head(self, key: str) -> ObjectInfo:
+        return await self._ask(Backend.head, key)
+
+    async def list(self, prefix: str, after: str | None, limit: int) -> Page:
+        return await self._ask(Backend.list, prefix, after, limit)
+
+    async def delete(self, key: str) -> None:
+        await self._ask(Backend.delete, key)
+
+    async def delete_many(self, keys: Sequence[str]) -> None:
+        await self._ask(Backend.delete_many, keys)
+
+    async def begin_upload(self, key: str, mark: str, condition: Condition = ALWAYS) -> Upload:
+        return await self._ask(Backend.begin_upload, key, mark, condition)
+
+    async def put_part(self, upload: Upload, number: int, offset: int, data: Buffer, crc32c: int) -> UploadedPart:
+        return await self._ask(Backend.put_part, upload, number, offset, data, crc32c)
+
+    async def complete_upload(
+        self, upload: Upload, parts: Sequence[UploadedPart], crc32c: int, condition: Condition, mark: str
+    ) -> ObjectInfo:
+        return await self._ask(Backend.complete_upload, upload, parts, crc32c, condition, mark)
+
+    async def abort_upload(self, upload: Upload) -> None:
+        await self._ask(Backend.abort_upload, upload)
+
+    async def uploads(self, prefix: str) -> Sequence[Upload]:
+        return await self._ask(Backend.uploads, prefix)
+
+    async def place(self) -> tuple[str, str] | None:
+        return await self._ask(HasPlace.place) if self._location.scheme == "s3" else None
+
+    async def close(self) -> None:
+        async with self._starting:
+            if self._companion is not None:
+                await self._companion.stop()
+                self._companion = None
+
+    async def _ask(self, call: Callable[..., Awaitable[R]], *arguments: Any) -> R:
+        companion = await self._running()
+        number = next(self._numbers)
+        packed, body = pack(arguments)
+        with self._answer(number) as answer:
+            companion.exchange.send([number, call.__name__, packed], body)
+            try:
+                return cast("R", await answer)
+            except asyncio.CancelledError:
+                companion.exchange.send([number, None, None])
+                raise
+
+    async def _running(self) -> ChildProcess:
+        async with self._starting:
+            if self._companion is not None and not self._companion.exchange.open:
+                await self._companion.stop()
+                self._companion = None
+            if self._companion is None:
+                self._companion = await self._start()
+            return self._companion
+
+    async def _start(self) -> ChildProcess:
+        with self._answer(READY) as ready:
+            try:
+                companion = await ChildProcess.start(_MODULE, [self._location.url], self._heard, self._lost)
+            except OSError as problem:
+                raise StoreUnavailable(
+                    f"the bucket's client's process cannot start ({problem})", outcome_unknown=False
+                ) from problem
+            try:
+                await ready
+            except BaseException:
+                await companion.stop()
+                raise
+        return companion
+
+    @contextmanager
+    def _answer(self, number: int) -> Iterator[asyncio.Future[Any]]:
+        waiting = self._waiting[number] = asyncio.get_running_loop().create_future()
+        try:
+            yield waiting
+        finally:
+            del self._waiting[number]
+
+    def _heard(self, head: Any, body: bytearray) -> None:
+        number, self._url, outcome = head
+        waiting = self._waiting.get(number)
+        if waiting is None or waiting.done():
+            return  # the caller was cancelled
+        found = unpack(outcome, body)
+        if isinstance(found, StoreError):
+            waiting.set_exception(found)
+        else:
+            waiting.set_result(found)
+
+    def _lost(self) -> None:
+        for waiting in self._waiting.values():
+            if not waiting.done():
+                waiting.set_exception(
+                    StoreUnavailable("the bucket's client's process ended", "The next request starts it again")
+                )

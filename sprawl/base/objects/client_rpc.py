@@ -1,0 +1,67 @@
+"""Encodes calls of a `Backend`, and their results, as messages between two processes.
+
+In: values of `sprawl.base.objects.contract`, errors, plain values, and at most one run of bytes among them. Out: values
+that JSON can hold, and the bytes unchanged.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import fields
+from typing import Any, Final
+
+from sprawl.base.objects import errors
+from sprawl.base.objects.contract import Condition, ListedObject, ObjectInfo, Page, Upload, UploadedPart
+from sprawl.base.objects.errors import StoreError, StoreUnavailable
+from sprawl.base.runtime import Buffer
+
+READY: Final = 0
+"""Number of the first message, which comes without a call: the process can serve calls, or has an error. Calls have
+numbers from 1."""
+_BYTES: Final = "bytes"
+_KINDS: Final[dict[str, type[Any]]] = {
+    kind.__name__: kind for kind in (Condition, ListedObject, ObjectInfo, Page, UploadedPart, Upload)
+}
+
+
+def pack(value: Any) -> tuple[Any, Buffer]:
+    body: list[Buffer] = []
+    packed = _packed(value, body)
+    assert len(body) <= 1, "one message has one body"
+    return packed, body[0] if body else b""
+
+
+def unpack(packed: Any, body: bytearray) -> Any:
+    """Sequences come back as tuples."""
+    if isinstance(packed, list):
+        return tuple(unpack(each, body) for each in packed)
+    if not isinstance(packed, dict):
+        return packed
+    [(kind, given)] = packed.items()
+    if kind == _BYTES:
+        return body
+    if kind in _KINDS:
+        return _KINDS[kind](*unpack(given, body))
+    return _error(kind, *given)
+
+
+def _packed(value: Any, body: list[Buffer]) -> Any:
+    if value is None or isinstance(value, str | int):
+        return value
+    if isinstance(value, bytes | bytearray | memoryview):
+        body.append(value)
+        return {_BYTES: None}
+    if isinstance(value, Sequence):
+        return [_packed(each, body) for each in value]
+    if isinstance(value, StoreError):
+        unknown = isinstance(value, StoreUnavailable) and value.outcome_unknown
+        return {type(value).__name__: [value.what, value.do, unknown]}
+    return {type(value).__name__: [_packed(getattr(value, field.name), body) for field in fields(value)]}
+
+
+def _error(kind: str, what: str, do: str, outcome_unknown: bool) -> StoreError:
+    if kind == StoreUnavailable.__name__:
+        return StoreUnavailable(what, do, outcome_unknown=outcome_unknown)
+    error: StoreError = getattr(errors, kind).__new__(getattr(errors, kind))
+    StoreError.__init__(error, what, do)  # `NotFound` makes its text from less
+    return error

@@ -1,0 +1,211 @@
+"""The values of an object store, and the interface `Backend` for buckets and directories.
+
+Objects are immutable bytes under a name. A put takes effect as a whole or not at all. There are two layers: a `Backend`
+makes one attempt at one request. `ObjectStore` (`store.py`) stands on any backend: it adds retries, deadlines, limits
+and multipart uploads. Every checksum is the CRC-32C of an object's whole content.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Sequence
+from dataclasses import dataclass
+from typing import Final, Protocol, runtime_checkable
+
+from sprawl.base.objects.errors import InvalidKey
+from sprawl.base.runtime import Buffer
+
+MIB: Final = 1024 * 1024
+Content = bytes | bytearray
+"""Bytes of an object, whole or in part."""
+LONGEST_KEY: Final = 512
+LONGEST_PART: Final = 255
+_KEY: Final = re.compile(r"(?!\.)[A-Za-z0-9._=,+@-]+(/(?!\.)[A-Za-z0-9._=,+@-]+)*", re.ASCII)
+_PREFIX: Final = re.compile(r"((?!\.)[A-Za-z0-9._=,+@-]+/)*((?!\.)[A-Za-z0-9._=,+@-]+)?", re.ASCII)
+_NAMES: Final = (
+    f"Names have at most {LONGEST_KEY} characters: A-Z a-z 0-9 . _ = , + @ - in parts divided by single slashes, each "
+    f"of at most {LONGEST_PART} characters, none beginning with a dot"
+)
+
+
+@dataclass(frozen=True, slots=True)
+class ObjectInfo:
+    """An object's properties, which the store knows without reading it."""
+
+    key: str
+    size: int
+    etag: str
+    """Differs when the bytes differ. Used for `if_match`."""
+    modified_ms: int
+    crc32c: int | None = None
+    """None if the store has no checksum of the whole content, as of objects that another program put."""
+    mark: str = ""
+    """The `mark` of the put."""
+    expiry: str = ""
+    """The store's words if a lifecycle rule will delete the object. Only S3 announces that."""
+
+
+@dataclass(frozen=True, slots=True)
+class ListedObject:
+    key: str
+    size: int
+    modified_ms: int
+
+
+@dataclass(frozen=True, slots=True)
+class Page:
+    """Some objects under a prefix, in the order of their keys' bytes. More may follow a page without objects."""
+
+    objects: tuple[ListedObject, ...]
+    after: str | None
+    """Pass it to get the next page; None after the last one."""
+
+
+@dataclass(frozen=True, slots=True)
+class Upload:
+    """A multipart upload under way."""
+
+    key: str
+    id: str
+    started_ms: int = 0
+
+
+@dataclass(frozen=True, slots=True)
+class UploadedPart:
+    number: int
+    """From 1."""
+    size: int
+    etag: str
+    crc32c: int
+
+
+@dataclass(frozen=True, slots=True)
+class Condition:
+    """Lets a put take effect only if it holds. Without a field set it always holds."""
+
+    if_absent: bool = False
+    if_match: str | None = None
+
+    def __post_init__(self) -> None:
+        if self.if_absent and self.if_match is not None:
+            raise ValueError("an object cannot be absent and match an etag")
+
+    @property
+    def is_set(self) -> bool:
+        return self.if_absent or self.if_match is not None
+
+
+ALWAYS: Final = Condition()
+
+
+@runtime_checkable
+class HasPlace(Protocol):
+    """A backend that other programs reach at an address."""
+
+    async def place(self) -> tuple[str, str] | None:
+        """Returns the endpoint and the region of S3; None for other stores."""
+        ...
+
+
+class Backend(Protocol):
+    """One attempt each; raises the errors of `sprawl.base.objects.errors`. Keys are checked before they get here."""
+
+    @property
+    def url(self) -> str:
+        """The store's address, for log lines and errors; without secrets."""
+        ...
+
+    @property
+    def parts_at_once(self) -> int:
+        """The largest number of parts of one upload that may be sent at the same time."""
+        ...
+
+    async def put(self, key: str, data: Buffer, crc32c: int, condition: Condition, mark: str) -> ObjectInfo: ...
+
+    async def get(self, key: str, start: int, size: int | None, etag: str | None) -> tuple[Content, ObjectInfo]:
+        """Returns `size` bytes from `start` on, or all; fewer where the object ends, none behind its end.
+
+        The info may lack mark and time. For a range it may also lack crc32c, and its size may be the range's end.
+        Raises `PreconditionFailed` if the object has another etag than `etag`.
+        """
+        ...
+
+    async def head(self, key: str) -> ObjectInfo: ...
+
+    async def list(self, prefix: str, after: str | None, limit: int) -> Page:
+        """Returns objects whose keys begin with `prefix`, from behind the key or token `after` on."""
+        ...
+
+    async def delete(self, key: str) -> None:
+        """Succeeds even if the object does not exist."""
+        ...
+
+    async def delete_many(self, keys: Sequence[str]) -> None:
+        """Raises `Unsupported` if one request cannot delete several objects."""
+        ...
+
+    async def begin_upload(self, key: str, mark: str, condition: Condition = ALWAYS) -> Upload:
+        """`complete_upload` gets the same condition. Stores differ in the request that has it."""
+        ...
+
+    async def put_part(self, upload: Upload, number: int, offset: int, data: Buffer, crc32c: int) -> UploadedPart:
+        """The caller may send the same part again."""
+        ...
+
+    async def complete_upload(
+        self, upload: Upload, parts: Sequence[UploadedPart], crc32c: int, condition: Condition, mark: str
+    ) -> ObjectInfo: ...
+
+    async def abort_upload(self, upload: Upload) -> None:
+        """Succeeds even if the upload does not exist."""
+        ...
+
+    async def uploads(self, prefix: str) -> Sequence[Upload]:
+        """Returns uploads that were begun, and neither completed nor aborted.
+
+        The list is complete only with a whole key as prefix, because MinIO forgets the others when it starts.
+        """
+        ...
+
+    async def close(self) -> None: ...
+
+
+@dataclass(frozen=True, slots=True)
+class Policy:
+    """Timeouts in seconds, and limits."""
+
+    deadline: float = 60.0
+    """For one request with all its retries; an upload makes many requests."""
+    attempt: float = 20.0
+    timeout_factor: float = 5.0
+    """Completions and large puts may take so many times longer, because all of an object's bytes move."""
+    least_pause: float = 0.1
+    most_pause: float = 5.0
+    requests_at_once: int = 16
+    part_bytes: int = 8 * MIB
+    parts_in_memory: int = 8
+    """For all uploads together."""
+    damaged_tries: int = 3
+    """After so many damaged answers in a row the object itself counts as damaged."""
+
+
+@dataclass(slots=True)
+class RequestCounts:
+    """Requests by their price class. Deletions cost nothing."""
+
+    writes: int = 0
+    """Puts, parts of uploads, and lists."""
+    reads: int = 0
+
+
+def check_key(key: str) -> str:
+    """Allows plain names only, which cannot leave a directory, end an HTTP header or need quoting."""
+    if len(key) > LONGEST_KEY or not _KEY.fullmatch(key) or max(map(len, key.split("/"))) > LONGEST_PART:
+        raise InvalidKey(f"{key[:80]!r} cannot be an object's name", _NAMES)
+    return key
+
+
+def check_prefix(prefix: str) -> str:
+    if len(prefix) > LONGEST_KEY or not _PREFIX.fullmatch(prefix):
+        raise InvalidKey(f"{prefix[:80]!r} cannot begin an object's name", _NAMES)
+    return prefix

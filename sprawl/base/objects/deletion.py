@@ -1,0 +1,31 @@
+"""The only module that deletes the objects of a cluster. `make lint` refuses all others.
+
+A node decides by its own beliefs, which may be those of an old disk or of a replaced cluster. So each deletion first
+asks the bucket whether the node's history is the present one (`broker/tiers/bucket/fence.py`). Segments come here only
+through the trash (`broker/tiers/bucket/trash.py`).
+"""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Sequence
+from typing import Protocol
+
+from sprawl.base.objects.store import DELETED_AT_ONCE
+
+ConfirmHistory = Callable[[], Awaitable[None]]
+"""Returns if the bucket has just confirmed this node's history. Raises `ForeignBucket` if not, and `StoreError`."""
+
+
+class DeletesObjects(Protocol):
+    async def delete_many(self, keys: Sequence[str]) -> None: ...
+
+
+async def delete_objects(store: DeletesObjects, keys: Sequence[str], confirm: ConfirmHistory) -> None:
+    """Raises as `confirm`."""
+    for first in range(0, len(keys), DELETED_AT_ONCE):
+        await confirm()
+        await store.delete_many(keys[first : first + DELETED_AT_ONCE])
+
+
+async def without_history() -> None:
+    """Confirms deletions that follow from the store's own content, and not from a data directory."""

@@ -1,0 +1,53 @@
+"""Opens the object store at a URL.
+
+In: `sprawl.tier.url` and a `Runtime`. Out: an `ObjectStore`. Sends no request to the store: `probe` does that. A node
+runs the bucket's client in a process of its own and never imports it. A command imports the client only to use it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable
+
+from sprawl.base.objects.contract import Backend, Policy
+from sprawl.base.objects.directory import Directory
+from sprawl.base.objects.store import ObjectStore
+from sprawl.base.objects.urls import BucketAt, DirectoryAt, parse_url
+from sprawl.base.runtime import Runtime
+
+OpenStore = Callable[[str, Runtime], Awaitable[ObjectStore]]
+
+
+async def open_store(url: str, runtime: Runtime, policy: Policy | None = None) -> ObjectStore:
+    """For a node. Raises `BadUrl`, and `WrongCredentials` if the environment names an unknown profile."""
+    location = parse_url(url)
+    if isinstance(location, DirectoryAt):
+        return ObjectStore(Directory(location.path, runtime), runtime, policy)
+    from sprawl.base.objects.client_proxy import ClientProxy
+
+    backend = ClientProxy(location)
+    await backend.open()
+    return ObjectStore(backend, runtime, policy)
+
+
+async def open_store_here(url: str, runtime: Runtime, policy: Policy | None = None) -> ObjectStore:
+    """For a command, whose event loop may block. Raises as `open_store`."""
+    location = parse_url(url)
+    if isinstance(location, DirectoryAt):
+        return await open_store(url, runtime, policy)
+    backend = await runtime.in_thread(lambda: new_client(location, runtime))
+    return ObjectStore(backend, runtime, policy)
+
+
+def new_client(location: BucketAt, runtime: Runtime) -> Backend:
+    """Imports the library of the bucket's cloud, which blocks for a while. Raises `WrongCredentials`."""
+    if location.scheme == "gs":
+        from sprawl.base.objects.gcs import GoogleCloudStorage
+
+        return GoogleCloudStorage(location, runtime)
+    if location.scheme == "az":
+        from sprawl.base.objects.azure_blobs import AzureBlobs
+
+        return AzureBlobs(location, runtime)
+    from sprawl.base.objects.s3 import S3
+
+    return S3(location.bucket, location.prefix, runtime, profile=location.profile)

@@ -1,0 +1,388 @@
+"""An object store on any backend: adds retries, deadlines, limits and multipart uploads.
+
+The store tries a request again, after a pause of random length, until its deadline. It limits the requests under way
+and the parts in memory. A conditional put may succeed although its answer is lost; the retry then fails, because the
+object exists. So each put leaves a random mark in the object, by which the store finds its own success.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from asyncio.tasks import sleep
+from collections.abc import AsyncIterable, Awaitable, Callable, Sequence
+from contextlib import suppress
+from functools import partial
+from typing import Final, TypeVar
+
+from crc32c import crc32c as checksum
+
+from sprawl.base.objects.contract import (
+    MIB,
+    Backend,
+    Condition,
+    Content,
+    HasPlace,
+    ObjectInfo,
+    Page,
+    Policy,
+    RequestCounts,
+    Upload,
+    check_key,
+    check_prefix,
+)
+from sprawl.base.objects.errors import (
+    Corrupt,
+    NotFound,
+    PreconditionFailed,
+    StoreError,
+    StoreUnavailable,
+    Unsupported,
+    wrong_checksum,
+)
+from sprawl.base.objects.uploading import send_parts, take
+from sprawl.base.runtime import Buffer, Runtime
+from sprawl.base.runtime.pauses import pause_after
+from sprawl.base.runtime.tasks import side_by_side
+
+log = logging.getLogger("sprawl.objects.store")
+R = TypeVar("R")
+
+_FREE: Final = ("deleting", "giving up")
+"""Beginnings of the descriptions of requests that cost nothing."""
+_WARN_AFTER: Final = 5.0
+"""Seconds for which a request must have failed before it is logged. The deadline would be too late for an operator."""
+_WARN_AGAIN: Final = 60.0
+_CLEAN_UP_WHEN_CANCELLED: Final = 1.0
+"""Seconds for which a cancelled upload may still remove its parts. A node that stops waits for it."""
+DELETED_AT_ONCE: Final = 1000
+"""S3's limit for one request."""
+
+
+class ObjectStore:
+    """Each call ends within a deadline, or raises an error of `errors.py`. None returns bytes with a wrong checksum."""
+
+    def __init__(
+        self,
+        backend: Backend,
+        runtime: Runtime,
+        policy: Policy | None = None,
+        requests: RequestCounts | None = None,
+    ) -> None:
+        self.policy = policy or Policy()
+        self.requests = requests or RequestCounts()
+        self.retries = 0
+        self._backend = backend
+        self._runtime = runtime
+        self.in_thread = runtime.in_thread
+        """For readers that parse large objects."""
+        least, most = self.policy.attempt, self.policy.attempt * self.policy.timeout_factor
+        self._for_puts, self._for_reads = AdaptiveTimeout(least, most), AdaptiveTimeout(least, most)
+        self._requests = asyncio.Semaphore(self.policy.requests_at_once)
+        self._parts = asyncio.Semaphore(self.policy.parts_in_memory)
+        self._warned = -_WARN_AGAIN
+
+    @property
+    def url(self) -> str:
+        return self._backend.url
+
+    def lane(self, policy: Policy) -> ObjectStore:
+        """Returns a store with limits of its own, so that its requests wait for no others. Close only the first."""
+        return ObjectStore(self._backend, self._runtime, policy, self.requests)
+
+    async def put(
+        self,
+        key: str,
+        data: Buffer,
+        *,
+        crc32c: int | None = None,
+        if_absent: bool = False,
+        if_match: str | None = None,
+    ) -> ObjectInfo:
+        """Raises `Corrupt` if `crc32c` is not that of `data`, `PreconditionFailed` if the condition does not hold."""
+        check_key(key)
+        condition = Condition(if_absent, if_match)
+        actual = checksum(data) if len(data) < MIB else await self._runtime.in_thread(lambda: checksum(data))
+        if crc32c is not None and crc32c != actual:
+            raise self._damaged_source(key, crc32c, actual)
+        mark, much = self._new_mark(), len(data) >= MIB
+        return await self._try(
+            f"putting {key}",
+            lambda: self._backend.put(key, data, actual, condition, mark),
+            settle=lambda: self._marked(key, mark),
+            timeout_factor=self.policy.timeout_factor if much else 1.0,
+            learnt=self._for_puts if much else None,
+        )
+
+    async def put_stream(
+        self,
+        key: str,
+        source: AsyncIterable[Buffer],
+        *,
+        crc32c: int | None = None,
+        if_absent: bool = False,
+        if_match: str | None = None,
+        always_in_parts: bool = False,
+    ) -> ObjectInfo:
+        """Puts the bytes of `source` in parts. The object appears when all of it is there; a failure leaves nothing.
+
+        An object that fits into one part is put in one request, unless `always_in_parts`.
+        """
+        check_key(key)
+        condition = Condition(if_absent, if_match)
+        pieces = take(source, self.policy.part_bytes)
+        try:
+            async with self._parts:
+                first = await anext(pieces, b"")
+                if len(first) < self.policy.part_bytes and not always_in_parts:
+                    return await self.put(key, first, crc32c=crc32c, if_absent=if_absent, if_match=if_match)
+            mark = self._new_mark()
+            begun = 0
+
+            def begin() -> Awaitable[Upload]:
+                nonlocal begun
+                begun += 1
+                return self._backend.begin_upload(key, mark, condition)
+
+            upload = await self._try(f"beginning {key}", begin)
+            try:
+                parts, actual = await send_parts(
+                    self._backend,
+                    upload,
+                    first,
+                    pieces,
+                    self._parts,
+                    lambda what, send: self._try(
+                        what, send, timeout_factor=self.policy.timeout_factor, learnt=self._for_puts
+                    ),
+                    self._runtime,
+                )
+                if crc32c is not None and crc32c != actual:
+                    raise self._damaged_source(key, crc32c, actual)
+                info = await self._try(
+                    f"completing {key}",
+                    lambda: self._backend.complete_upload(upload, parts, actual, condition, mark),
+                    settle=lambda: self._marked(key, mark),
+                    timeout_factor=self.policy.timeout_factor,
+                )
+            except BaseException as error:
+                cancelled = isinstance(error, asyncio.CancelledError)
+                await self._give_up(upload, _CLEAN_UP_WHEN_CANCELLED if cancelled else self.policy.attempt)
+                if isinstance(error, NotFound):
+                    raise StoreUnavailable(
+                        f"the upload of {key} to {self.url} was deleted before it was complete", "Put it again"
+                    ) from error
+                raise
+            if begun > 1:
+                await self._give_up_others(key)
+        finally:
+            await pieces.aclose()
+        if info.crc32c not in (None, actual):
+            raise Corrupt(f"{self.url} stored other data for {key} than the node sent", "Put the object again")
+        return info
+
+    async def _give_up_others(self, key: str) -> None:
+        """Removes uploads that a first attempt began, although its answer was lost. The object itself is complete."""
+        try:
+            await self.abort_uploads(key)
+        except StoreError as problem:
+            log.warning("parts of another upload of %s may be left in %s: %s", key, self.url, problem)
+
+    async def get(
+        self,
+        key: str,
+        start: int = 0,
+        size: int | None = None,
+        *,
+        crc32c: int | None = None,
+        etag: str | None = None,
+    ) -> Content:
+        """Returns the whole object, or a range of it, in memory: read large objects range by range.
+
+        Checks the bytes against `crc32c` if it is given; a whole object against the store's checksum otherwise.
+        """
+        check_key(key)
+        if start < 0 or (size is not None and size < 0):
+            raise ValueError(f"no range: {size} bytes from {start}")
+        if size == 0:
+            return b""
+
+        async def attempt() -> Content:
+            data, info = await self._backend.get(key, start, size, etag)
+            left = max(0, info.size - start)
+            expected = left if size is None else min(size, left)
+            if len(data) != expected:
+                raise StoreUnavailable(
+                    f"received {len(data)} bytes of {key} instead of {expected}", outcome_unknown=False
+                )
+            wanted = crc32c
+            if wanted is None and len(data) == info.size:
+                wanted = info.crc32c
+            if wanted is not None and checksum(data) != wanted:
+                raise wrong_checksum(key, self.url, checksum(data), wanted)
+            return data
+
+        much = size is None or size >= MIB
+        return await self._try(f"reading {key}", attempt, learnt=self._for_reads if much else None, reads=True)
+
+    async def head(self, key: str) -> ObjectInfo:
+        check_key(key)
+        return await self._try(f"looking up {key}", lambda: self._backend.head(key), reads=True)
+
+    async def list(self, prefix: str = "", *, after: str | None = None, limit: int = 1000) -> Page:
+        check_prefix(prefix)
+        if not 1 <= limit <= 1000:
+            raise ValueError(f"a page has 1 to 1000 objects, not {limit}")
+        return await self._try(f"listing {prefix or 'all objects'}", lambda: self._backend.list(prefix, after, limit))
+
+    async def delete(self, key: str) -> None:
+        check_key(key)
+        await self._try(f"deleting {key}", lambda: self._backend.delete(key))
+
+    async def delete_many(self, keys: Sequence[str]) -> None:
+        for key in keys:
+            check_key(key)
+        for at in range(0, len(keys), DELETED_AT_ONCE):
+            some = keys[at : at + DELETED_AT_ONCE]
+            try:
+                await self._try(f"deleting {len(some)} objects", partial(self._backend.delete_many, some))
+            except Unsupported:  # each deletion has its own retries, and other work keeps half of the requests
+                await side_by_side(some, self.delete, (self.policy.requests_at_once + 1) // 2)
+
+    async def uploads(self, prefix: str = "") -> Sequence[Upload]:
+        check_prefix(prefix)
+        return await self._try("listing unfinished uploads", lambda: self._backend.uploads(prefix))
+
+    async def abort_upload(self, upload: Upload) -> None:
+        await self._try(f"giving up {upload.key}", lambda: self._backend.abort_upload(upload))
+
+    async def abort_uploads(self, key: str) -> None:
+        for upload in await self.uploads(key):
+            await self.abort_upload(upload)
+
+    async def place(self) -> tuple[str, str] | None:
+        """Returns endpoint and region of S3; None for other stores. Raises `StoreError`."""
+        return await self._backend.place() if isinstance(self._backend, HasPlace) else None
+
+    async def close(self) -> None:
+        await self._backend.close()
+
+    async def _try(
+        self,
+        what: str,
+        attempt: Callable[[], Awaitable[R]],
+        settle: Callable[[], Awaitable[R | None]] | None = None,
+        timeout_factor: float = 1.0,
+        learnt: AdaptiveTimeout | None = None,
+        reads: bool = False,
+    ) -> R:
+        """`settle` finds the result of an earlier try that succeeded although its answer was lost. HTTP clients and
+        proxies may have made that try on their own. `learnt`: the timeout of each try."""
+        policy, clock = self.policy, self._runtime.clock
+        deadline = max(policy.deadline * timeout_factor, 0.0 if learnt is None else 2 * learnt.seconds)
+        end = clock.monotonic() + deadline
+        tries = damaged = 0
+        lost_answer = False
+        error: StoreError | None = None
+        while True:
+            given = policy.attempt * timeout_factor if learnt is None else learnt.seconds
+            try:
+                async with asyncio.timeout(end - clock.monotonic()):
+                    await self._requests.acquire()
+                try:
+                    if reads:
+                        self.requests.reads += 1
+                    elif not what.startswith(_FREE):
+                        self.requests.writes += 1
+                    return await self._attempt(attempt, min(given, end - clock.monotonic()), learnt)
+                finally:
+                    self._requests.release()
+            except StoreUnavailable as unavailable:
+                error = unavailable
+                lost_answer = lost_answer or unavailable.outcome_unknown
+            except TimeoutError:
+                error = error or StoreUnavailable("it did not answer in time")  # an earlier answer tells more
+                lost_answer = True
+            except Corrupt as corrupt:
+                damaged += 1
+                if damaged >= policy.damaged_tries:
+                    raise
+                error = corrupt
+            except (PreconditionFailed, NotFound):
+                done = None if settle is None else await self._try(what, settle)
+                if done is None:
+                    raise
+                return done
+            tries += 1
+            pause = self._runtime.rng.random() * pause_after(tries, policy.least_pause, policy.most_pause)
+            if clock.monotonic() + pause >= end:
+                if isinstance(error, Corrupt):
+                    raise error
+                raise StoreUnavailable(
+                    f"{what} in {self.url} failed {tries} times in {deadline:g} s; the last error: {error.what}",
+                    error.do or "Check that the store runs and that this node can reach it; the node retries later",
+                    outcome_unknown=lost_answer,
+                ) from error
+            self.retries += 1
+            self._warn(what, error, deadline - (end - clock.monotonic()))
+            await sleep(pause)
+
+    async def _attempt(self, attempt: Callable[[], Awaitable[R]], seconds: float, learnt: AdaptiveTimeout | None) -> R:
+        """Raises `TimeoutError`, and as `attempt`."""
+        began = self._runtime.clock.monotonic()
+        try:
+            async with asyncio.timeout(seconds):
+                result = await attempt()
+        except TimeoutError:
+            if learnt is not None:
+                learnt.missed(seconds)
+            raise
+        if learnt is not None:
+            learnt.kept(self._runtime.clock.monotonic() - began)
+        return result
+
+    def _warn(self, what: str, error: StoreError, seconds: float) -> None:
+        now = self._runtime.clock.monotonic()
+        if seconds >= _WARN_AFTER and now - self._warned >= _WARN_AGAIN:
+            self._warned = now
+            log.warning("%s has been failing for %d s; retrying: %s", what, seconds, error)
+
+    async def _marked(self, key: str, mark: str) -> ObjectInfo | None:
+        try:
+            info = await self._backend.head(key)
+        except NotFound:
+            return None
+        return info if info.mark == mark else None
+
+    async def _give_up(self, upload: Upload, seconds: float) -> None:
+        """An upload that stays behind is in `uploads`, and the tier aborts it later."""
+        with suppress(StoreError, TimeoutError):
+            async with asyncio.timeout(seconds):
+                await self.abort_upload(upload)
+
+    def _new_mark(self) -> str:
+        return self._runtime.token_bytes(16).hex()
+
+    def _damaged_source(self, key: str, wanted: int, actual: int) -> Corrupt:
+        return Corrupt(
+            f"the bytes for {key} have the CRC-32C {actual:08x}, not {wanted:08x}",
+            "They were damaged on this machine, so nothing was uploaded. Check its disk and memory",
+        )
+
+
+class AdaptiveTimeout:
+    """Adapts the timeout of large requests. A short one finds a store that hangs. But over a slow connection, the same
+    bytes would be sent again and again, so the timeout grows after each failure."""
+
+    def __init__(self, least: float, most: float) -> None:
+        self.seconds = least
+        self._least = least
+        self._most = most
+
+    def missed(self, given: float) -> None:
+        """A try did not end in `given` seconds. Many at once count as one."""
+        self.seconds = max(self.seconds, min(self._most, 2 * given))
+
+    def kept(self, taken: float) -> None:
+        if taken < self.seconds / 4:
+            self.seconds = max(self._least, self.seconds / 2)

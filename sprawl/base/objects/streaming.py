@@ -1,0 +1,47 @@
+"""Reads long lists page by page, and large objects piece by piece: to copy, restore or verify them.
+
+In: a store, a prefix or a key. Out: listed objects, or an object's bytes in order, all from the same put, with at most
+one piece in memory. The checksum is compared at the end: do not use the pieces if `Corrupt` is raised.
+"""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator
+from typing import Final
+
+from crc32c import crc32c as checksum
+
+from sprawl.base.objects.contract import Content, ListedObject
+from sprawl.base.objects.errors import wrong_checksum
+from sprawl.base.objects.store import ObjectStore
+
+PIECE_BYTES: Final = 8 * 1024 * 1024
+
+
+async def list_all(store: ObjectStore, prefix: str, after: str | None = None) -> AsyncIterator[ListedObject]:
+    """Yields the objects below a prefix in the order of their keys, from behind the key `after` on."""
+    while True:
+        page = await store.list(prefix, after=after)
+        for each in page.objects:
+            yield each
+        if page.after is None:
+            return
+        after = page.after
+
+
+async def stream(
+    store: ObjectStore, key: str, *, crc32c: int | None = None, piece_bytes: int = PIECE_BYTES
+) -> AsyncIterator[Content]:
+    """`crc32c`: that of the whole object; without it the store's own checksum counts, if it has one.
+
+    Raises `NotFound`, and `PreconditionFailed` if the object is replaced meanwhile.
+    """
+    info = await store.head(key)
+    wanted = info.crc32c if crc32c is None else crc32c
+    actual = 0
+    for start in range(0, info.size, piece_bytes):
+        piece = await store.get(key, start, piece_bytes, etag=info.etag)
+        actual = checksum(piece, actual)
+        yield piece
+    if wanted is not None and actual != wanted:
+        raise wrong_checksum(key, store.url, actual, wanted)

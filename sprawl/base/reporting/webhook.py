@@ -1,0 +1,148 @@
+"""Sends alert changes to a webhook over HTTP, in the format of Alertmanager's receivers.
+
+Sends one POST request at a time through the runtime's network. While the receiver does not answer or has errors of its
+own, the newest messages are kept and tried again. A message that it refuses is dropped after a few attempts.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import base64
+import json
+import logging
+from asyncio.tasks import sleep
+from collections import deque
+from collections.abc import Sequence
+from datetime import UTC, datetime
+from typing import Any, Final
+from urllib.parse import SplitResult, unquote, urlsplit
+from zlib import crc32
+
+import h11
+
+from sprawl.base.contract.alerts import Alert
+from sprawl.base.reporting.alerts import AlertState
+from sprawl.base.runtime import Runtime
+from sprawl.base.runtime.http_get import http_request
+
+log = logging.getLogger("sprawl.observability.webhook")
+
+_WAITING_MOST: Final = 100
+_SECONDS: Final = 10.0
+_PAUSE: Final = 30.0
+_TRIES: Final = 5
+_PASSING: Final = frozenset({408, 425, 429})
+"""Statuses that ask for another attempt."""
+
+
+class Webhook:
+    def __init__(self, url: str, node: str, runtime: Runtime) -> None:
+        """`node` is the name of this node in the messages. Raises `ValueError` if the URL is invalid."""
+        self._url = urlsplit(url)
+        if self._url.scheme not in ("http", "https") or not self._url.hostname:
+            raise ValueError("it is not an http or https URL")
+        self._node = node
+        self._runtime = runtime
+        self._waiting: deque[bytes] = deque(maxlen=_WAITING_MOST)
+        self._wake = asyncio.Event()
+
+    def notify(self, changes: Sequence[AlertState], now: float, now_ms: int) -> None:
+        """Queues a message. `now` is the present monotonic time, which alerts use; `now_ms` is the same moment by the
+        wall clock."""
+        if changes:
+            self._waiting.append(json.dumps(message(changes, self._node, now, now_ms)).encode())
+            self._wake.set()
+
+    async def run(self) -> None:
+        """Sends queued messages until the node stops."""
+        tries = 0
+        while True:
+            if not self._waiting:
+                self._wake.clear()
+                await self._wake.wait()
+            first = self._waiting[0]
+            try:
+                async with asyncio.timeout(_SECONDS):
+                    await post(self._runtime, self._url, first)
+                done = True
+            except _RefusedError as refusal:
+                tries += 1
+                done = tries >= _TRIES
+                log.warning(
+                    "alert webhook %s: message refused: %s; %s",
+                    self._url.hostname,
+                    refusal,
+                    "dropping it" if done else f"trying again in {_PAUSE:g} s",
+                )
+            except (OSError, TimeoutError, h11.ProtocolError, ValueError) as problem:
+                done = False
+                log.warning(
+                    "alert webhook %s: request failed, trying again in %g s: %s",
+                    self._url.hostname,
+                    _PAUSE,
+                    str(problem) or repr(problem),
+                )
+            if done:
+                tries = 0
+                if self._waiting and self._waiting[0] is first:
+                    self._waiting.popleft()
+            else:
+                await sleep(_PAUSE)
+
+
+class _RefusedError(ValueError):
+    """The receiver does not accept the message, so that further attempts hardly help."""
+
+
+def message(changes: Sequence[AlertState], node: str, now: float, now_ms: int) -> dict[str, Any]:
+    """Returns the message in Alertmanager's webhook format, version 4."""
+    labels = [_labels(change.alert, node) for change in changes]
+    return {
+        "version": "4",
+        "groupKey": f"sprawl:{node}",
+        "truncatedAlerts": 0,
+        "receiver": "sprawl",
+        "status": "firing" if any(change.firing for change in changes) else "resolved",
+        "groupLabels": {"instance": node},
+        "commonLabels": {name: value for name, value in labels[0].items() if all(own[name] == value for own in labels)},
+        "commonAnnotations": {},
+        "externalURL": "",
+        "alerts": [
+            {
+                "status": "firing" if change.firing else "resolved",
+                "labels": named,
+                "annotations": {"summary": change.text(now)},
+                "startsAt": _time(now_ms - int((now - change.since) * 1000)),
+                "endsAt": "0001-01-01T00:00:00Z" if change.firing else _time(now_ms),
+                "generatorURL": "",
+                "fingerprint": f"{crc32(repr(named).encode()):016x}",
+            }
+            for change, named in zip(changes, labels, strict=True)
+        ],
+    }
+
+
+def _labels(alert: Alert, node: str) -> dict[str, str]:
+    return {
+        "alertname": alert.kind,
+        "severity": str(alert.level),
+        "instance": node,
+        "subject": alert.subject,
+    }
+
+
+def _time(ms: int) -> str:
+    return datetime.fromtimestamp(ms / 1000, UTC).isoformat(timespec="milliseconds").replace("+00:00", "Z")
+
+
+async def post(runtime: Runtime, url: SplitResult, body: bytes) -> None:
+    """Raises `OSError`, `h11.ProtocolError`, `_RefusedError`, and `ValueError` for other statuses than 2xx."""
+    headers = []
+    if url.username is not None:
+        login = f"{unquote(url.username)}:{unquote(url.password or '')}"
+        headers.append(("Authorization", f"Basic {base64.b64encode(login.encode()).decode()}"))
+    answer = await http_request(runtime.network, "POST", url, body, most_bytes=0, headers=headers)
+    if 400 <= answer.status < 500 and answer.status not in _PASSING:
+        raise _RefusedError(f"HTTP status {answer.status}")
+    if not 200 <= answer.status < 300:
+        raise ValueError(f"HTTP status {answer.status}")

@@ -1,0 +1,103 @@
+"""Fetches a document by HTTP, or sends one. Redirects are not followed, because they could lead to any address."""
+
+from __future__ import annotations
+
+import asyncio
+import ssl
+from collections.abc import Iterable
+from dataclasses import dataclass
+from typing import Final
+from urllib.parse import SplitResult
+
+import h11
+
+from sprawl import __version__
+from sprawl.base.runtime.interface import Network
+
+USER_AGENT: Final = f"sprawl/{__version__}"
+"""Firewalls refuse requests without one."""
+
+
+@dataclass(frozen=True, slots=True)
+class HttpAnswer:
+    status: int
+    body: bytes
+
+
+async def http_request(
+    network: Network,
+    method: str,
+    url: SplitResult,
+    body: bytes = b"",
+    *,
+    most_bytes: int,
+    headers: Iterable[tuple[str, str]] = (),
+    tls: ssl.SSLContext | None = None,
+    content_type: str = "application/json",
+) -> HttpAnswer:
+    """Waits without a limit: the caller sets one. Without `tls`, trusts the authorities of this machine. With
+    `most_bytes=0`, only the status of the answer is awaited.
+
+    Raises `OSError`, `h11.ProtocolError`, `ValueError` if the answer is larger than `most_bytes`.
+    """
+    assert url.hostname is not None, "the URL was checked"
+    secure = url.scheme == "https"
+    context = (tls or ssl.create_default_context()) if secure else None
+    port = url.port or (443 if secure else 80)
+    transport, reader = await network.connect(lambda: _AnswerReader(most_bytes), url.hostname, port, tls=context)
+    try:
+        target = (url.path or "/") + (f"?{url.query}" if url.query else "")
+        host = url.netloc.rpartition("@")[2]
+        own = [("Host", host), ("User-Agent", USER_AGENT), ("Accept", "application/json"), ("Connection", "close")]
+        if method != "GET":
+            own += [("Content-Type", content_type), ("Content-Length", str(len(body)))]
+        events = (
+            h11.Request(method=method, target=target, headers=[*own, *headers]),
+            *([h11.Data(data=body)] if body else []),
+            h11.EndOfMessage(),
+        )
+        transport.write(b"".join(reader.http.send(each) or b"" for each in events))
+        return await reader.answer
+    finally:
+        transport.abort()
+
+
+class _AnswerReader(asyncio.Protocol):
+    def __init__(self, most_bytes: int) -> None:
+        self.http = h11.Connection(h11.CLIENT)
+        self.answer: asyncio.Future[HttpAnswer] = asyncio.get_running_loop().create_future()
+        self._most_bytes = most_bytes
+        self._status = 0
+        self._arrived = bytearray()
+
+    def data_received(self, data: bytes) -> None:
+        if not self.answer.done():
+            self._receive(data)
+
+    def eof_received(self) -> None:
+        if not self.answer.done():
+            self._receive(b"")
+
+    def connection_lost(self, exc: Exception | None) -> None:
+        if not self.answer.done():
+            self.answer.set_exception(exc or ConnectionError("connection closed before the end of the answer"))
+
+    def _receive(self, data: bytes) -> None:
+        try:
+            self.http.receive_data(data)
+            while not self.answer.done() and (event := self.http.next_event()) is not h11.NEED_DATA:
+                if isinstance(event, h11.Response):
+                    self._status = event.status_code
+                    if not self._most_bytes:
+                        self.answer.set_result(HttpAnswer(self._status, b""))
+                        return
+                if isinstance(event, h11.Data):
+                    self._arrived += event.data
+                    if len(self._arrived) > self._most_bytes:
+                        raise ValueError(f"the answer is larger than {self._most_bytes:,} bytes")
+                if isinstance(event, h11.EndOfMessage):
+                    self.answer.set_result(HttpAnswer(self._status, bytes(self._arrived)))
+                if isinstance(event, h11.ConnectionClosed):
+                    return
+        except (h11.RemoteProtocolError, ValueError) as problem:
+            self.answer.set_exception(problem)

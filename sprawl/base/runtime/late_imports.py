@@ -1,0 +1,13 @@
+"""Imports an optional feature in a thread, so that the event loop goes on serving clients (decision 36)."""
+
+from __future__ import annotations
+
+from functools import partial
+from importlib import import_module
+
+from sprawl.base.runtime.turns import InThread
+
+
+async def import_in_thread(in_thread: InThread, module: str) -> None:
+    """Imports a module that most nodes never need."""
+    await in_thread(partial(import_module, module))

@@ -1,0 +1,98 @@
+"""UDP endpoints over asyncio-dgram.
+
+In: datagrams from anyone. Out: the same, in order of arrival. Never an unbounded queue: what arrives while `LIMIT`
+datagrams wait is dropped, as the kernel would do; never an error for a datagram that got lost.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import socket
+from typing import Any, Final
+
+from asyncio_dgram import TransportClosed
+from asyncio_dgram.aio import DatagramServer, Protocol
+
+log = logging.getLogger("sprawl.runtime.real.datagrams")
+
+LIMIT: Final = 4096
+"""Datagrams that may wait for `receive`; at 1,400 bytes each this is under 6 MB."""
+_MAPPED: Final = "::ffff:"
+"""Begins an address of IPv4 on a socket for both families."""
+
+
+class RealDatagram:
+    __slots__ = ("_ipv4_prefix", "_server", "port")
+
+    def __init__(self, server: DatagramServer) -> None:
+        self._server = server
+        self.port: int = server.sockname[1]
+        self._ipv4_prefix = _MAPPED if server.sockname[0] == "::" else ""
+
+    async def send(self, payload: bytes, host: str, port: int) -> None:
+        try:
+            await self._server.send(payload, (host if ":" in host else self._ipv4_prefix + host, port))
+        except TransportClosed:
+            raise ConnectionError(f"the UDP endpoint on port {self.port} is closed") from None
+        except OSError as error:  # of an earlier datagram or of this one: lost, which UDP may do to any
+            log.debug("datagram to %s, port %d, not sent: %s", host, port, error)
+
+    async def receive(self) -> tuple[bytes, tuple[str, int]]:
+        address: Any
+        while True:
+            try:
+                payload, address = await self._server.recv()
+            except TransportClosed:
+                raise ConnectionError(f"the UDP endpoint on port {self.port} is closed") from None
+            except OSError as error:  # reported late for something sent earlier
+                log.debug("datagram reported lost: %s", error)
+            else:
+                return payload, (address[0].removeprefix(_MAPPED), address[1])
+
+    def close(self) -> None:
+        self._server.close()
+
+
+class _Bounded(Protocol):
+    """asyncio-dgram's protocol, with a limit on the datagrams and errors that wait."""
+
+    def __init__(self, waiting: asyncio.Queue[Any], errors: asyncio.Queue[Any], drained: asyncio.Event) -> None:
+        super().__init__(waiting, errors, drained)
+        self._waiting = waiting
+        self._errors = errors
+
+    def datagram_received(self, data: bytes, addr: Any) -> None:
+        if self._waiting.qsize() < LIMIT:
+            super().datagram_received(data, addr)
+
+    def error_received(self, exc: Exception) -> None:
+        if self._errors.qsize() < LIMIT:
+            super().error_received(exc)
+
+
+async def bind(host: str, port: int) -> RealDatagram:
+    """An empty host means all addresses of IPv4 and IPv6. Raises `OSError`."""
+    waiting: asyncio.Queue[Any] = asyncio.Queue()
+    errors: asyncio.Queue[Any] = asyncio.Queue()
+    drained = asyncio.Event()
+    transport: Any
+    transport, _ = await asyncio.get_running_loop().create_datagram_endpoint(
+        lambda: _Bounded(waiting, errors, drained),
+        local_addr=(host, port) if host else None,
+        sock=None if host else _bind_both_families(port),
+    )
+    return RealDatagram(DatagramServer(transport, waiting, errors, drained))
+
+
+def _bind_both_families(port: int) -> socket.socket:
+    has_ipv6 = socket.has_dualstack_ipv6()
+    bound = socket.socket(socket.AF_INET6 if has_ipv6 else socket.AF_INET, socket.SOCK_DGRAM)
+    try:
+        if has_ipv6:
+            bound.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, 0)
+        bound.bind(("", port))
+    except OSError:
+        bound.close()
+        raise
+    return bound

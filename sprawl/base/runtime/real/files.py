@@ -1,0 +1,328 @@
+"""One file: gathered writes at its end, reads that do not block the loop, syncs off the loop.
+
+In: buffers. Out: the same bytes. Never a partial append (it is cut back), never an operation on a file descriptor
+that close() has already given back: the descriptor lives until the last sync or read in a thread has returned.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import errno
+import fcntl
+import os
+import tempfile
+import threading
+import time
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager
+from itertools import islice
+from pathlib import Path
+from typing import Any, Final, TypeVar
+
+from sprawl.base.runtime.interface import Buffer
+from sprawl.base.runtime.real.file_parts import RealFilePart
+from sprawl.base.runtime.real.kernel_syncs import KernelSyncs
+from sprawl.base.runtime.real.threads import WorkThreads
+from sprawl.base.runtime.sync_meter import SyncMeter
+
+R = TypeVar("R")
+
+_REWRITE_CHUNK: Final = 4 * 1024 * 1024
+_MOST_ON_LOOP: Final = 4 * 1024 * 1024
+"""Reads beyond this size are copied in a thread, even if the page cache has the data."""
+_IOV_MAX: Final = os.sysconf("SC_IOV_MAX") if hasattr(os, "sysconf") else 1024
+_NOWAIT: Final[int | None] = getattr(os, "RWF_NOWAIT", None)
+_ONE_BYTE: Final = bytearray(1)
+_UNSUPPORTED: Final = frozenset({errno.EOPNOTSUPP, errno.ENOTSUP, errno.EINVAL, errno.ENOSYS})
+
+
+class RealFile:
+    __slots__ = (
+        "_busy",
+        "_closed",
+        "_cut",
+        "_fd",
+        "_kernel",
+        "_lock",
+        "_meter",
+        "_nowait",
+        "_readers",
+        "_size",
+        "_syncers",
+        "_written_ns",
+        "path",
+        "truncations",
+    )
+
+    def __init__(
+        self,
+        path: str,
+        *,
+        create: bool,
+        readers: WorkThreads,
+        syncers: WorkThreads,
+        kernel: KernelSyncs,
+        meter: SyncMeter,
+    ) -> None:
+        self._closed = True  # until it is open, also for __del__
+        self._lock = threading.Lock()  # guards _closed and _busy: threads, too, give the descriptor back
+        self._busy = 0
+        self.path = path
+        self._readers = readers
+        self._syncers = syncers
+        self._kernel = kernel
+        self._meter = meter
+        self._nowait = _NOWAIT
+        self._cut = False  # an append failed and the file could not be cut back yet
+        self.truncations = 0
+        self._fd = os.open(path, os.O_RDWR | os.O_CLOEXEC | (os.O_CREAT if create else 0), 0o644)
+        self._closed = False
+        self._size = os.fstat(self._fd).st_size
+        self._written_ns = time.time_ns()
+        """Time after the latest write of this process. A later one is not its own."""
+
+    @property
+    def size(self) -> int:
+        return self._size
+
+    def append(self, buffers: Sequence[Buffer]) -> int:
+        if self._closed:
+            self._check_open()
+        if self._cut:
+            os.ftruncate(self._fd, self._size)
+            self._cut = False
+        total = sum(map(len, buffers))
+        try:
+            if len(buffers) > _IOV_MAX or os.pwritev(self._fd, buffers, self._size) != total:
+                self._write_all(buffers)
+        except OSError:
+            self._cut_back()
+            raise
+        self._written_ns = time.time_ns()
+        self._size += total
+        return total
+
+    def write_at(self, offset: int, data: Buffer) -> None:
+        self._check_open()
+        while data:
+            wrote = os.pwrite(self._fd, data, offset)
+            if wrote == 0:
+                raise OSError(errno.EIO, "the file takes no more bytes", self.path)
+            data = data[wrote:]
+            offset += wrote
+            self._size = max(self._size, offset)
+        self._written_ns = time.time_ns()
+
+    def read_now(self, offset: int, size: int) -> bytes | bytearray | None:
+        self._check_open()
+        size = min(size, self._size - offset)
+        if size <= 0:
+            return b""
+        if self._nowait is None:
+            return None
+        buffer = bytearray(size)
+        try:
+            got = os.preadv(self._fd, [buffer], offset, self._nowait)
+        except BlockingIOError:
+            return None
+        except OSError as error:
+            if error.errno not in _UNSUPPORTED:
+                raise
+            self._nowait = None  # not on this file system
+            return None
+        return buffer if got == size else None
+
+    def part(self, offset: int, size: int) -> RealFilePart | None:
+        self._check_open()
+        if self._nowait is None or not hasattr(os, "sendfile"):
+            return None
+        if not (0 < size <= self._size - offset and self.is_cached(offset) and self.is_cached(offset + size - 1)):
+            return None
+        if os.fstat(self._fd).st_mtime_ns > self._written_ns:
+            return None  # another process wrote to the file, so its bytes must be verified
+        return RealFilePart(self, offset, size)
+
+    async def read(self, offset: int, size: int) -> bytes | bytearray:
+        self._check_open()
+        size = min(size, self._size - offset)
+        ready = self.read_now(offset, size) if size <= _MOST_ON_LOOP else None
+        if ready is not None:
+            return ready
+        return await self._in_thread(self._readers, lambda: _read_all(self._fd, offset, size))
+
+    def sync(self) -> asyncio.Future[None]:
+        self._check_open()
+        return self._meter.timed(self._kernel.start(self._fd) or self._in_thread(self._syncers, self._sync_data))
+
+    def _sync_data(self) -> None:
+        sync_data(self._fd)
+
+    async def rewrite(self, offset: int) -> None:
+        self._check_open()
+        end = self._size
+        await self._in_thread(self._syncers, lambda: _rewrite(self._fd, offset, end))
+
+    def truncate(self, size: int) -> None:
+        self._check_open()
+        if size > self._size:
+            raise ValueError(f"{self.path} has {self._size} bytes, it cannot be cut to {size}")
+        os.ftruncate(self._fd, size)
+        self.truncations += 1
+        self._written_ns = time.time_ns()
+        self._size = size
+        self._cut = False
+
+    def close(self) -> None:
+        with self._lock:
+            if self._closed:
+                return
+            self._closed = True
+            if self._busy:
+                return
+        os.close(self._fd)
+
+    def __del__(self) -> None:
+        self.close()
+
+    # For parts of the file and for work in threads, which keep the descriptor while they exist.
+
+    def hold(self) -> None:
+        with self._lock:
+            self._busy += 1
+
+    def let_go(self) -> None:
+        with self._lock:
+            self._busy -= 1
+            if self._busy or not self._closed:
+                return
+        os.close(self._fd)
+
+    def is_cached(self, offset: int) -> bool:
+        """Returns True if the page cache has the byte at `offset`."""
+        assert self._nowait is not None, "the file system can say so"
+        try:
+            return os.preadv(self._fd, [_ONE_BYTE], offset, self._nowait) == 1
+        except OSError:
+            return False
+
+    def send_held(self, to: int, offset: int, size: int) -> int:
+        return os.sendfile(to, self._fd, offset, size)
+
+    def read_held(self, offset: int, size: int) -> bytes:
+        return _read_all(self._fd, offset, size)
+
+    async def load_held(self, offset: int, size: int) -> None:
+        await self._in_thread(self._readers, lambda: _read_all(self._fd, offset, size))
+
+    def _check_open(self) -> None:
+        if self._closed:
+            raise ValueError(f"{self.path} is closed")
+
+    def _write_all(self, buffers: Sequence[Buffer]) -> None:
+        """The rare way: more buffers than one call takes, or a call that wrote less than all (then begun anew)."""
+        position = self._size
+        left = [memoryview(buffer).cast("B") for buffer in buffers if len(buffer)]
+        at = 0
+        while at < len(left):
+            wrote = os.pwritev(self._fd, list(islice(left, at, at + _IOV_MAX)), position)
+            if wrote == 0:
+                raise OSError(errno.EIO, "the file takes no more bytes", self.path)
+            position += wrote
+            while wrote:
+                whole = len(left[at])
+                if wrote < whole:
+                    left[at] = left[at][wrote:]
+                    break
+                wrote -= whole
+                at += 1
+
+    def _cut_back(self) -> None:
+        try:
+            os.ftruncate(self._fd, self._size)
+        except OSError:
+            self._cut = True  # tried again before the next append
+
+    def _in_thread(self, threads: WorkThreads, work: Callable[[], R]) -> asyncio.Future[R]:
+        self.hold()
+        try:
+            return threads.run(work, self.let_go)
+        except RuntimeError:
+            self.let_go()
+            raise
+
+
+def read_part(path: str, offset: int, size: int) -> bytes:
+    """Reads a file of another process. Raises `OSError`."""
+    fd = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
+    try:
+        return _read_all(fd, offset, size)
+    finally:
+        os.close(fd)
+
+
+def _read_all(fd: int, offset: int, size: int) -> bytes:
+    data = os.pread(fd, size, offset)
+    while len(data) < size and (more := os.pread(fd, size - len(data), offset + len(data))):
+        data += more
+    return data
+
+
+def _rewrite(fd: int, offset: int, end: int) -> None:
+    while offset < end:
+        data = _read_all(fd, offset, min(_REWRITE_CHUNK, end - offset))
+        if not data:
+            return
+        at = 0
+        while at < len(data):
+            at += os.pwrite(fd, memoryview(data)[at:], offset + at)
+        offset += len(data)
+
+
+_NOT_SUPPORTED: Final = frozenset({errno.ENOTSUP, errno.EOPNOTSUPP, errno.ENOTTY, errno.EINVAL})
+
+
+def strongest(system: Any, control: Any) -> tuple[Callable[[int], object], Callable[[int], object]]:
+    """Returns the strongest functions of the platform that sync a file's data, and all of a file.
+
+    On macOS neither fsync nor fdatasync reaches the disk: F_FULLFSYNC does, unless the file system lacks it, as
+    network shares do. Where there is no fdatasync, fsync does more.
+
+    `system` and `control` are the modules `os` and `fcntl`.
+    """
+    command = getattr(control, "F_FULLFSYNC", None)
+    if command is not None:
+
+        def full(fd: int) -> object:
+            try:
+                return control.fcntl(fd, command)
+            except OSError as problem:
+                if problem.errno not in _NOT_SUPPORTED:
+                    raise  # a second sync could report success for data that the first one has lost
+                return system.fsync(fd)
+
+        return full, full
+    return getattr(system, "fdatasync", system.fsync), system.fsync
+
+
+sync_data, sync_file = strongest(os, fcntl)
+
+
+@contextmanager
+def readable_path(content: bytes) -> Iterator[str]:
+    """Gives libraries that read files only a path to bytes in memory, so that secrets do not reach a disk.
+
+    The path exists within the block only. Systems without memory files get a file that only its owner can read.
+    """
+    if hasattr(os, "memfd_create"):
+        descriptor = os.memfd_create("sprawl", os.MFD_CLOEXEC)
+        path = f"/proc/self/fd/{descriptor}"
+    else:
+        descriptor, path = tempfile.mkstemp(prefix="sprawl-")
+    try:
+        with open(descriptor, "wb", closefd=False) as file:
+            file.write(content)
+        yield path
+    finally:
+        os.close(descriptor)
+        if not path.startswith("/proc/"):
+            Path(path).unlink()

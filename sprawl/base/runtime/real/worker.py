@@ -1,0 +1,137 @@
+"""Calls a function in a worker process. `worker_process.py` is the worker's side.
+
+A call returns the worker's answer, or raises `OSError` if the worker has ended. The worker ends when its standard input
+closes, so it never outlives this process. Each message begins with its length in four bytes. A thread sends and
+receives the messages, because a pipe takes only 64 KB at a time, and the event loop would need many turns for each
+message.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+import select
+import sys
+from contextlib import suppress
+from pathlib import Path
+from subprocess import PIPE, Popen
+from typing import Final
+
+from sprawl.base.runtime.interface import Buffer
+from sprawl.base.runtime.real.threads import WorkThreads
+
+LENGTH_BYTES: Final = 4
+LOW: Final = 10
+"""A tenth of the CPU time of this process, if both are busy. At 19 a busy node would never let it finish.
+
+Linux wakes this process within 0.1 ms while the other one computes. It takes 1 ms if the other has a session of its
+own, because sessions first share the CPU as equals (autogroups).
+"""
+_LOWEST: Final = 19
+_FIRST_TO_KILL: Final = "1000"
+"""Makes Linux kill a worker, and not its node, when their container has no memory left."""
+_LOOK_MS: Final = 5
+_LIBRARIES: Final = {
+    "OMP_NUM_THREADS": "1",
+    "OPENBLAS_NUM_THREADS": "1",
+    "MKL_NUM_THREADS": "1",
+    "ARROW_DEFAULT_MEMORY_POOL": "system",  # Arrow's own pool reserves memory that counts against the limit
+}
+_INHERITED: Final = re.compile(r"PATH|HOME|TMPDIR|TZ|TZDIR|LANG|LC_\w+|PYTHON\w+|(DY)?LD_LIBRARY_PATH|COVERAGE_\w+")
+"""The variables that Python and its libraries need. Workers read users' data, and get no keys or passwords."""
+
+
+class WorkerProcess:
+    def __init__(self, process: Popen[bytes], thread: WorkThreads, function: str, resident_bytes: int | None) -> None:
+        self._process = process
+        self._thread = thread
+        self._function = function
+        self._resident_bytes = resident_bytes
+
+    @classmethod
+    async def start(
+        cls, function: str, memory_bytes: int, nice: int = LOW, resident_bytes: int | None = None
+    ) -> WorkerProcess:
+        """Raises `OSError`."""
+        command = [sys.executable, "-P", "-m", "sprawl.base.runtime.real.worker_process", function, str(memory_bytes)]
+        thread = WorkThreads(1, "worker")
+        started: list[Popen[bytes]] = []
+
+        def begin() -> Popen[bytes]:
+            """Ctrl-C is for the node, so the process has a group of its own."""
+            inherited = {name: value for name, value in os.environ.items() if _INHERITED.fullmatch(name)}
+            environment = {**inherited, **_LIBRARIES}
+            process = Popen(command, stdin=PIPE, stdout=PIPE, env=environment, process_group=0)  # noqa: S603
+            started.append(process)
+            priority = min(os.getpriority(os.PRIO_PROCESS, 0) + nice, _LOWEST)
+            with suppress(ProcessLookupError):  # the first question reports that the process has ended
+                os.setpriority(os.PRIO_PROCESS, process.pid, priority)
+            with suppress(OSError):  # other systems have no such file
+                Path(f"/proc/{process.pid}/oom_score_adj").write_text(_FIRST_TO_KILL, "ascii")
+            return process
+
+        try:
+            return cls(await thread.run(begin), thread, function, resident_bytes)
+        except BaseException:
+            thread.close()  # waits for `begin`, which goes on when its caller is cancelled
+            for process in started:
+                _end(process)
+            raise
+
+    @property
+    def pid(self) -> int:
+        return self._process.pid
+
+    async def ask(self, *message: Buffer) -> bytes:
+        self.check()
+        return await self._thread.run(lambda: self._ask(message))
+
+    def _ask(self, message: tuple[Buffer, ...]) -> bytes:
+        questions, answers = self._process.stdin, self._process.stdout
+        assert questions is not None and answers is not None, "both are pipes"
+        with suppress(BrokenPipeError):  # then there is no answer
+            questions.writelines([sum(map(len, message)).to_bytes(LENGTH_BYTES, "big"), *message])
+            questions.flush()
+        if self._resident_bytes is not None:
+            self._watch_memory(answers.fileno(), self._resident_bytes)
+        head = answers.read(LENGTH_BYTES)
+        length = int.from_bytes(head, "big")
+        answer = answers.read(length)
+        if len(head) < LENGTH_BYTES or len(answer) < length:
+            self._process.wait()
+            self.check()
+        return answer
+
+    def _watch_memory(self, answers: int, most_bytes: int) -> None:
+        """Waits for an answer, and kills the process beyond `most_bytes`. A thread of the process itself could not do
+        that, because one call, such as `json.loads`, may take 400 MB while it holds the interpreter lock."""
+        poll = select.poll()
+        poll.register(answers, select.POLLIN)
+        while not poll.poll(_LOOK_MS):
+            try:
+                _, resident, of_files, *_ = map(int, Path(f"/proc/{self.pid}/statm").read_bytes().split())
+            except OSError:
+                return  # other systems have no such file
+            if (resident - of_files) * os.sysconf("SC_PAGE_SIZE") > most_bytes:
+                self._process.kill()
+                return
+
+    def check(self) -> None:
+        code = self._process.poll()
+        if code is not None:
+            how = f"was ended by signal {-code}" if code < 0 else f"ended with code {code}"
+            raise OSError(f"the process of {self._function} {how}")
+
+    async def stop(self) -> None:
+        """Ends the process, its pipes and its thread, even if the caller is cancelled."""
+        self._process.kill()
+        try:
+            await self._thread.run(self._process.wait)
+        finally:
+            self._thread.close()
+            _end(self._process)
+
+
+def _end(process: Popen[bytes]) -> None:
+    with suppress(BrokenPipeError), process:  # closes the pipes, and waits
+        process.kill()

@@ -1,0 +1,53 @@
+"""Runs a function from bytes to bytes as a process.
+
+    python -m sprawl.base.runtime.real.worker_process module:name MEMORY
+
+Questions come from standard input and answers go to standard output, each with its length in front. The process has
+a limit of memory. It ends as soon as its standard input does, because its parent is gone then.
+"""
+
+from __future__ import annotations
+
+import os
+import resource
+import sys
+from collections.abc import Callable
+from importlib import import_module
+from queue import SimpleQueue
+from threading import Thread
+
+from sprawl.base.runtime.real.worker import LENGTH_BYTES
+
+_STDIN, _STDOUT, _STDERR = 0, 1, 2
+
+
+def main() -> None:
+    """Answers questions until standard input ends."""
+    function, memory = sys.argv[1:]
+    _, most = resource.getrlimit(resource.RLIMIT_DATA)
+    limit = int(memory) if most == resource.RLIM_INFINITY else min(int(memory), most)
+    resource.setrlimit(resource.RLIMIT_DATA, (limit, most))
+    answers = os.fdopen(os.dup(_STDOUT), "wb")
+    os.dup2(_STDERR, _STDOUT)  # output of a library is not an answer
+    questions: SimpleQueue[bytes] = SimpleQueue()
+    Thread(target=_listen, args=(questions,), daemon=True).start()
+    module, _, name = function.partition(":")
+    answer: Callable[[bytes], bytes] = getattr(import_module(module), name)()
+    while True:
+        told = answer(questions.get())
+        try:
+            answers.writelines([len(told).to_bytes(LENGTH_BYTES, "big"), told])
+            answers.flush()
+        except BrokenPipeError:
+            os._exit(0)  # the parent is gone, but standard input has not ended yet
+
+
+def _listen(questions: SimpleQueue[bytes]) -> None:
+    with os.fdopen(_STDIN, "rb", closefd=False) as source:
+        while len(head := source.read(LENGTH_BYTES)) == LENGTH_BYTES:
+            questions.put(source.read(int.from_bytes(head, "big")))
+    os._exit(0)
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,127 @@
+"""Reads and writes the values that Avro's binary format is made of. Names are those of the specification."""
+
+from __future__ import annotations
+
+import struct
+from collections.abc import Callable
+from typing import Any, Final
+
+from sprawl.base.schemas.decoded_size import ITEM_BYTES, LARGEST_DECODED, TooManyValues
+from sprawl.base.schemas.errors import SchemaError
+
+_LONGEST: Final = 10
+"""Bytes of a 64-bit number."""
+_WITHOUT_BYTES: Final = 1000
+"""Most items of all lists in a record that may have no bytes of their own."""
+
+
+class AvroInput:
+    """The bytes of one record, read from the beginning to the end."""
+
+    __slots__ = ("_at", "_data", "_items", "_room")
+
+    def __init__(self, data: bytes) -> None:
+        self._data = data
+        self._at = 0
+        self._items = len(data) + _WITHOUT_BYTES
+        """Items of lists that may still come. A few bytes must not become a large list."""
+        self._room = LARGEST_DECODED
+
+    @property
+    def left(self) -> int:
+        """Number of bytes that were not read."""
+        return len(self._data) - self._at
+
+    def take(self, size: int) -> bytes:
+        """Raises `SchemaError`."""
+        if not 0 <= size <= self.left:
+            raise SchemaError(f"the data end too early: {size:,} bytes are due, {self.left:,} are left")
+        begun = self._at
+        self._at += size
+        return self._data[begun : self._at]
+
+    def expect(self, items: int) -> None:
+        """Counts items of a list before they are read. Raises `SchemaError`."""
+        self._items -= items
+        if self._items < 0:
+            raise SchemaError(f"a list of {items:,} items cannot be in {self.left:,} bytes")
+        self.spend(items * ITEM_BYTES)
+
+    def spend(self, size: int) -> None:
+        """Counts the memory of values before they are read. Raises `TooManyValues`."""
+        self._room -= size
+        if self._room < 0:
+            raise TooManyValues
+
+    def long(self) -> int:
+        """Raises `SchemaError`."""
+        number = 0
+        for place in range(_LONGEST):
+            if self._at >= len(self._data):
+                raise SchemaError("the data end within a number")
+            byte = self._data[self._at]
+            self._at += 1
+            number |= (byte & 0x7F) << 7 * place
+            if byte < 0x80:
+                return (number >> 1) ^ -(number & 1)
+        raise SchemaError("a number has more than ten bytes")
+
+
+def write_long(number: int, out: bytearray) -> None:
+    left = (number << 1) ^ (number >> 63)
+    while left > 0x7F:
+        out.append(left & 0x7F | 0x80)
+        left >>= 7
+    out.append(left)
+
+
+def _read_text(source: AvroInput) -> str:
+    try:
+        return source.take(source.long()).decode()
+    except UnicodeDecodeError as problem:
+        raise SchemaError(f"a string is not UTF-8: {problem.reason}") from None
+
+
+def _write_bytes(data: bytes, out: bytearray) -> None:
+    write_long(len(data), out)
+    out += data
+
+
+def _reads(layout: str) -> Callable[[AvroInput], Any]:
+    packed = struct.Struct(layout)
+    return lambda source: packed.unpack(source.take(packed.size))[0]
+
+
+def _writes(layout: str) -> Callable[[Any, bytearray], None]:
+    packed = struct.Struct(layout)
+
+    def write(value: Any, out: bytearray) -> None:
+        try:
+            out += packed.pack(value)
+        except OverflowError:
+            raise SchemaError(f"{value} is too large") from None
+
+    return write
+
+
+READERS: Final[dict[str, Callable[[AvroInput], Any]]] = {
+    "null": lambda source: None,
+    "boolean": lambda source: source.take(1) != b"\0",
+    "int": AvroInput.long,
+    "long": AvroInput.long,
+    "float": _reads("<f"),
+    "double": _reads("<d"),
+    "bytes": lambda source: source.take(source.long()),
+    "string": _read_text,
+}
+"""By the name of a primitive type. Each raises `SchemaError` if the data end too early."""
+WRITERS: Final[dict[str, Callable[[Any, bytearray], None]]] = {
+    "null": lambda value, out: None,
+    "boolean": lambda value, out: out.append(value),
+    "int": write_long,
+    "long": write_long,
+    "float": _writes("<f"),
+    "double": _writes("<d"),
+    "bytes": _write_bytes,
+    "string": lambda value, out: _write_bytes(value.encode(), out),
+}

@@ -1,0 +1,266 @@
+"""Types of an Avro schema. Each reads JSON from a record's bytes, and writes bytes from JSON.
+
+A union of null and one type is shown as its value. A value of another union names its branch, as in Avro's own JSON:
+`{"string": "x"}`. Both forms are read back. Errors name the field that they are about.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass, field
+from functools import cached_property
+from typing import Any, Protocol
+
+from sprawl.base.schemas.avro_binary import READERS, WRITERS, AvroInput, write_long
+from sprawl.base.schemas.avro_text import JsonText
+from sprawl.base.schemas.decoded_size import object_size
+from sprawl.base.schemas.errors import SchemaError
+
+
+class AvroType(Protocol):
+    @property
+    def name(self) -> str:
+        """Returns the name that the type has as a branch of a union."""
+
+    def read(self, source: AvroInput) -> Any:
+        """Raises `SchemaError`."""
+
+    def write(self, given: Any, out: bytearray, default: bool = False) -> None:
+        """`default`: the value is from the schema, where bytes are letters of ISO 8859-1. Raises `SchemaError`."""
+
+
+@dataclass(frozen=True, slots=True)
+class AvroPrimitive:
+    name: str
+    text: JsonText
+    logical: str = ""
+    """Logical type, if it has one."""
+
+    def read(self, source: AvroInput) -> Any:
+        return self.text.show(READERS[self.name](source))
+
+    def write(self, given: Any, out: bytearray, default: bool = False) -> None:
+        value = _default_bytes(given) if default and self.name == "bytes" else _read_back(self.text, given)
+        WRITERS[self.name](value, out)
+
+
+@dataclass(frozen=True, slots=True)
+class AvroFixed:
+    name: str
+    size: int
+    text: JsonText
+
+    def read(self, source: AvroInput) -> Any:
+        return self.text.show(source.take(self.size))
+
+    def write(self, given: Any, out: bytearray, default: bool = False) -> None:
+        out += _default_bytes(given) if default else _read_back(self.text, given)
+
+
+@dataclass(frozen=True, slots=True)
+class AvroEnum:
+    name: str
+    symbols: Sequence[str]
+
+    def read(self, source: AvroInput) -> Any:
+        number = source.long()
+        if not 0 <= number < len(self.symbols):
+            raise SchemaError(f"{self.name} has no symbol number {number}")
+        return self.symbols[number]
+
+    def write(self, given: Any, out: bytearray, default: bool = False) -> None:
+        if given not in self.symbols:
+            raise SchemaError(f"{given!r} is none of {', '.join(self.symbols)}")
+        write_long(self.symbols.index(given), out)
+
+
+@dataclass(frozen=True, slots=True)
+class AvroArray:
+    items: AvroType
+    name: str = "array"
+
+    def read(self, source: AvroInput) -> Any:
+        return [self.items.read(source) for _ in _counted(source)]
+
+    def write(self, given: Any, out: bytearray, default: bool = False) -> None:
+        if not isinstance(given, list):
+            raise SchemaError(f"{given!r} is no list")
+        if given:
+            write_long(len(given), out)
+        for at, each in enumerate(given):
+            with _Within(str(at)):
+                self.items.write(each, out, default)
+        write_long(0, out)
+
+
+@dataclass(frozen=True, slots=True)
+class AvroMap:
+    values: AvroType
+    name: str = "map"
+
+    def read(self, source: AvroInput) -> Any:
+        return {READERS["string"](source): self.values.read(source) for _ in _counted(source)}
+
+    def write(self, given: Any, out: bytearray, default: bool = False) -> None:
+        if not isinstance(given, dict):
+            raise SchemaError(f"{given!r} is no object")
+        if given:
+            write_long(len(given), out)
+        for key, each in given.items():
+            WRITERS["string"](key, out)
+            with _Within(key):
+                self.values.write(each, out, default)
+        write_long(0, out)
+
+
+@dataclass(frozen=True, slots=True)
+class AvroField:
+    name: str
+    type: AvroType
+    default: Sequence[Any]
+    """The default, if there is one."""
+    doc: str = ""
+
+
+@dataclass(frozen=True)
+class AvroRecord:
+    name: str
+    fields: Sequence[AvroField] = field(repr=False)
+    """The parser fills the list after the record is known by name, because types may contain themselves."""
+
+    @cached_property
+    def _size(self) -> int:
+        return object_size(each.name for each in self.fields)
+
+    def read(self, source: AvroInput) -> Any:
+        source.spend(self._size)
+        return {each.name: each.type.read(source) for each in self.fields}
+
+    def write(self, given: Any, out: bytearray, default: bool = False) -> None:
+        if not isinstance(given, dict):
+            raise SchemaError(f"{given!r} is no object: it must have the fields of {self.name}")
+        unknown = given.keys() - {each.name for each in self.fields}
+        if unknown and not default:
+            known = ", ".join(each.name for each in self.fields)
+            raise SchemaError(f"{self.name} has no field {min(unknown)}; it has {known}")
+        for each in self.fields:
+            with _Within(each.name):
+                if each.name in given:
+                    each.type.write(given[each.name], out, default)
+                elif each.default:
+                    each.type.write(each.default[0], out, True)
+                else:
+                    raise SchemaError("is missing, and has no default")
+
+
+@dataclass(frozen=True, slots=True)
+class AvroUnion:
+    branches: Sequence[AvroType]
+    name: str = "union"
+
+    def read(self, source: AvroInput) -> Any:
+        number = source.long()
+        if not 0 <= number < len(self.branches):
+            raise SchemaError(f"a union of {len(self.branches)} types has no type number {number}")
+        branch = self.branches[number]
+        value = branch.read(source)
+        if branch.name == "null" or self._plain:
+            return value
+        source.spend(object_size([branch.name]))
+        return {branch.name: value}
+
+    def write(self, given: Any, out: bytearray, default: bool = False) -> None:
+        """A default belongs to the first type that takes it."""
+        named = None if default else self._named(given)
+        if named is not None and not self._plain:
+            self._write_named(named, given, out)
+            return
+        fitting: list[bytearray] = []
+        problem = SchemaError("null is not allowed")
+        for number, branch in enumerate(self.branches):
+            written = bytearray()
+            write_long(number, written)
+            try:
+                branch.write(given, written, default)
+            except SchemaError as refusal:
+                problem = refusal if branch.name != "null" else problem
+            else:
+                fitting.append(written)
+        if len(fitting) == 1 or (fitting and default):
+            out += fitting[0]
+        elif default:
+            raise SchemaError(f"no type of the union takes the default {given!r}")
+        elif named is not None:
+            self._write_named(named, given, out)
+        elif self._plain:
+            raise problem
+        else:
+            names = ", ".join(each.name for each in self.branches)
+            fits = "several" if fitting else "none"
+            example = self.branches[-1].name
+            raise SchemaError(f'{given!r} fits {fits} of {names}: name one, such as {{"{example}": ...}}')
+
+    def _write_named(self, number: int, given: Any, out: bytearray) -> None:
+        branch = self.branches[number]
+        write_long(number, out)
+        branch.write(given[branch.name], out)
+
+    @property
+    def _plain(self) -> bool:
+        """True if the value alone says which branch it belongs to: there is one besides null."""
+        return sum(each.name != "null" for each in self.branches) <= 1
+
+    def _named(self, given: Any) -> int | None:
+        """Returns the number of the branch that the value names."""
+        if not isinstance(given, dict) or len(given) != 1:
+            return None
+        return next((number for number, each in enumerate(self.branches) if each.name in given), None)
+
+
+class _Within:
+    """Puts the name of a field in front of an error: `address.street: 5 is not a string`."""
+
+    __slots__ = ("_name",)
+
+    def __init__(self, name: str) -> None:
+        self._name = name
+
+    def __enter__(self) -> None:
+        return None
+
+    def __exit__(self, kind: object, problem: BaseException | None, trace: object) -> None:
+        if isinstance(problem, FieldError):
+            raise FieldError(f"{self._name}.{problem.path}", problem.reason) from None
+        if isinstance(problem, SchemaError):
+            raise FieldError(self._name, str(problem)) from None
+
+
+class FieldError(SchemaError):
+    def __init__(self, path: str, reason: str) -> None:
+        super().__init__(f"{path}: {reason}")
+        self.path = path
+        self.reason = reason
+
+
+def _default_bytes(given: Any) -> bytes:
+    if not isinstance(given, str) or max(given, default="") > "\xff":
+        raise SchemaError(f"the default {given!r} is no string of letters of ISO 8859-1")
+    return given.encode("latin-1")
+
+
+def _read_back(text: JsonText, given: Any) -> Any:
+    try:
+        return text.read(given)
+    except ValueError as problem:
+        raise SchemaError(str(problem)) from None
+
+
+def _counted(source: AvroInput) -> Iterator[None]:
+    """Yields once for each item of a list, which comes in blocks. A negative count is followed by a size in bytes."""
+    while count := source.long():
+        if count < 0:
+            count = -count
+            source.long()
+        source.expect(count)
+        for _ in range(count):
+            yield

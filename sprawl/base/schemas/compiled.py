@@ -1,0 +1,168 @@
+"""Makes codecs from the schemas of a registry, and encodes keys and values. `sprawl/broker/reading` decodes records.
+
+The codec of a schema is made once, with the schemas that it refers to.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from contextlib import suppress
+from dataclasses import dataclass
+from functools import partial
+from typing import Any, Final, Protocol
+from uuid import UUID
+
+from sprawl.base.runtime import Runtime
+from sprawl.base.schemas.errors import ExtraInstalling, RegistryError, SchemaError, UnknownSchema, needs_extra
+from sprawl.base.schemas.framing import Framed, Header, RecordPart, SchemaId, SchemaName, frame
+from sprawl.base.schemas.registry import Schema, SchemaRegistry
+from sprawl.base.schemas.topic_subjects import TopicPart, TopicSubjects
+
+_KEPT: Final = 1000
+_MOST_REFERENCES: Final = 1000
+_DEEPEST: Final = 100
+"""Longest chain of schemas, each of which refers to the next."""
+
+
+class SchemaCodec(Protocol):
+    def decode(self, framed: Framed) -> tuple[Any, str]:
+        """Returns a value as JSON has it, and the name of a Protobuf message, otherwise none. Raises `SchemaError`."""
+
+    def check(self, framed: Framed) -> str:
+        """Returns the name of a Protobuf message, otherwise none. Raises `SchemaError`, without values of the record,
+        if the data do not fit."""
+
+    def record_names(self) -> list[str]:
+        """Returns the names by which serializers may call the schema's subject."""
+
+    def encode(self, value: Any, message: str) -> tuple[bytes, bytes]:
+        """Returns the indexes of a Protobuf message, and the data. An empty `message` is the first one of the schema.
+        Raises `SchemaError`."""
+
+
+class CompiledSchemas:
+    def __init__(self, registry: SchemaRegistry, runtime: Runtime) -> None:
+        self._registry = registry
+        self._runtime = runtime
+        self.subjects: Final = TopicSubjects(registry.find)
+        self._codecs: dict[tuple[SchemaId, TopicPart | str], SchemaCodec | SchemaError] = {}
+
+    async def codec(self, schema: SchemaId, subject: TopicPart | str) -> SchemaCodec:
+        """`subject` tells in which context an id counts. Raises `SchemaError`, `RegistryError`."""
+        named = schema, subject
+        if named not in self._codecs:
+            found, references = await self.source(schema, subject)
+            if len(self._codecs) >= _KEPT:
+                del self._codecs[next(iter(self._codecs))]
+            self._codecs[named] = await self._runtime.in_thread(partial(compiled, found, references))
+        codec = self._codecs[named]
+        if isinstance(codec, ExtraInstalling):
+            del self._codecs[named]
+        if isinstance(codec, SchemaError):
+            raise SchemaError(str(codec))
+        return codec
+
+    async def source(self, schema: SchemaId, subject: TopicPart | str) -> tuple[Schema, dict[str, str]]:
+        """Returns a schema, and those that it refers to, by name. Raises `SchemaError`, `RegistryError`."""
+        scope = subject if isinstance(subject, str) else await self.scope(schema, subject)
+        found = await self._registry.by_id(schema, scope)
+        return found, await self.references(found)
+
+    async def scope(self, schema: SchemaId, place: TopicPart) -> str:
+        """Returns the subject of a topic in whose context an id counts. Raises `RegistryError`."""
+        *first, last = [place.subject()] if isinstance(schema, UUID) else await self.subjects.own(place)
+        for subject in first:
+            with suppress(UnknownSchema):
+                await self._registry.by_id(schema, subject)
+                return subject
+        return last
+
+    async def latest(self, subject: TopicPart | str, *, at_present: bool = False) -> tuple[str, Schema]:
+        """Returns the name of a subject and its newest schema, or that of some seconds ago. Raises `RegistryError`."""
+        *first, last = (
+            [subject] if isinstance(subject, str) else await self.subjects.own(subject, at_present=at_present)
+        )
+        for name in first:
+            with suppress(UnknownSchema):
+                return name, await self._registry.by_subject(name, at_present=at_present)
+        return last, await self._registry.by_subject(last, at_present=at_present)
+
+    async def newest(self, subject: TopicPart | str, *, at_present: bool = False) -> int:
+        """Returns the id of the `latest` schema. Raises `RegistryError`."""
+        name, found = await self.latest(subject, at_present=at_present)
+        if found.id is None:
+            raise RegistryError(f"subject {name}: the registry does not tell the id of its newest schema; name the id")
+        return found.id
+
+    async def references(self, schema: Schema) -> dict[str, str]:
+        """Returns schemas by the name that others have for them. Those without references come first. Raises
+        `SchemaError`, `RegistryError`."""
+        found: dict[str, str] = {}
+        begun: set[str] = set()
+
+        async def add(of: Schema, depth: int) -> None:
+            for each in of.references:
+                if each.name in begun:
+                    continue
+                if len(begun) >= _MOST_REFERENCES or depth >= _DEEPEST:
+                    raise SchemaError(f"its schema refers to too many others: {len(begun):,}, {depth} deep")
+                begun.add(each.name)
+                further = await self._registry.by_subject(each.subject, each.version)
+                await add(further, depth + 1)
+                found[each.name] = further.text
+
+        await add(schema, 0)
+        return found
+
+
+def compiled(schema: Schema, references: Mapping[str, str]) -> SchemaCodec | SchemaError:
+    """Returns the reason if no codec is possible, so that the search happens only once."""
+    try:
+        match schema.kind:
+            case "AVRO":
+                from sprawl.base.schemas.avro import AvroCodec
+
+                return AvroCodec(schema.text, list(references.values()))
+            case "JSON":
+                from sprawl.base.schemas.json_schema import JsonSchemaCodec
+
+                return JsonSchemaCodec(schema.text, references)
+            case "PROTOBUF":
+                with needs_extra("Protobuf"):
+                    from sprawl.base.schemas.protobuf import ProtobufCodec
+                return ProtobufCodec(schema.text, references)
+        return SchemaError(f"schemas of type {schema.kind} are not known: only AVRO, PROTOBUF and JSON")
+    except SchemaError as problem:
+        return problem
+
+
+@dataclass(frozen=True, slots=True)
+class Encoded:
+    data: bytes
+    headers: tuple[Header, ...]
+    """Headers that name the schema. They replace those of the same name."""
+
+
+class SchemaEncoder:
+    def __init__(self, schemas: CompiledSchemas, runtime: Runtime) -> None:
+        self._schemas = schemas
+        self._runtime = runtime
+
+    async def encode(self, topic: str, part: RecordPart, value: Any, name: SchemaName) -> Encoded:
+        """Raises `RegistryError` if the schema cannot be had, `SchemaError` if the value does not fit it."""
+        subject = name.schema if isinstance(name.schema, str) else TopicPart(topic, part)
+        schema = await self._schemas.newest(subject) if isinstance(name.schema, str) else name.schema
+        codec = await self._schemas.codec(schema, subject)
+        try:
+            indexes, data = await self._runtime.in_thread(partial(codec.encode, value, name.message))
+        except UnicodeEncodeError:
+            raise SchemaError("it contains half a surrogate pair, which is invalid text") from None
+        return Encoded(*frame(part, schema, indexes, data))
+
+
+@dataclass(frozen=True, slots=True)
+class Decoded:
+    value: Any
+    """As JSON has it: dates, decimals and UUIDs are text."""
+    schema: SchemaName
+    """Encodes the same value again."""

@@ -1,0 +1,37 @@
+"""Limits the memory of one decoded key or value. As objects, `{}` takes 72 bytes, and a null field of Avro comes from
+no bytes at all. The sizes are those of CPython, rounded up."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import Final
+
+from sprawl.base.schemas.errors import SchemaError
+
+LARGEST_DECODED: Final = 128 * 1024 * 1024
+"""Enough for 10 MB of usual JSON."""
+_OBJECT_BYTES: Final = 64
+_FIELD_BYTES: Final = 60
+ITEM_BYTES: Final = 50
+_MOST_BY_JSON: Final = 64
+"""No byte of JSON becomes more bytes of objects."""
+
+
+class TooManyValues(SchemaError):
+    def __init__(self, reason: str = "") -> None:
+        limit = f"{LARGEST_DECODED >> 20} MiB"
+        super().__init__(reason or f"it has so many values that decoding would take more than {limit} of memory")
+
+
+def object_size(names: Iterable[str]) -> int:
+    """Returns the memory of an object whose fields a schema names. The names count, because its JSON repeats them."""
+    return 2 * _OBJECT_BYTES + sum(_FIELD_BYTES + len(name) for name in names)
+
+
+def check_json_size(data: bytes) -> None:
+    """Raises `TooManyValues` before JSON is parsed. Counts signs within strings, too, which takes no memory."""
+    if len(data) * _MOST_BY_JSON > LARGEST_DECODED:
+        objects = data.count(b"{") + data.count(b"[")
+        size = _OBJECT_BYTES * objects + _FIELD_BYTES * data.count(b":") + ITEM_BYTES * data.count(b",")
+        if size + len(data) > LARGEST_DECODED:
+            raise TooManyValues

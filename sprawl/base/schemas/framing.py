@@ -1,0 +1,96 @@
+"""Finds the schema's id in a record, and puts it there.
+
+The id stands in front of the data: a byte 0 and four bytes of id, or a byte 1 and a GUID. Newer producers put the same
+into a header instead, and leave the data as they are. Indexes of a Protobuf message follow the id in both cases.
+"""
+
+from __future__ import annotations
+
+import enum
+from collections.abc import Iterable
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, Final
+from uuid import UUID
+
+from sprawl.base.schemas.errors import NotFramed
+from sprawl_protocol.text import whole_number
+
+if TYPE_CHECKING:
+    from sprawl_protocol.records import Record
+
+SchemaId = int | UUID
+Header = tuple[str, bytes | None]
+
+_BY_ID: Final = 0
+_BY_GUID: Final = 1
+_LENGTHS: Final = {_BY_ID: 4, _BY_GUID: 16}
+
+
+class RecordPart(enum.StrEnum):
+    """Parts of a record that have a schema."""
+
+    KEY = "key"
+    VALUE = "value"
+
+    @property
+    def header(self) -> str:
+        return f"__{self}_schema_id"
+
+
+@dataclass(frozen=True, slots=True)
+class Framed:
+    schema: SchemaId
+    data: bytes
+    """Begins with the indexes of a Protobuf message unless a header has them."""
+    header: bytes | None = None
+    """The rest of the header that named the schema. None: the id stood in front of the data."""
+
+
+def headers_of(record: Record) -> tuple[Header, ...]:
+    return tuple((name, None if value is None else bytes(value)) for name, value in record.headers)
+
+
+def unframe(part: RecordPart, data: bytes, headers: Iterable[Header]) -> Framed:
+    """Raises `NotFramed`. The last header counts, because a record that was passed on may still have its former one."""
+    named = [value for name, value in headers if name == part.header and value]
+    if named:
+        schema, rest = _split(named[-1])
+        return Framed(schema, data, rest)
+    schema, rest = _split(data)
+    return Framed(schema, rest)
+
+
+def frame(part: RecordPart, schema: SchemaId, indexes: bytes, data: bytes) -> tuple[bytes, tuple[Header, ...]]:
+    """Returns the data with the id in front of them. A GUID goes into a header, as newer producers do it."""
+    if isinstance(schema, UUID):
+        return data, ((part.header, bytes((_BY_GUID,)) + schema.bytes + indexes),)
+    return bytes((_BY_ID,)) + schema.to_bytes(4) + indexes + data, ()
+
+
+def _split(data: bytes) -> tuple[SchemaId, bytes]:
+    length = _LENGTHS.get(data[0]) if data else None
+    if length is None or len(data) <= length:
+        raise NotFramed("it names no schema: it begins neither with a byte 0 and an id nor with a byte 1 and a GUID")
+    named, rest = data[1 : length + 1], data[length + 1 :]
+    return (UUID(bytes=named) if data[0] == _BY_GUID else int.from_bytes(named)), rest
+
+
+@dataclass(frozen=True, slots=True)
+class SchemaName:
+    schema: SchemaId | str
+    """A subject stands for its newest version."""
+    message: str = ""
+    """Names a message of a Protobuf schema; empty for its first one."""
+
+    @classmethod
+    def parse(cls, text: str) -> SchemaName:
+        schema, _, message = text.strip().partition("#")
+        if (schema_id := whole_number(schema)) is not None:
+            return cls(schema_id, message)
+        try:
+            return cls(UUID(schema), message)
+        except ValueError:
+            return cls(schema, message)
+
+    def __str__(self) -> str:
+        return f"{self.schema}#{self.message}" if self.message else str(self.schema)

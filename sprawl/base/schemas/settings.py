@@ -1,0 +1,105 @@
+"""Reads the registry's settings as Confluent's clients name them: `schema.registry.url`, `basic.auth.user.info`, ...
+
+Names may have the prefix `schema.registry.` or not. Files are those of Java's clients (`ssl.truststore.location`) or of
+librdkafka's (`ssl.ca.location`).
+"""
+
+from __future__ import annotations
+
+import base64
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+from typing import TYPE_CHECKING, Final
+from urllib.parse import SplitResult, unquote, urlsplit
+
+from sprawl.base.config.librdkafka_settings import java_settings
+from sprawl.base.schemas.errors import SchemaError
+
+if TYPE_CHECKING:
+    import ssl
+
+PREFIX: Final = "schema.registry."
+URL: Final = "schema.registry.url"
+_LOGIN: Final = ("basic.auth.", "bearer.auth.")
+_HEADERS: Final = {
+    "bearer.auth.logical.cluster": "target-sr-cluster",
+    "bearer.auth.identity.pool.id": "Confluent-Identity-Pool-Id",
+}
+"""Headers that Confluent Cloud wants with a token."""
+
+
+@dataclass(frozen=True, slots=True)
+class RegistrySettings:
+    urls: tuple[SplitResult, ...]
+    """Addresses to ask, in this order. They have no password."""
+    headers: tuple[tuple[str, str], ...] = field(default=(), repr=False)
+    tls: ssl.SSLContext | None = None
+    """None: the authorities of this machine are trusted."""
+
+
+def is_registry_setting(name: str) -> bool:
+    return name.startswith((PREFIX, *_LOGIN))
+
+
+def registry_settings(given: Mapping[str, str]) -> RegistrySettings | None:
+    """Returns None if no registry is named. Raises `SchemaError`."""
+    own = {name.removeprefix(PREFIX): value for name, value in given.items() if is_registry_setting(name)}
+    places = [each.strip() for each in own.get("url", "").split(",") if each.strip()]
+    if not places:
+        return None
+    urls = [_url(each) for each in places]
+    user = next((each for each in urls if each.username is not None), None)
+    headers = _login(own, None if user is None else f"{unquote(user.username or '')}:{unquote(user.password or '')}")
+    bare = tuple(each._replace(netloc=each.netloc.rpartition("@")[2]) for each in urls)
+    return RegistrySettings(bare, tuple(headers.items()), _tls(own))
+
+
+def _url(text: str) -> SplitResult:
+    """Raises `SchemaError`. The text may have a password, so that errors leave it out."""
+    try:
+        found = urlsplit(text)
+        valid = found.scheme in ("http", "https") and found.hostname and found.port != 0
+    except ValueError:
+        valid = False
+    if not valid:
+        raise SchemaError(f"{URL} is no address such as http://127.0.0.1:8081")
+    return found
+
+
+def _login(own: Mapping[str, str], of_url: str | None) -> dict[str, str]:
+    """Returns the headers that log in. Raises `SchemaError`."""
+    token, user = own.get("bearer.auth.token"), own.get("basic.auth.user.info") or of_url
+    source = own.get("bearer.auth.credentials.source", "STATIC_TOKEN")
+    if source != "STATIC_TOKEN":
+        raise SchemaError(
+            f"bearer.auth.credentials.source={source}: only STATIC_TOKEN is known, with bearer.auth.token"
+        )
+    if token and own.get("basic.auth.user.info"):
+        raise SchemaError("basic.auth.user.info and bearer.auth.token are both set: the registry takes one login")
+    if token:
+        more = {header: own[name] for name, header in _HEADERS.items() if own.get(name)}
+        return {"Authorization": f"Bearer {_one_line('bearer.auth.token', token)}", **more}
+    if not user:
+        return {}
+    if ":" not in user:
+        raise SchemaError("basic.auth.user.info is no USER:PASSWORD")
+    return {"Authorization": f"Basic {base64.b64encode(user.encode()).decode()}"}
+
+
+def _one_line(name: str, secret: str) -> str:
+    """Raises `SchemaError` if the secret cannot stand in a header."""
+    if not secret.strip().isascii() or not secret.strip().isprintable():
+        raise SchemaError(f"{name} has letters that no token has")
+    return secret.strip()
+
+
+def _tls(own: Mapping[str, str]) -> ssl.SSLContext | None:
+    given = {name: value for name, value in own.items() if name.startswith("ssl.") and value}
+    if not given:
+        return None
+    from sprawl.base.security.key_stores import client_context
+
+    try:
+        return client_context(java_settings(given))
+    except (OSError, ValueError) as problem:
+        raise SchemaError(f"the settings {PREFIX}ssl.* cannot be used: {problem}") from None

@@ -1,0 +1,152 @@
+"""Finds the subjects of a topic's keys or values, for validation and for all readers.
+
+A serializer takes the subject that the registry *associates* with the topic, or else names one by its strategy. A
+record has only the id or GUID of its schema. An id counts in the context of its subject.
+"""
+
+from __future__ import annotations
+
+import re
+from collections import Counter
+from collections.abc import Awaitable, Callable, Collection, Iterable, Sequence
+from typing import Any, Final, NamedTuple, Protocol
+from urllib.parse import quote
+from uuid import UUID
+
+from sprawl.base.config.validation import SubjectStrategy
+from sprawl.base.schemas.errors import RegistryError
+from sprawl.base.schemas.framing import SchemaId
+from sprawl.base.schemas.registry import subjects_in, versions_path
+
+_CONTEXT: Final = re.compile(r"^:\.[^:]*:")
+_LARGEST_ID: Final = 2**31 - 1
+
+
+class TopicPart(NamedTuple):
+    """The keys or the values of a topic."""
+
+    topic: str
+    part: str
+
+    def subject(self, strategy: SubjectStrategy = SubjectStrategy.TOPIC, record_name: str = "") -> str:
+        """Returns the name that a strategy gives. `TopicSubjects` knows whether it counts."""
+        match strategy:
+            case SubjectStrategy.TOPIC:
+                return f"{self.topic}-{self.part}"
+            case SubjectStrategy.RECORD:
+                return record_name
+            case SubjectStrategy.TOPIC_RECORD:
+                return f"{self.topic}-{record_name}"
+
+
+class FindInRegistry(Protocol):
+    async def __call__(self, path: str, *, is_optional: bool = False, at_present: bool = False) -> Any:
+        """Returns the answer as JSON; None if the registry has none, or refuses an optional question.
+
+        Raises `RegistryError`."""
+
+
+class TopicSubjects:
+    """All methods raise `RegistryError`."""
+
+    def __init__(self, find: FindInRegistry) -> None:
+        self._find = find
+
+    async def associated(self, place: TopicPart, *, at_present: bool = False) -> list[str]:
+        """Asks for all clusters, because a registry that was moved still names the former one."""
+        path = f"/associations/resources/-/{quote(place.topic, safe='')}"
+        query = f"resourceType=topic&associationType={place.part}"
+        associations = await self._find(f"{path}?{query}", is_optional=True, at_present=at_present)
+        if not isinstance(associations, list):
+            return []
+        return sorted({str(item["subject"]) for item in associations if isinstance(item, dict) and "subject" in item})
+
+    async def own(self, place: TopicPart, *, at_present: bool = False) -> list[str]:
+        """Returns the subjects that need no record name, the likeliest first. Several associations tell nothing."""
+        associated = await self.associated(place, at_present=at_present)
+        subjects = [*associated, place.subject()] if len(associated) == 1 else [place.subject(), *associated]
+        return list(dict.fromkeys(subjects))
+
+    async def having(self, schema: SchemaId, place: TopicPart, *, with_deleted: bool = False) -> list[str]:
+        """Returns all subjects that have the schema, with their contexts."""
+        deleted = "&deleted=true" if with_deleted else ""
+
+        async def in_scope(number: int, scope: str) -> list[str]:
+            return subjects_in(await self._find(versions_path(number, scope) + deleted) or [])
+
+        if isinstance(schema, UUID):
+            ids = _ids_in(await self._find(f"/schemas/guids/{schema}/ids") or [])
+            return [subject for number, scope in ids for subject in await in_scope(number, scope)]
+        for scope in await self.own(place) if schema <= _LARGEST_ID else ():
+            if subjects := await in_scope(schema, scope):
+                return subjects
+        return []
+
+    async def first_among(self, wanted: Sequence[str], subjects: Collection[str]) -> str | None:
+        """Returns the member of `subjects` that the first possible name stands for, by itself or as an alias."""
+        for name in wanted:
+            subject = _named(name, subjects)
+            if subject is None:
+                config = await self._find(f"/config/{quote(name, safe='')}", is_optional=True)
+                if isinstance(config, dict) and config.get("alias"):
+                    subject = _named(str(config["alias"]), subjects)
+            if subject is not None:
+                return subject
+        return None
+
+    async def of_records(
+        self,
+        place: TopicPart,
+        strategy: SubjectStrategy,
+        schemas: Iterable[SchemaId],
+        written: Collection[SchemaId],
+        record_names: Callable[[SchemaId], Awaitable[list[str]]],
+    ) -> dict[SchemaId, str]:
+        """Returns the subject in which each schema evolves, unless it has none.
+
+        Several subjects may have a schema. Those with most of the schemas that are `written` to the topic come first.
+        Then the association decides, then `strategy`, then the other strategies.
+        """
+        associated = await self.associated(place, at_present=True)
+        having = {schema: await self.having(schema, place, with_deleted=True) for schema in schemas}
+        counts = Counter(subject for schema in written for subject in having.get(schema, ()))
+        chosen = {}
+        for schema, subjects in having.items():
+            most = max((counts[subject] for subject in subjects), default=0)
+            best = sorted(subject for subject in subjects if counts[subject] == most)
+            if len(best) > 1:
+                names = await record_names(schema)
+                strategies = dict.fromkeys(
+                    (strategy, SubjectStrategy.TOPIC, SubjectStrategy.TOPIC_RECORD, *SubjectStrategy)
+                )
+                named = [place.subject(way, name) for way in strategies for name in names or [""]]
+                wanted = list(dict.fromkeys(filter(None, (*associated, *named))))
+                chosen[schema] = await self.first_among(wanted, best) or _likeliest(place, best)
+            elif best:
+                chosen[schema] = best[0]
+        return chosen
+
+
+def has_context(subject: str) -> bool:
+    return _CONTEXT.match(subject) is not None
+
+
+def _named(name: str, subjects: Collection[str]) -> str | None:
+    """A name without a context stands for that name in any context."""
+    if name in subjects:
+        return name
+    return next((subject for subject in subjects if _CONTEXT.sub("", subject) == name), None)
+
+
+def _likeliest(place: TopicPart, subjects: Iterable[str]) -> str:
+    """Chooses among subjects that no strategy explains. Those of keys do not describe values, and the reverse."""
+    other_part = "-value" if place.part == "key" else "-key"
+    return min(subjects, key=lambda subject: (subject.endswith(other_part), not subject.startswith(f"{place.topic}-")))
+
+
+def _ids_in(answer: Any) -> list[tuple[int, str]]:
+    """Returns the ids of a GUID, each with the prefix of its context. Raises `RegistryError`."""
+    try:
+        return [(int(item["id"]), "" if item["context"] == "." else f":{item['context']}:") for item in answer]
+    except (KeyError, TypeError, ValueError):
+        raise RegistryError("the schema registry answers with no list of ids; is its address right?") from None

@@ -1,0 +1,66 @@
+"""The cluster's secrets on one node: one as a rule, and several while the secret is changed.
+
+Invariant: each running node accepts the secret with which any other one signs. So a node
+
+1. accepts a secret as soon as its file has it;
+2. signs with the newest secret that the files of all nodes have;
+3. forgets a secret that has left its file, once no node signs with it and no link's password is sealed with it.
+
+Nothing is stored but the file. After a restart, a node signs with the oldest secret until it has asked the others. It
+can ask them, because the node that accepts a connection chooses its secret. Pure: no I/O, no clock.
+"""
+
+from __future__ import annotations
+
+import hmac
+from collections.abc import Collection, Sequence
+
+from sprawl.base.contract.secret_rotation import NodeSecrets
+
+
+def fingerprint(secret: bytes) -> str:
+    return hmac.digest(secret, b"sprawl secret fingerprint", "sha256")[:8].hex()
+
+
+class ClusterSecrets:
+    """Users keep this object, and read `signing` and `accepted` each time."""
+
+    def __init__(self, *in_file: bytes) -> None:
+        """The newest secret comes last."""
+        self.in_file = in_file
+        self.accepted = in_file
+        self.signing = in_file[0]
+
+    def take_file(self, in_file: tuple[bytes, ...]) -> None:
+        self.in_file = in_file
+        self.accepted = (*(secret for secret in self.accepted if secret not in in_file), *in_file)
+
+    def begin_anew(self) -> None:
+        """Goes by the file alone, as after a restart."""
+        self.accepted = self.in_file
+        if self.signing not in self.in_file:
+            self.signing = self.in_file[0]
+
+    def choose_signing(self, others: Sequence[NodeSecrets], *, all_answered: bool, active_answered: bool) -> None:
+        """A node that is down could not return afterwards. So it holds up the change while the file has both."""
+        if all_answered or (active_answered and self.signing not in self.in_file):
+            usable = _known_to_all(self.in_file, [other.in_file for other in others])
+        else:
+            usable = []
+        accepted_by_all = _known_to_all(self.accepted, [other.accepted for other in others])
+        if not usable and self.signing not in accepted_by_all:
+            usable = accepted_by_all
+        if usable:
+            self.signing = usable[-1]
+
+    def forget_unused(self, in_use: Collection[str]) -> None:
+        """`in_use` has the fingerprints of the secrets that other nodes sign with, and that links are sealed with."""
+        self.accepted = tuple(
+            secret
+            for secret in self.accepted
+            if secret in (*self.in_file, self.signing) or fingerprint(secret) in in_use
+        )
+
+
+def _known_to_all(secrets: Sequence[bytes], of_others: Sequence[Collection[str]]) -> list[bytes]:
+    return [secret for secret in secrets if all(fingerprint(secret) in known for known in of_others)]

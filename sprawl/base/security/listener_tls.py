@@ -1,0 +1,413 @@
+"""TLS of one listener: its certificate, the clients that it trusts, and their principals.
+
+`context` stays the same object for the life of a listener, because a server takes only one. `use` replaces the stores
+for new connections; open connections keep those they began with.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import logging
+import posixpath
+import ssl
+from collections.abc import Callable, Sequence, Set
+from contextlib import suppress
+from dataclasses import dataclass
+from datetime import datetime
+from functools import cached_property
+from typing import Any, Final, TypeVar
+
+from cryptography import x509
+from cryptography.hazmat.primitives.serialization import Encoding
+from cryptography.x509.oid import ExtendedKeyUsageOID
+
+from sprawl.base.config.broker import BrokerConfig
+from sprawl.base.config.definitions import ConfigError
+from sprawl.base.runtime import FileSystem
+from sprawl.base.runtime.real.files import readable_path
+from sprawl.base.security.access import ANONYMOUS, Principal
+from sprawl.base.security.certificate_chains import authorities_in_force, broken_link, end_of, whole_chain
+from sprawl.base.security.certificate_principals import PrincipalMapping, subject_of
+from sprawl.base.security.key_stores import KeyStore, KeyStoreError, read_key_store, read_trust_store, trust
+
+log = logging.getLogger("sprawl.security.listener_tls")
+
+R = TypeVar("R")
+
+_LOCATIONS: Final = ("ssl.keystore.location", "ssl.truststore.location")
+_ROUND_TRIPS: Final = 3
+_VERIFY: Final = {"none": ssl.CERT_NONE, "requested": ssl.CERT_OPTIONAL, "required": ssl.CERT_REQUIRED}
+_VERSIONS: Final = {"TLSv1.2": ssl.TLSVersion.TLSv1_2, "TLSv1.3": ssl.TLSVersion.TLSv1_3}
+_TLS_1_3_SUITES: Final = frozenset({"TLS_AES_128_GCM_SHA256", "TLS_AES_256_GCM_SHA384", "TLS_CHACHA20_POLY1305_SHA256"})
+"""The suites of TLS 1.3 that OpenSSL offers by default."""
+
+
+class _ListenerContext(ssl.SSLContext):
+    """Hands each new connection to the present context."""
+
+    present: ssl.SSLContext
+
+    def wrap_bio(self, *given: Any, **named: Any) -> ssl.SSLObject:
+        return self.present.wrap_bio(*given, **named)
+
+
+class _TlsHandshake(ssl.SSLObject):
+    """Reports failed handshakes, which event loops keep to themselves."""
+
+    def do_handshake(self) -> None:
+        try:
+            super().do_handshake()
+        except (ssl.SSLWantReadError, ssl.SSLWantWriteError):
+            raise
+        except ssl.SSLError as problem:
+            context = self.context
+            assert isinstance(context, ServerContext), "only server contexts make these"
+            context.failed(_reason(problem))
+            raise
+
+
+class ServerContext(ssl.SSLContext):
+    failed: Callable[[str], None]
+    """Gets the reason of each failed handshake."""
+    certificate_hash: bytes
+
+
+@dataclass(frozen=True)
+class TlsStores:
+    key_store: KeyStore
+    trusted: tuple[x509.Certificate, ...]
+
+    @cached_property
+    def chain(self) -> list[x509.Certificate]:
+        return whole_chain(self.key_store.chain, self.trusted)
+
+    def verifying_context(self) -> ssl.SSLContext:
+        """Returns a context for a client that shows this certificate, and trusts only these authorities."""
+        context = unverifying_context(self.key_store)
+        context.verify_mode = ssl.CERT_REQUIRED
+        trust(context, self.trusted)
+        return context
+
+    def refusal_by_peer(self) -> str:
+        """Returns the reason why a node with the same stores refuses this one as its client; empty if it does not."""
+        context = server_context(self.key_store)
+        context.verify_mode = ssl.CERT_REQUIRED
+        trust(context, self.trusted)
+        to_server, to_client = ssl.MemoryBIO(), ssl.MemoryBIO()
+        server = context.wrap_bio(to_server, to_client, server_side=True)
+        client = unverifying_context(self.key_store).wrap_bio(to_client, to_server)
+        try:
+            for end in (client, server) * _ROUND_TRIPS:
+                with suppress(ssl.SSLWantReadError):
+                    end.do_handshake()
+        except ssl.SSLError as problem:
+            return _reason(problem)
+        return ""
+
+
+class ListenerTls:
+    def __init__(
+        self, name: str, config: BrokerConfig, client_auth: str, files: FileSystem, failed: Callable[[str], None]
+    ) -> None:
+        """`config` holds the settings of this listener. `failed` gets the reason of each failed handshake.
+
+        Raises `ConfigError`."""
+        self.name = name
+        self._config = config
+        self._client_auth = client_auth
+        self._files = files
+        self._failed = failed
+        try:
+            self._mapping = PrincipalMapping(config.ssl_principal_mapping_rules)
+        except ValueError as problem:
+            raise self._error("ssl.principal.mapping.rules", f"{problem}.") from None
+        locations = [path for key in _LOCATIONS for path in (config.value_of(key) or "").split(",") if path]
+        self._directories = frozenset(map(self._directory_of, locations))
+        self._stores = self.read()
+        if reason := _not_for_servers(self._stores.key_store.chain):
+            log.warning("listener %s: clients will refuse to connect: %s", name, reason)
+        self._client: ssl.SSLContext | None = None
+        self.context = _ListenerContext(ssl.PROTOCOL_TLS_SERVER)
+        self.context.present = self._context_of(self._stores)
+
+    @property
+    def client_context(self) -> ssl.SSLContext:
+        """Shows this listener's certificate to other nodes."""
+        if self._client is None:
+            self._client = unverifying_context(self._stores.key_store)
+        return self._client
+
+    @property
+    def stores(self) -> TlsStores:
+        return self._stores
+
+    def first_to_expire(self, since: datetime) -> x509.Certificate:
+        """Returns the certificate of the chain, or the authority of clients, that ends first.
+
+        Authorities of clients that had expired before `since` are remains, and do not count."""
+        of_clients = () if self._client_auth == "none" else authorities_in_force(self._stores.trusted, since)
+        return min((*self._stores.chain, *of_clients), key=end_of)
+
+    @property
+    def checks_nodes(self) -> bool:
+        """True if nodes connect to this listener, and need its trust store to accept their certificates."""
+        return self._client_auth != "none" and self.name == self._config.endpoints[0].name
+
+    def principal_of(self, certificate: bytes | None) -> Principal:
+        """Returns the principal of a client by its DER certificate. Raises `PrincipalRefused`."""
+        if certificate is None or self._client_auth == "none":
+            return ANONYMOUS
+        return Principal("User", self._mapping.name_of(subject_of(certificate)))
+
+    def configure(self, config: BrokerConfig) -> None:
+        """Lets `read` go by changed settings of this listener.
+
+        Clients can change them, but not let the node open any file: it must be in a directory that was named at the
+        start. Raises `ConfigError`."""
+        for key in _LOCATIONS:
+            for path in (config.value_of(key) or "").split(","):
+                if path and self._directory_of(path) not in self._directories:
+                    raise self._error(
+                        key, f"{path.strip()} is not in the directory of a present key store or trust store."
+                    )
+        self._config = config
+
+    def _directory_of(self, path: str) -> str:
+        return posixpath.dirname(self._files.absolute(path.strip()))
+
+    def read(self) -> TlsStores:
+        """Reads the stores; may block. Raises `ConfigError`."""
+        return TlsStores(self._key_store(), self._trusted())
+
+    def use(self, stores: TlsStores, context: ssl.SSLContext) -> None:
+        """Lets new connections use these stores."""
+        self.context.present = context
+        self._stores, self._client = stores, None
+
+    def checked_context(self, stores: TlsStores, now: datetime) -> ssl.SSLContext:
+        """Returns the context for `use`; may block. Raises `ConfigError` if the stores must not replace the present."""
+        self._refuse_unusable(stores, now)
+        present, new = self._stores.key_store.certificate, stores.key_store.certificate
+        if not self._config.ssl_allow_dn_changes and new.subject != present.subject:
+            raise self._error(
+                "ssl.keystore.location",
+                f"the new certificate is for {new.subject.rfc4514_string()}, the present one for "
+                f"{present.subject.rfc4514_string()}. If this is intended, set ssl.allow.dn.changes=true.",
+            )
+        missing = _names(present) - _names(new)
+        if missing and not self._config.ssl_allow_san_changes:
+            raise self._error(
+                "ssl.keystore.location",
+                f"the new certificate lacks {', '.join(sorted(missing))}. If this is intended, set "
+                "ssl.allow.san.changes=true.",
+            )
+        context = self._context_of(stores)
+        if self.checks_nodes and (refusal := stores.refusal_by_peer()) and not self._stores.refusal_by_peer():
+            raise self._error(
+                "ssl.truststore.location",
+                f"nodes would refuse each other ({refusal}). The trust store of each node needs the authority of the "
+                f"node's certificate, {stores.key_store.chain[-1].issuer.rfc4514_string()}.",
+            )
+        return context
+
+    def _refuse_unusable(self, stores: TlsStores, now: datetime) -> None:
+        """Refuses stores with which clients would fail, if they do not fail with the present ones. Raises
+        `ConfigError`."""
+        present, new = self._stores.key_store.chain, stores.key_store.chain
+        lacks_issuer = len(new) == 1 and not any(root.subject == root.issuer for root in stores.chain[1:])
+        problem = _invalid(stores.chain, now) or _not_for_servers(new) or broken_link(stores.chain)
+        if _invalid(self._stores.chain, now) or _not_for_servers(present) or broken_link(self._stores.chain):
+            problem = ""  # nothing gets worse
+        elif not problem and self._nodes_log_in_with(present[0]) and not self._nodes_log_in_with(new[0]):
+            problem = (
+                "the certificate is only for servers, but nodes show it to each other as clients: get one with the "
+                "extended key usage clientAuth, too. If the cluster has only this node, restart it"
+            )
+        elif not problem and lacks_issuer and any(each.subject != each.issuer for each in present[1:]):
+            problem = (
+                f"has no certificate of its issuer {new[0].issuer.rfc4514_string()}, which clients may not know: "
+                "add it to the file. If they know this issuer, restart the node"
+            )
+        if problem:
+            raise self._error("ssl.keystore.location", f"{problem}.")
+        present, new = self._stores.trusted, stores.trusted
+        if new and all(_invalid([each], now) for each in new) and not all(_invalid([each], now) for each in present):
+            raise self._error("ssl.truststore.location", "has no valid certificate.")
+
+    def _nodes_log_in_with(self, certificate: x509.Certificate) -> bool:
+        return self.checks_nodes and _is_for(certificate, ExtendedKeyUsageOID.CLIENT_AUTH)
+
+    def _key_store(self) -> KeyStore:
+        config = self._config
+        if config.ssl_keystore_key or config.ssl_keystore_certificate_chain:
+            if config.ssl_keystore_location:
+                raise self._error("ssl.keystore.location", "both a key file and a key text are set: remove one.")
+            text = f"{config.ssl_keystore_key or ''}\n{config.ssl_keystore_certificate_chain or ''}"
+            return self._used("ssl.keystore.key", lambda: read_key_store(text.encode(), config.ssl_key_password))
+        if not config.ssl_keystore_location:
+            raise self._error(
+                "ssl.keystore.location", "must name a file with the listener's private key and certificate chain."
+            )
+        content = self._content("ssl.keystore.location", config.ssl_keystore_location)
+        password = config.ssl_keystore_password or config.ssl_key_password
+        if content.startswith(b"-----"):
+            password = config.ssl_key_password or config.ssl_keystore_password
+        return self._used(
+            "ssl.keystore.location",
+            lambda: read_key_store(content, password, kind=config.ssl_keystore_type),
+        )
+
+    def _trusted(self) -> tuple[x509.Certificate, ...]:
+        config = self._config
+        if config.ssl_truststore_certificates:
+            text = config.ssl_truststore_certificates.encode()
+            return self._used("ssl.truststore.certificates", lambda: read_trust_store(text))
+        if config.ssl_truststore_location:
+            content = self._content("ssl.truststore.location", config.ssl_truststore_location)
+            return self._used(
+                "ssl.truststore.location",
+                lambda: read_trust_store(content, config.ssl_truststore_password, kind=config.ssl_truststore_type),
+            )
+        if self._client_auth != "none":
+            raise self._error(
+                "ssl.truststore.location",
+                "must name the authorities that sign certificates of clients: ssl.client.auth asks for them.",
+            )
+        return ()
+
+    def _content(self, key: str, location: str) -> bytes:
+        try:
+            return b"\n".join(self._files.read_bytes(path.strip()) for path in location.split(","))
+        except OSError as problem:
+            raise self._error(key, f"cannot be read: {problem.strerror}.") from None
+
+    def _used(self, key: str, read: Callable[[], R]) -> R:
+        try:
+            return read()
+        except KeyStoreError as problem:
+            raise self._error(key, f"{problem}.") from None
+
+    def _context_of(self, stores: TlsStores) -> ssl.SSLContext:
+        try:
+            context = server_context(stores.key_store, self._failed)
+            if stores.trusted:
+                trust(context, stores.trusted)
+        except ssl.SSLError as problem:
+            raise self._error("ssl.keystore.location", f"OpenSSL refuses it: {_reason(problem)}.") from None
+        versions = {each for each in self._config.ssl_enabled_protocols or _VERSIONS if each in _VERSIONS}
+        if self._config.ssl_cipher_suites:
+            versions &= self._choose_suites(context, self._config.ssl_cipher_suites)
+            if not versions:
+                raise self._error("ssl.cipher.suites", "has no suite for a version in ssl.enabled.protocols.")
+        enabled = sorted(_VERSIONS[each] for each in versions)
+        context.minimum_version, context.maximum_version = enabled[0], enabled[-1]
+        context.verify_mode = _VERIFY[self._client_auth]
+        return context
+
+    def _choose_suites(self, context: ssl.SSLContext, names: Sequence[str]) -> set[str]:
+        """Returns the versions of TLS that have a suite. Raises `ConfigError`."""
+        new = [each for each in names if each.startswith("TLS_") and "_WITH_" not in each]
+        old = [_openssl_name(each) for each in names if each not in new]
+        try:
+            if old:
+                context.set_ciphers(":".join(old))
+            if new and hasattr(context, "set_ciphersuites"):  # from Python 3.15 on
+                context.set_ciphersuites(":".join(new))
+            elif new and set(new) != _TLS_1_3_SUITES:
+                raise self._error(
+                    "ssl.cipher.suites",
+                    "this version of Python cannot choose among the suites of TLS 1.3. Name all of "
+                    f"{', '.join(sorted(_TLS_1_3_SUITES))}, or none, which turns TLS 1.3 off.",
+                )
+        except ssl.SSLError:
+            raise self._error("ssl.cipher.suites", "OpenSSL knows none of these suites.") from None
+        return {*(["TLSv1.2"] if old else ()), *(["TLSv1.3"] if new else ())}
+
+    def _error(self, key: str, problem: str) -> ConfigError:
+        """Names the setting that counts for this listener. Never shows a secret."""
+        value = self._config.given.get(key)
+        shown = value if key.endswith((".location", ".rules", ".suites")) else None
+        return ConfigError(key, shown, f"listener {self.name}: {problem}", self._config.sources.get(key, ""))
+
+
+def server_context(key_store: KeyStore, failed: Callable[[str], None] = lambda _: None) -> ServerContext:
+    """Raises `ssl.SSLError`."""
+    context = ServerContext(ssl.PROTOCOL_TLS_SERVER)
+    context.failed = failed
+    context.certificate_hash = certificate_hash(key_store.certificate.public_bytes(Encoding.DER))
+    context.sslobject_class = _TlsHandshake
+    with readable_path(key_store.pem()) as path:
+        context.load_cert_chain(path)
+    return context
+
+
+def unverifying_context(key_store: KeyStore | None = None) -> ssl.SSLContext:
+    """Returns a context for clients that prove the server's identity in another way. Raises `ssl.SSLError`."""
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    context.check_hostname = False
+    context.verify_mode = ssl.CERT_NONE
+    if key_store is not None:
+        with readable_path(key_store.pem()) as path:
+            context.load_cert_chain(path)
+    return context
+
+
+def certificate_hash(certificate: bytes) -> bytes:
+    """Returns the hash of a DER certificate by which a proof is bound to a TLS connection."""
+    return hashlib.sha256(certificate).digest()
+
+
+def _invalid(certificates: Sequence[x509.Certificate], now: datetime) -> str:
+    """Returns the reason why clients refuse one of these certificates now; empty if they do not."""
+    for each in certificates:
+        if each.not_valid_after_utc <= now:
+            return f"the certificate of {each.subject.rfc4514_string()} expired at {each.not_valid_after_utc}"
+        if each.not_valid_before_utc > now:
+            return f"the certificate of {each.subject.rfc4514_string()} is not valid before {each.not_valid_before_utc}"
+    return ""
+
+
+def _not_for_servers(chain: Sequence[x509.Certificate]) -> str:
+    """Returns the reason why clients refuse the purpose of this chain; empty if they do not."""
+    for certificate in chain[:2]:
+        if not _is_for(certificate, ExtendedKeyUsageOID.SERVER_AUTH):
+            subject = certificate.subject.rfc4514_string()
+            return f"the certificate of {subject} is not for servers: its extended key usage lacks serverAuth"
+    try:
+        usage = chain[0].extensions.get_extension_for_class(x509.KeyUsage).value
+    except x509.ExtensionNotFound:
+        return ""
+    is_for_tls = usage.digital_signature or usage.key_encipherment or usage.key_agreement
+    return "" if is_for_tls else "the certificate is not for TLS: its key usage lacks digitalSignature"
+
+
+def _is_for(certificate: x509.Certificate, purpose: x509.ObjectIdentifier) -> bool:
+    """A certificate that names no purposes serves all. OpenSSL does not take anyExtendedKeyUsage for all."""
+    try:
+        return purpose in certificate.extensions.get_extension_for_class(x509.ExtendedKeyUsage).value
+    except x509.ExtensionNotFound:
+        return True
+
+
+def _names(certificate: x509.Certificate) -> Set[str]:
+    """Returns the subject alternative names."""
+    try:
+        names = certificate.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
+    except x509.ExtensionNotFound:
+        return frozenset()
+    return {str(getattr(each, "value", each)) for each in names}
+
+
+def _openssl_name(suite: str) -> str:
+    """Returns OpenSSL's name for an IANA name such as TLS_ECDHE_RSA_WITH_AES_256_GCM_SHA384."""
+    exchange, _, cipher = suite.removeprefix("TLS_").partition("_WITH_")
+    if not cipher:
+        return suite
+    cipher = cipher.replace("AES_", "AES").replace("_CBC", "").replace("POLY1305_SHA256", "POLY1305")
+    return f"{'' if exchange == 'RSA' else exchange + '-'}{cipher}".replace("_", "-")
+
+
+def _reason(problem: ssl.SSLError) -> str:
+    if isinstance(problem, ssl.SSLCertVerificationError):
+        return f"certificate not accepted: {problem.verify_message}"
+    return (getattr(problem, "reason", None) or str(problem)).replace("_", " ").lower()

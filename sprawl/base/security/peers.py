@@ -1,0 +1,279 @@
+"""Mutual authentication of two nodes: each proves that it has the cluster's secret, without sending it.
+
+A challenge and a response in each direction, carried by SaslAuthenticate with a SASL mechanism of Sprawl's own. The
+proofs cover both nonces, both nodes and the cluster, under a label per direction, so no proof can be reused or
+redirected. The ideas are those of SCRAM (RFC 5802) and ISO/IEC 9798-4, with HMAC-SHA256 over one shared key.
+
+Nodes of different machines do this inside TLS (`sprawl.base.wire.node_encryption`). Both proofs then cover the hash of
+the certificate that the server shows, so that an attacker between the two is detected. A client that could encrypt, but
+was told that the server cannot, marks its nonce. A server that can encrypt refuses that mark (as in RFC 8446, 4.1.3).
+
+    client                                       server
+    Hello: identity, nonce          ------>
+                                    <------      Challenge: identity, nonce, proof
+    Proof                           ------>
+                                    <------      accepted, or the reason for the refusal
+
+While the secret is changed, the server proves the one that it signs with, and the client answers with the same.
+A joining node may not know its cluster's id. It then sends an empty one and learns it from the Challenge.
+
+Pure: bytes in, and bytes or `PeerRefused` with the reason out. Callers pass the nonces.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import hmac
+from collections.abc import Container
+from dataclasses import dataclass
+from typing import Final, TypeVar
+
+from sprawl.base.security.cluster_secrets import ClusterSecrets
+from sprawl_protocol.errors import ProtocolError
+from sprawl_protocol.message import Struct, binary, field, int32, string
+from sprawl_protocol.primitives import Buffer
+
+MECHANISM: Final = "SPRAWL-PEER"
+TLS_MECHANISM: Final = "SPRAWL-PEER-TLS"
+"""The same handshake inside TLS, which begins behind the answer to SaslHandshake unless the listener speaks TLS."""
+GOSSIP_MECHANISM: Final = "SPRAWL-GOSSIP"
+"""The same handshake, followed by a push-pull that ends the conversation (cluster/gossip/pushpull.py)."""
+NONCE_BYTES: Final = 32
+MAX_MESSAGE_BYTES: Final = 512
+COULD_ENCRYPT: Final = b"tls?none"
+"""The end of a client's nonce, if the client would have encrypted the connection."""
+_CLIENT: Final = b"sprawl peer handshake, client"
+_SERVER: Final = b"sprawl peer handshake, server"
+_AGAIN: Final = b", again"
+_KEY: Final = b"sprawl peer handshake, key"
+
+
+class PeerRefused(Exception):
+    """The other side is not a node of this cluster, or not the expected one. The text may be sent to it."""
+
+
+class ConnectedToItself(PeerRefused):
+    """The other side is this node itself."""
+
+
+@dataclass(frozen=True, slots=True)
+class PeerIdentity:
+    node_id: int
+    directory_id: str
+    cluster_id: str
+
+    def __str__(self) -> str:
+        return f"node {self.node_id}"
+
+
+STRANGER: Final = PeerIdentity(2**31 - 1, "", "")
+"""The identity of a process that has the secret, but is no node of the cluster."""
+
+
+class PeerSession:
+    """One end of a connection whose handshake has succeeded. It counts as long as its secret does.
+
+    Before a node forgets a secret, the other ends vouch for their connections with the new one. To close all these
+    connections at once would fail forwarded requests, and could cost a busy cluster its controller.
+    """
+
+    def __init__(self, peer: PeerIdentity, secret: bytes, transcript: bytes, *, is_client: bool) -> None:
+        self.peer = peer
+        self.secret = secret
+        self._transcript = transcript
+        self._own_label, self._peer_label = (_CLIENT, _SERVER) if is_client else (_SERVER, _CLIENT)
+
+    def voucher(self, secret: bytes) -> str:
+        return _proof(_key(secret), self._own_label + _AGAIN, self._transcript).hex()
+
+    def renew(self, secret: bytes, vouchers: Container[str]) -> None:
+        """Goes on with this secret if the other end has vouched with it."""
+        if _proof(_key(secret), self._peer_label + _AGAIN, self._transcript).hex() in vouchers:
+            self.secret = secret
+
+
+class _Hello(Struct, versions="0", flexible="none"):
+    node_id: int = field(int32, default=0)
+    directory_id: str = field(string, default="")
+    cluster_id: str = field(string, default="")
+    nonce: Buffer = field(binary, default=b"")
+
+
+class _Challenge(Struct, versions="0", flexible="none"):
+    node_id: int = field(int32, default=0)
+    directory_id: str = field(string, default="")
+    cluster_id: str = field(string, default="")
+    nonce: Buffer = field(binary, default=b"")
+    proof: Buffer = field(binary, default=b"")
+
+
+S = TypeVar("S", _Hello, _Challenge)
+
+
+class PeerClientHandshake:
+    """The side that connects."""
+
+    def __init__(self, me: PeerIdentity, secrets: ClusterSecrets, nonce: bytes, certificate_hash: bytes = b"") -> None:
+        """`certificate_hash` is that of the certificate which the server has shown; empty without TLS."""
+        self._me = me
+        self._secrets = secrets
+        self.secret = secrets.signing
+        """After `answer`, the secret that the server has chosen."""
+        self._nonce = _checked(nonce)
+        self._certificate_hash = certificate_hash
+        self._server: PeerIdentity | None = None
+        self._server_proved = False
+        self._transcript = b""
+
+    def hello(self) -> bytes:
+        me = self._me
+        return _Hello(
+            node_id=me.node_id, directory_id=me.directory_id, cluster_id=me.cluster_id, nonce=self._nonce
+        ).encode(0)
+
+    def answer(self, challenge: Buffer) -> bytes:
+        """Returns the proof for the server. Raises `PeerRefused` if the challenge is invalid.
+
+        Send the proof even to a server that `server()` will reject, so that it learns the reason. Nobody can reuse the
+        proof.
+        """
+        parsed = _parsed(_Challenge, challenge)
+        server = PeerIdentity(parsed.node_id, parsed.directory_id, parsed.cluster_id)
+        transcript = _transcript(self._me, self._nonce, server, bytes(parsed.nonce), self._certificate_hash)
+        self._server = server
+        self._transcript = transcript
+        for secret in self._secrets.accepted:
+            if _proved(_key(secret), _SERVER, transcript, parsed.proof):
+                self.secret = secret
+                self._server_proved = True
+        return _proof(_key(self.secret), _CLIENT, transcript)
+
+    def server(self) -> PeerIdentity:
+        """Returns the identity that the server has proved. Raises `PeerRefused`."""
+        server = self._server
+        assert server is not None, "answer() comes first"
+        if not self._server_proved:
+            raise PeerRefused(
+                f"{server} and {self._me} have different cluster secrets: copy the cluster.secret file of one"
+            )
+        _check(self._me, server)
+        return server
+
+    def session(self) -> PeerSession:
+        """Raises `PeerRefused`."""
+        return PeerSession(self.server(), self.secret, self._transcript, is_client=True)
+
+
+class PeerServerHandshake:
+    """The side that accepts the connection."""
+
+    def __init__(
+        self,
+        me: PeerIdentity,
+        secrets: ClusterSecrets,
+        nonce: bytes,
+        certificate_hash: bytes = b"",
+        *,
+        can_encrypt: bool = False,
+    ) -> None:
+        """`certificate_hash` is that of the certificate which this side shows; empty without TLS."""
+        self._me = me
+        self.secret = secrets.signing
+        self._key = _key(self.secret)
+        self._nonce = _checked(nonce)
+        self._certificate_hash = certificate_hash
+        self._can_encrypt = can_encrypt
+        self._client: PeerIdentity | None = None
+        self._transcript = b""
+
+    def challenge(self, hello: Buffer) -> bytes:
+        """Raises `PeerRefused`."""
+        parsed = _parsed(_Hello, hello)
+        if self._can_encrypt and not self._certificate_hash and bytes(parsed.nonce).endswith(COULD_ENCRYPT):
+            raise PeerRefused(
+                "both nodes can encrypt, but an attacker or proxy between them changed their messages to prevent it"
+            )
+        me = self._me
+        self._client = PeerIdentity(parsed.node_id, parsed.directory_id, parsed.cluster_id)
+        self._transcript = _transcript(self._client, bytes(parsed.nonce), me, self._nonce, self._certificate_hash)
+        return _Challenge(
+            node_id=me.node_id,
+            directory_id=me.directory_id,
+            cluster_id=me.cluster_id,
+            nonce=self._nonce,
+            proof=_proof(self._key, _SERVER, self._transcript),
+        ).encode(0)
+
+    @property
+    def begun(self) -> bool:
+        return self._client is not None
+
+    def accept(self, proof: Buffer) -> PeerIdentity:
+        """Returns the identity that the client has proved. Raises `PeerRefused`."""
+        client = self._client
+        assert client is not None, "challenge() comes first"
+        if not _proved(self._key, _CLIENT, self._transcript, proof):
+            raise PeerRefused(
+                f"{client} and {self._me} have different cluster secrets: copy the cluster.secret file of one"
+            )
+        _check(self._me, client)
+        return client
+
+    def session(self, client: PeerIdentity) -> PeerSession:
+        """`client` is the result of `accept`."""
+        return PeerSession(client, self.secret, self._transcript, is_client=False)
+
+
+def _check(me: PeerIdentity, other: PeerIdentity) -> None:
+    """Checks the identity of a node that has proved to have the secret. Raises `PeerRefused`."""
+    if other.cluster_id and me.cluster_id and other.cluster_id != me.cluster_id:
+        raise PeerRefused(f"{other} belongs to cluster {other.cluster_id}, {me} to cluster {me.cluster_id}")
+    if other.node_id != me.node_id:
+        return
+    if other.directory_id == me.directory_id:
+        raise ConnectedToItself(f"{me} connected to itself")
+    raise PeerRefused(f"two nodes have id {me.node_id}: give one of them another node.id")
+
+
+def _parsed(kind: type[S], data: Buffer) -> S:
+    if len(data) > MAX_MESSAGE_BYTES:
+        raise PeerRefused(f"handshake of {len(data)} bytes; the limit is {MAX_MESSAGE_BYTES}")
+    try:
+        found = kind.parse(data, 0)
+    except ProtocolError as problem:
+        raise PeerRefused(f"invalid handshake between nodes: {problem}") from problem
+    if len(found.nonce) != NONCE_BYTES:
+        raise PeerRefused(f"handshake nonce has {len(found.nonce)} bytes instead of {NONCE_BYTES}")
+    if found.node_id < 0:
+        raise PeerRefused(f"invalid node id {found.node_id}")
+    return found
+
+
+def _checked(nonce: bytes) -> bytes:
+    assert len(nonce) == NONCE_BYTES, "the nonce has the wrong length"
+    return nonce
+
+
+def _transcript(
+    client: PeerIdentity, client_nonce: bytes, server: PeerIdentity, server_nonce: bytes, certificate_hash: bytes
+) -> bytes:
+    """Joins all exchanged values, each after its length."""
+    parts: list[bytes] = [client_nonce, server_nonce]
+    for node in (client, server):
+        parts += [str(node.node_id).encode(), node.directory_id.encode(), node.cluster_id.encode()]
+    if certificate_hash:
+        parts.append(certificate_hash)
+    return b"".join(len(part).to_bytes(4, "big") + part for part in parts)
+
+
+def _key(secret: bytes) -> bytes:
+    return hmac.digest(secret, _KEY, hashlib.sha256)
+
+
+def _proof(key: bytes, label: bytes, transcript: bytes) -> bytes:
+    return hmac.digest(key, label + b"\0" + transcript, hashlib.sha256)
+
+
+def _proved(key: bytes, label: bytes, transcript: bytes, proof: Buffer) -> bool:
+    expected = _proof(key, label, transcript)
+    return len(proof) == len(expected) and hmac.compare_digest(expected, bytes(proof))

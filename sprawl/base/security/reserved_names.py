@@ -1,0 +1,48 @@
+"""Keeps clients away from the groups and transactional ids in which nodes keep their own progress.
+
+The rules hold without an authorizer and for super users, because one wrong request can lose or double records.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from sprawl.base.config.delays import PROGRESS_GROUP
+from sprawl.base.security.access import NODE, Authorizer, Operation, Requester, check_access, transaction
+from sprawl_protocol.errors import ApiError, ErrorCode
+
+TABLE_GROUP: Final = "sprawl-table-"
+"""Prefix of the groups whose offsets tell how far tables are. Retention waits for these offsets."""
+
+
+def check_transactional_id(authorizer: Authorizer, requester: Requester, transactional_id: str) -> None:
+    """Raises `ApiError` unless the requester may write with this transactional id."""
+    check_access(authorizer, requester, Operation.WRITE, transaction(transactional_id))
+    if transactional_id.startswith(PROGRESS_GROUP) and requester.principal.kind != NODE:
+        raise ApiError(
+            ErrorCode.TRANSACTIONAL_ID_AUTHORIZATION_FAILED,
+            f"transactional ids that begin with {PROGRESS_GROUP} deliver delayed records: choose another id",
+        )
+
+
+def check_offsets_may_change(group_id: str) -> None:
+    """Raises `ApiError` for the progress of a delay topic, which only the transactions of nodes change.
+
+    The offsets of tables may change, because `sprawl-admin table run` commits them as a client."""
+    if group_id.startswith(PROGRESS_GROUP):
+        raise ApiError(
+            ErrorCode.INVALID_GROUP_ID,
+            f"the offsets of {group_id} tell which delayed records are delivered: only brokers change them",
+        )
+
+
+def check_group_for_applications(group_id: str) -> None:
+    """Raises `ApiError` for a group that takes no members and no transactions of clients.
+
+    Members would keep nodes from committing their progress."""
+    check_offsets_may_change(group_id)
+    if group_id.startswith(TABLE_GROUP):
+        raise ApiError(
+            ErrorCode.INVALID_GROUP_ID,
+            f"groups that begin with {TABLE_GROUP} tell how far tables are: choose another group id",
+        )

@@ -1,0 +1,248 @@
+"""Decides which connections a node takes, for all of its listeners together.
+
+    situation                                        decision
+    too many connections from one address            closed (`max.connections.per.ip`)
+    an address connects too often                    gets no answer for the excess time, then closed (KIP-612)
+    too many connections in all, or on a listener    waits until another one ends (`max.connections`)
+    the node or listener takes too many per second   waits for the excess time (`max.connection.creation.rate`)
+    too many connections without a login             the oldest of them are closed
+
+Other nodes of the cluster always get in. So a few connections that are closed otherwise may first prove that they are
+nodes. A client that waits sees the same as in the backlog of a full Kafka broker: it is connected and gets no answer.
+The log and an alert say so.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import math
+from collections import Counter
+from collections.abc import Callable
+from dataclasses import dataclass, replace
+from itertools import islice
+from typing import TYPE_CHECKING, Final, Protocol
+
+from sprawl.base.reporting.logs import LogLimiter
+
+if TYPE_CHECKING:
+    from sprawl.base.wire.connection import Connection
+
+log = logging.getLogger("sprawl.wire.admission")
+
+_WAITING_MOST: Final = 50
+"""Connections that may wait, or that may still prove to be nodes. More are closed at once."""
+
+_WITHOUT_LOGIN: Final = 1000
+"""Connections that may be without a login at the same time. They take about 5 MB. Honest clients log in within
+milliseconds, so the oldest connections are the slow ones."""
+_MAKING_ROOM: Final = 20
+"""Connections that are closed together, because it takes 0.1 ms to find out which clients have logged in. To close one
+takes 0.05 ms."""
+
+
+class AdmissionRules(Protocol):
+    """Limits that may change while the node runs. Each `excess` counts a connection, and returns the seconds by which
+    connections come too early."""
+
+    @property
+    def total(self) -> float: ...
+
+    @property
+    def total_source(self) -> str:
+        """The setting or limit that `total` comes from."""
+
+    @property
+    def pace(self) -> object:
+        """The limits of new connections per second, to find out if one has changed."""
+
+    def of_listener(self, listener: str) -> float: ...
+
+    def of_address(self, address: str) -> float: ...
+
+    def excess_of_address(self, address: str) -> float: ...
+
+    def excess_of_listener(self, listener: str) -> float:
+        """Counts the connection for the whole node, too."""
+
+
+class Unlimited:
+    total = math.inf
+    total_source = ""
+    pace: object = None
+
+    def of_listener(self, _: str) -> float:
+        return math.inf
+
+    def of_address(self, _: str) -> float:
+        return math.inf
+
+    def excess_of_address(self, _: str) -> float:
+        return 0.0
+
+    def excess_of_listener(self, _: str) -> float:
+        return 0.0
+
+
+class Admission:
+    def __init__(self, rules: Callable[[], AdmissionRules] = Unlimited) -> None:
+        self._rules = rules
+        self._by_address: Counter[str] = Counter()
+        """Connections that are served or wait, by address."""
+        self._taken = 0
+        """Connections that are served, those of nodes included."""
+        self._by_listener: Counter[str] = Counter()
+        """The same by listener."""
+        self._outside: dict[Connection, bool] = {}
+        """Connections that wait (True) or are refused, oldest first."""
+        self._without_login: dict[Connection, None] = {}
+        """Oldest first. Those that have logged in since leave when there are too many."""
+        self._slowed: dict[Connection, asyncio.TimerHandle] = {}
+        """Connections that came too fast, and the end of their time."""
+        self._pace: object = None
+        """The limits by which that time was found."""
+        self._log_limiter = LogLimiter()
+        self._full = ""
+
+    @property
+    def waiting(self) -> int:
+        """Number of clients that wait until another one disconnects."""
+        return sum(self._outside.values())
+
+    @property
+    def full(self) -> str:
+        """Returns the reason why clients wait for a place; empty if none does."""
+        return self._full if self.waiting else ""
+
+    def enter(self, connection: Connection) -> bool:
+        """Counts a new connection. Returns False if it must be closed at once."""
+        rules, address = self._rules(), connection.client_host
+        most = rules.of_address(address)
+        if self._by_address[address] >= most:
+            connection.refused = f"is refused: {most:.0f} connections is the limit of one host (max.connections.per.ip)"
+        elif not self._has_place(connection, rules):
+            connection.queued = True
+            self._note_full(connection, rules)
+        if connection.refused or connection.queued:
+            if sum(not each.is_node for each in self._outside) >= _WAITING_MOST:
+                return False
+            self._outside[connection] = connection.queued
+        else:
+            self._take(connection)
+        if not connection.refused:
+            self._by_address[address] += 1
+        if connection.awaits_login:
+            self._enter_without_login(connection)
+        if not connection.refused:
+            self._slow_down(connection, rules)
+        return True
+
+    def leave(self, connection: Connection) -> None:
+        self._without_login.pop(connection, None)
+        if (slowed := self._slowed.pop(connection, None)) is not None:
+            slowed.cancel()
+        waited = self._outside.pop(connection, None)
+        if waited is None:
+            self._taken -= 1
+            self._by_listener[connection.listener] -= 1
+        if waited is not False:
+            self._by_address[connection.client_host] -= 1
+            if not self._by_address[connection.client_host]:
+                del self._by_address[connection.client_host]
+        self.let_in()
+
+    def let_in(self) -> None:
+        """Serves connections that wait, oldest first, as far as the present limits allow."""
+        if self._slowed and self._rules().pace != self._pace:
+            for connection in list(self._slowed):  # the next ones are measured by the new limits
+                self._slowed.pop(connection).cancel()
+                _admit(connection)
+        for connection, waits in list(self._outside.items()):
+            if waits and connection in self._outside and self._has_place(connection, self._rules()):
+                del self._outside[connection]
+                self._take(connection)
+                _admit(connection)
+
+    def _has_place(self, connection: Connection, rules: AdmissionRules) -> bool:
+        listener = connection.listener
+        return self._taken < rules.total and self._by_listener[listener] < rules.of_listener(listener)
+
+    def _note_full(self, connection: Connection, rules: AdmissionRules) -> None:
+        if self._taken >= rules.total:
+            limit = f"{self._taken} connections are open, which is the limit of this node: {rules.total_source}"
+        else:
+            most, name = rules.of_listener(connection.listener), connection.listener
+            limit = f"listener {name} has {most:.0f} connections: listener.name.{name.lower()}.max.connections"
+        self._full = f"new clients wait until others disconnect, because {limit}"
+        if self._log_limiter.due(connection.listener, asyncio.get_running_loop().time()):
+            log.warning("%s; raise it, or close connections", self._full)
+
+    def _take(self, connection: Connection) -> None:
+        self._taken += 1
+        self._by_listener[connection.listener] += 1
+
+    def _enter_without_login(self, connection: Connection) -> None:
+        if len(self._without_login) >= _WITHOUT_LOGIN:
+            self._without_login = {each: None for each in self._without_login if each.awaits_login}
+        if len(self._without_login) >= _WITHOUT_LOGIN:
+            for oldest in list(islice(self._without_login, _MAKING_ROOM)):
+                del self._without_login[oldest]
+                oldest.hang_up(f"is the oldest of more than {_WITHOUT_LOGIN} connections without a login")
+        self._without_login[connection] = None
+
+    def _slow_down(self, connection: Connection, rules: AdmissionRules) -> None:
+        """A connection that waits for a place does not wait for its turn as well."""
+        if excess := rules.excess_of_address(connection.client_host):
+            end = _end
+        elif (excess := rules.excess_of_listener(connection.listener)) and not connection.queued:
+            end = _admit
+        else:
+            return
+        connection.queued = True
+        self._pace = rules.pace
+        self._slowed[connection] = asyncio.get_running_loop().call_later(excess, self._continue, connection, end)
+
+    def _continue(self, connection: Connection, end: Callable[[Connection], None]) -> None:
+        del self._slowed[connection]
+        end(connection)
+
+
+def _end(connection: Connection) -> None:
+    if connection.is_node:
+        _admit(connection)
+    else:
+        connection.abort()
+
+
+def _admit(connection: Connection) -> None:
+    connection.queued = False
+    connection.admit()
+
+
+@dataclass(frozen=True, slots=True)
+class ConnectionLimits:
+    """Limits of what the clients of one listener may use. Sizes in bytes, times in seconds."""
+
+    max_frame: int = 100 * 1024 * 1024
+    """Kafka's socket.request.max.bytes."""
+    max_pipelined: int = 128
+    """Requests received but not yet answered on one connection; more are left in the socket."""
+    max_idle: float = 600.0
+    """Kafka's connections.max.idle.ms: no request under way and none arriving for this long."""
+    max_stall: float = 30.0
+    """Seconds for which a client may hold memory without progress while it is scarce."""
+    backlog: int = 50
+    """Connections the system keeps waiting to be accepted: Kafka's socket.listen.backlog.size."""
+    write_high_water: int = 64 * 1024
+    """Unsent answer bytes at which no further request is answered, and from which on they count as memory."""
+    linger: float = 0.5
+    """Time between a refusal and the end of the connection."""
+    before_login: ConnectionLimits | None = None
+    """Stricter limits until the client has logged in; None if the listener needs no login."""
+    login_seconds: float = 10.0
+    """Time for the login."""
+
+    def with_login(self, max_frame: int, seconds: float) -> ConnectionLimits:
+        """Returns the limits of a listener that needs a login. Before it, a client has one request at a time."""
+        strict = replace(self, max_frame=min(max_frame, self.max_frame), max_pipelined=1)
+        return replace(self, before_login=strict, login_seconds=seconds)

@@ -1,0 +1,151 @@
+"""The certificates of a node's listeners: read at the start, and again when their files change.
+
+A new certificate that cannot be used changes nothing: the listener keeps the present one, and the log tells the reason.
+Where nodes check each other's certificates, a node first tries new stores on the other nodes.
+"""
+
+from __future__ import annotations
+
+import logging
+from asyncio.tasks import sleep
+from collections.abc import Callable, Iterator, Mapping
+from datetime import UTC, datetime
+from functools import partial
+from typing import Final
+
+from sprawl.base.config.broker import BrokerConfig
+from sprawl.base.config.definitions import ConfigError
+from sprawl.base.reporting.logs import LogLimiter
+from sprawl.base.runtime import Runtime
+from sprawl.base.security.certificate_chains import end_of
+from sprawl.base.security.listener_tls import ListenerTls, TlsStores
+from sprawl.base.wire.client import ClientError, KafkaClient
+from sprawl.base.wire.peers import CONNECT_SECONDS
+
+log = logging.getLogger("sprawl.wire.certificates")
+
+LOOK_SECONDS: Final = 10.0
+_LOOKS: Final = 10
+"""Looks for changed settings between two looks at the files."""
+
+
+class Certificates:
+    def __init__(self, config: BrokerConfig, runtime: Runtime) -> None:
+        self._config = config
+        self.present: Callable[[], BrokerConfig] = lambda: config
+        """Returns the settings with later changes."""
+        self.peers: Callable[[], Mapping[int, tuple[str, int]]] = dict
+        """Returns the addresses of the other active nodes."""
+        self._runtime = runtime
+        self._started_at = self._now()
+        self._listeners: list[ListenerTls] = []
+        self.refused: dict[str, str] = {}
+        """Reasons why listeners keep their certificate, though its file has another one."""
+        self._log_limiter = LogLimiter()
+
+    def of_listener(self, name: str, client_auth: str) -> ListenerTls:
+        """Reads the certificate of a listener. `client_auth` is its `ssl.client.auth`. Raises `ConfigError`."""
+
+        def failed(reason: str) -> None:
+            if times := self._log_limiter.due((name, reason), self._runtime.clock.monotonic()):
+                again = f" ({times} times recently)" if times > 1 else ""
+                log.warning("listener %s: a TLS handshake failed%s: %s", name, again, reason)
+
+        found = ListenerTls(name, self._config.for_listener(name), client_auth, self._runtime.files, failed)
+        self._listeners.append(found)
+        return found
+
+    async def run(self) -> None:
+        """Looks for new certificates until the node stops."""
+        while True:
+            seen = self.present()
+            for _ in range(_LOOKS):
+                await sleep(LOOK_SECONDS / _LOOKS)
+                if self.present() is not seen:
+                    break
+            await self.renew()
+
+    async def renew(self) -> None:
+        """Reads all certificates once, and uses those that have changed."""
+        for listener in self._listeners:
+            try:
+                listener.configure(self.present().for_listener(listener.name))
+                stores = await self._runtime.in_thread(listener.read)
+                if stores != listener.stores:
+                    await self._approach(listener, stores)
+                self.refused.pop(listener.name, None)
+            except ConfigError as problem:
+                self.refused[listener.name] = str(problem)
+                if self._log_limiter.due((listener.name, str(problem)), self._runtime.clock.monotonic()):
+                    log.error("new certificate refused, still using the present one: %s", problem)
+
+    async def _approach(self, listener: ListenerTls, wanted: TlsStores) -> None:
+        """Takes as much of the new stores as the other nodes allow. Raises `ConfigError` unless that is all.
+
+        So nodes that get a new authority all at once first trust both, then show the new certificate, and then drop the
+        old authority."""
+        nodes = await self._try_stores(listener, wanted)
+        if not nodes:
+            return
+        both = tuple(dict.fromkeys((*listener.stores.trusted, *wanted.trusted)))
+        for step in (TlsStores(wanted.key_store, both), TlsStores(listener.stores.key_store, both)):
+            if step == listener.stores or not await self._try_stores(listener, step):
+                break
+        raise ConfigError(
+            "ssl.truststore.location",
+            None,
+            f"listener {listener.name}: this node and node {', '.join(map(str, nodes))} would refuse each other. "
+            "Let all nodes trust the old and the new authority, until all have new certificates. Do not restart this "
+            "node before.",
+        )
+
+    async def _try_stores(self, listener: ListenerTls, stores: TlsStores) -> list[int]:
+        """Uses the stores, or returns the nodes that they would cut off. Raises `ConfigError`."""
+        context = await self._runtime.in_thread(partial(listener.checked_context, stores, self._now()))
+        peers = self.peers() if listener.checks_nodes else {}
+        cut_off = [
+            node
+            for node, address in peers.items()
+            if not await self._connects(stores, address) and await self._connects(listener.stores, address)
+        ]
+        if not cut_off:
+            listener.use(stores, context)
+            end = end_of(listener.first_to_expire(self._started_at))
+            log.info("listener %s: new certificate or trust store, valid until %s", listener.name, end.date())
+        return cut_off
+
+    async def _connects(self, stores: TlsStores, address: tuple[str, int]) -> bool:
+        """Returns True if the node there and a node with these stores accept each other's certificates."""
+        tls = await self._runtime.in_thread(stores.verifying_context)
+        client = KafkaClient(self._runtime, client_id="certificate-check", timeout=CONNECT_SECONDS, tls=tls)
+        try:
+            await client.connect(*address)
+        except ClientError:
+            return False
+        await client.close()
+        return True
+
+    def _now(self) -> datetime:
+        return datetime.fromtimestamp(self._runtime.clock.wall_ms() / 1000, UTC)
+
+    def faults(self) -> Iterator[str]:
+        for name, left in self.seconds_left().items():
+            if left <= 0:
+                authority = self.limiting_authorities().get(name)
+                certificate = f"the authority {authority}" if authority else "the certificate"
+                yield f"{certificate} of listener {name} has expired, and clients refuse it"
+        for name, problem in self.refused.items():
+            yield f"listener {name} keeps its certificate and refuses the new one: {problem}"
+
+    def seconds_left(self) -> dict[str, float]:
+        """Returns the time until the certificate of each listener, or an authority that it needs, expires."""
+        now = self._runtime.clock.wall_ms() / 1000
+        return {each.name: end_of(each.first_to_expire(self._started_at)).timestamp() - now for each in self._listeners}
+
+    def limiting_authorities(self) -> dict[str, str]:
+        """Returns the name of the authority that expires first, for listeners whose own certificate lasts longer."""
+        return {
+            listener.name: first.subject.rfc4514_string()
+            for listener in self._listeners
+            if (first := listener.first_to_expire(self._started_at)) != listener.stores.key_store.certificate
+        }

@@ -1,0 +1,542 @@
+"""One connection to a Kafka broker, as its client: the admin command's, and a node's to another node.
+
+In: requests. Out: their responses, or a `ClientError` that says whether the broker may have acted. On connecting, the
+client may prove who it is; then the versions both sides know are settled by ApiVersions. Requests may overlap; answers
+come back in their order. When an answer is late the connection is closed, since every later answer would be too. It
+never sends a request twice.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import ssl
+from collections import deque
+from collections.abc import Awaitable, Callable, Mapping
+from dataclasses import dataclass
+from functools import lru_cache
+from math import inf
+from typing import Final, TypeVar, cast
+
+from sprawl import __version__
+from sprawl.base.config.listeners import address
+from sprawl.base.runtime import Runtime
+from sprawl.base.runtime.resets import reset_connection, reset_on_close
+from sprawl_protocol.asking import AskedVersion, asked_version, correlation_id_of, frame_request
+from sprawl_protocol.errors import ErrorCode, ProtocolError, UnansweredError
+from sprawl_protocol.framing import FrameReader
+from sprawl_protocol.message import Request, Response
+from sprawl_protocol.messages import ApiVersionsRequest, ApiVersionsResponse, BrokerHeartbeatRequest, FetchRequest
+from sprawl_protocol.primitives import Buffer
+
+R = TypeVar("R", bound=Response)
+
+MAX_IN_FLIGHT: Final = 100
+"""Requests sent and not yet answered; more wait their turn."""
+MAX_FRAME: Final = 256 * 1024 * 1024
+WRITE_HIGH_WATER: Final = 1024 * 1024
+_SENT_AGAIN: Final = (FetchRequest, BrokerHeartbeatRequest)
+
+
+class ClientError(UnansweredError):
+    """Raised for a request without an answer."""
+
+
+class NotConnectedError(ClientError):
+    """The request was not sent."""
+
+    not_done = True
+
+
+class UntrustedBrokerError(NotConnectedError):
+    """This client refuses the broker's certificate."""
+
+
+class NotListeningError(NotConnectedError):
+    """The machine is there and nothing listens: the process that is meant is not running."""
+
+
+class UnsupportedError(ClientError):
+    """The broker and this client know no common version of the request."""
+
+    not_done = True
+
+
+class ConnectionLostError(ClientError):
+    """The request was sent; whether it was acted upon is unknown."""
+
+
+class TimedOutError(ConnectionLostError):
+    """No answer in time; the connection was closed."""
+
+
+@dataclass(frozen=True, slots=True)
+class VersionRange:
+    lowest: int
+    highest: int
+
+
+class _PendingRequest:
+    """A request on its way."""
+
+    __slots__ = ("answer", "asked", "correlation_id", "due")
+
+    def __init__(self, correlation_id: int, asked: AskedVersion, due: float, answer: asyncio.Future[Buffer]) -> None:
+        self.due = due
+        self.correlation_id = correlation_id
+        self.asked = asked
+        self.answer = answer
+
+
+class _InFlight:
+    """Limits the requests in flight. Those beyond the limit wait in order. `asyncio.Semaphore` does the same with ten
+    calls for each request that need not wait."""
+
+    __slots__ = ("_waiting", "free")
+
+    def __init__(self, most: int) -> None:
+        self.free = most
+        """Number of requests that may be sent now. Take one off for each, and `end` it."""
+        self._waiting: deque[asyncio.Future[None]] = deque()
+
+    async def begin(self) -> None:
+        if self.free:
+            self.free -= 1
+            return
+        turn = asyncio.get_running_loop().create_future()
+        self._waiting.append(turn)
+        try:
+            await turn
+        except asyncio.CancelledError:
+            if not turn.cancelled():
+                self.end()
+            raise
+
+    def end(self) -> None:
+        while self._waiting:
+            turn = self._waiting.popleft()
+            if not turn.done():
+                turn.set_result(None)
+                return
+        self.free += 1
+
+
+class KafkaClient:
+    """`connect`, then any number of `request`s, then `close`."""
+
+    def __init__(
+        self,
+        runtime: Runtime,
+        *,
+        client_id: str = "sprawl",
+        timeout: float = 30.0,
+        max_in_flight: int = MAX_IN_FLIGHT,
+        tls: ssl.SSLContext | None = None,
+    ) -> None:
+        self._runtime = runtime
+        self._client_id = client_id
+        self._timeout = timeout
+        self._tls = tls
+        self._in_flight = _InFlight(max_in_flight)
+        self._turn = asyncio.Lock()  # requests leave in the order they were made, also when writing has to wait
+        self._queued = 0
+        """Number of requests that wait to be sent."""
+        self._protocol: _ClientProtocol | None = None
+        self.address = ("", 0)
+        self._peer = ""
+        self._next_id = 0
+        self._chosen: dict[type[Request], int] = {}
+        """Newest common version of the requests that were sent."""
+        self._latest: tuple[Request, int] | None = None
+        """The latest request and its version, if it is of a kind that is sent again and again."""
+        self._latest_frame = b""
+        """Its frame, if it was sent twice."""
+        self.versions: Mapping[int, VersionRange] = {}
+        """Versions that the broker serves, by API key."""
+
+    @property
+    def connected(self) -> bool:
+        return self._protocol is not None and self._protocol.open
+
+    async def connect(
+        self, host: str, port: int, authenticate: Callable[[], Awaitable[object]] | None = None
+    ) -> KafkaClient:
+        """Connect, prove who this is if there is something to prove, and settle versions. Raises `ClientError`."""
+        self.address = host, port
+        self._peer = address(host, port)
+        try:
+            async with asyncio.timeout(self._timeout):
+                _, self._protocol = await self._runtime.network.connect(_ClientProtocol, host, port, tls=self._tls)
+        except TimeoutError:
+            raise NotConnectedError(f"{self._peer}: no connection within {self._timeout:g} s") from None
+        except ssl.SSLCertVerificationError as problem:
+            raise UntrustedBrokerError(f"{self._peer}: {problem}") from None
+        except OSError as problem:
+            kind = NotListeningError if isinstance(problem, ConnectionRefusedError) else NotConnectedError
+            reason = problem.strerror or str(problem) or "closed at once; it may not speak TLS"
+            raise kind(f"{self._peer}: {reason}") from None
+        try:
+            if authenticate is not None:
+                await authenticate()
+            self.versions = await self._ask_versions()
+            self._chosen.clear()
+        except BaseException:
+            self.abort()
+            await self.close()
+            raise
+        return self
+
+    @property
+    def answered(self) -> bool:
+        """Returns True if the broker has answered any request."""
+        return self._protocol is not None and self._protocol.answered
+
+    @property
+    def local_host(self) -> str | None:
+        return None if self._protocol is None else self._protocol.local_host
+
+    @property
+    def certificate(self) -> bytes | None:
+        """The certificate that the broker has shown, in DER; None without TLS."""
+        return None if self._protocol is None else self._protocol.certificate
+
+    async def start_tls(self, context: ssl.SSLContext) -> None:
+        """Encrypts the connection from now on. No request may be on its way. Raises `ClientError`."""
+        assert self._protocol is not None, "connect() comes first"
+        try:
+            await self._protocol.start_tls(context)
+        except OSError as problem:
+            raise ConnectionLostError(f"{self._peer}: TLS failed: {problem}") from None
+
+    async def close(self) -> None:
+        """Requests still on their way fail with `ConnectionLostError`."""
+        if self._protocol is not None:
+            self._protocol.close()
+            await self._protocol.closed.wait()
+
+    def abort(self) -> None:
+        """Closes at once, without sending the rest."""
+        if self._protocol is not None:
+            self._protocol.abort()
+
+    def reset_on_close(self) -> None:
+        """Makes the broker cancel pending requests if this process dies. After a regular close, it completes them."""
+        if self._protocol is not None:
+            self._protocol.reset_on_close()
+
+    def limit_versions(self, highest: Mapping[int, int]) -> None:
+        """Keeps to the APIs and versions of another broker, to which this one passes requests on."""
+        self.versions = {
+            key: VersionRange(own.lowest, min(own.highest, highest[key]))
+            for key, own in self.versions.items()
+            if key in highest
+        }
+        self._chosen.clear()
+
+    def version_for(self, request: type[Request]) -> int:
+        """The newest version that both sides know. Raises `UnsupportedError`."""
+        known = self._chosen.get(request)
+        if known is not None:
+            return known
+        name = request.__name__.removesuffix("Request")
+        offered = self.versions.get(int(request.API_KEY))
+        if offered is None:
+            raise UnsupportedError(f"{self._peer} does not offer {name}")
+        version = min(request.MAX_VERSION, offered.highest)
+        if version < max(request.MIN_VERSION, offered.lowest):
+            raise UnsupportedError(
+                f"{name}: {self._peer} knows versions {offered.lowest} to {offered.highest}, "
+                f"this client {request.MIN_VERSION} to {request.MAX_VERSION}"
+            )
+        self._chosen[request] = version
+        return version
+
+    async def request(
+        self,
+        message: Request,
+        version: int | None = None,
+        *,
+        timeout: float | None = None,
+        expect: type[R] | None = None,
+    ) -> R:
+        """Send and await the answer; `expect` is the answer's type, for the type checker. Raises `ClientError`."""
+        chosen = self.version_for(type(message)) if version is None else version
+        body = await self.request_bytes(message, chosen, timeout)
+        try:
+            response = type(message).RESPONSE.parse(body, chosen)
+        except ProtocolError as problem:
+            self.abort()
+            raise ConnectionLostError(f"{self._peer} sent an answer that cannot be read: {problem}") from problem
+        assert expect is None or isinstance(response, expect)
+        return cast("R", response)
+
+    async def send(self, message: Request, version: int | None = None) -> None:
+        """Send what has no answer: Produce with acks=0. Raises `ClientError`."""
+        chosen = self.version_for(type(message)) if version is None else version
+        async with self._turn:
+            protocol = await self._writable()
+            protocol.write(frame_request(self._correlation_id(), self._client_id, message, chosen))
+
+    def write_frames(self, buffers: list[Buffer]) -> None:
+        """Sends requests whose answers go to `receive_frames`. Only while `connected`."""
+        assert self._protocol is not None, "connect() comes first"
+        self._protocol.write(buffers)
+
+    @property
+    def writable(self) -> bool:
+        return self._protocol is not None and self._protocol.writable
+
+    @property
+    def received_bytes(self) -> int:
+        return 0 if self._protocol is None else self._protocol.received_bytes
+
+    async def until_writable(self) -> None:
+        """Also returns when the connection ends."""
+        assert self._protocol is not None, "connect() comes first"
+        await self._protocol.room_to_write()
+
+    async def receive_frames(self, receive: Callable[[Buffer], None]) -> None:
+        """Hands each answer to `receive`, in place of `request`. Returns when the connection ends."""
+        assert self._protocol is not None, "connect() comes first"
+        self._protocol.receive = receive
+        self._protocol.reader.trust_sizes()
+        await self._protocol.closed.wait()
+
+    def prepare(self, message: Request) -> None:
+        """Encodes a message ahead of its `request`. Raises `UnsupportedError`."""
+        version = self.version_for(type(message))
+        self._latest = message, version
+        self._latest_frame = b"".join(frame_request(0, self._client_id, message, version))
+
+    async def request_bytes(self, message: Request, version: int, timeout: float | None) -> Buffer:
+        """Sends, and returns the answer as it came. Raises `ClientError`."""
+        loop, seconds = asyncio.get_running_loop(), self._timeout if timeout is None else timeout
+        due, protocol = loop.time() + seconds, self._protocol
+        if protocol is None or not protocol.writable or self._queued or not self._in_flight.free:
+            try:
+                async with asyncio.timeout_at(due):
+                    protocol = await self._may_ask()
+            except TimeoutError:
+                name = type(message).__name__
+                raise NotConnectedError(f"{self._peer}: {name} could not be sent within {seconds:g} s") from None
+        else:
+            self._in_flight.free -= 1
+        try:
+            asked = asked_version(type(message), version)
+            pending = _PendingRequest(self._correlation_id(), asked, due, loop.create_future())
+            protocol.ask(pending, self._framed(pending.correlation_id, message, version))
+            return await pending.answer
+        except TimeoutError:
+            name = type(message).__name__
+            raise TimedOutError(f"{self._peer}: no answer to {name} within {seconds:g} s") from None
+        finally:
+            self._in_flight.end()
+
+    def _framed(self, correlation_id: int, message: Request, version: int) -> list[Buffer]:
+        """Encodes a request. If it is the same object as the request before, only the correlation id is new."""
+        latest = self._latest
+        if latest is None or latest[0] is not message or latest[1] != version:
+            self._latest = (message, version) if message.__class__ in _SENT_AGAIN else None
+            self._latest_frame = b""
+            return frame_request(correlation_id, self._client_id, message, version)
+        if not self._latest_frame:
+            self._latest_frame = b"".join(frame_request(correlation_id, self._client_id, message, version))
+        frame = self._latest_frame
+        return [frame[:8] + correlation_id.to_bytes(4, "big") + frame[12:]]
+
+    async def _may_ask(self) -> _ClientProtocol:
+        """Returns once a request may be sent, which then counts as one on its way. Raises `NotConnectedError`."""
+        self._queued += 1
+        try:
+            await self._in_flight.begin()
+            try:
+                async with self._turn:
+                    return await self._writable()
+            except BaseException:
+                self._in_flight.end()
+                raise
+        finally:
+            self._queued -= 1
+
+    async def _writable(self) -> _ClientProtocol:
+        protocol = self._protocol
+        if protocol is None or not protocol.open:
+            raise NotConnectedError(f"not connected to {self._peer or 'anything'}")
+        await protocol.room_to_write()
+        if not protocol.open:
+            raise NotConnectedError(f"{self._peer}: the connection was closed")
+        return protocol
+
+    async def _ask_versions(self) -> Mapping[int, VersionRange]:
+        request = ApiVersionsRequest(client_software_name="sprawl", client_software_version=__version__)
+        version = 3
+        body = await self.request_bytes(request, version, None)
+        if len(body) >= 2 and int.from_bytes(body[:2], "big") == ErrorCode.UNSUPPORTED_VERSION:
+            version = 0  # the answer of a broker without the newer versions
+            body = await self.request_bytes(request, version, None)
+        try:
+            error_code, versions = _offered_versions(bytes(body), version)
+        except ProtocolError as problem:
+            raise ConnectionLostError(f"{self._peer} is no Kafka broker: {problem}") from problem
+        if error_code != ErrorCode.NONE:
+            raise UnsupportedError(f"{self._peer} refuses ApiVersions: error {error_code}")
+        return versions
+
+    def _correlation_id(self) -> int:
+        self._next_id = (self._next_id + 1) & 0x7FFFFFFF
+        return self._next_id
+
+
+class _ClientProtocol(asyncio.BufferedProtocol):
+    """The transport's side: bytes to frames, frames to the requests they answer."""
+
+    def __init__(self) -> None:
+        self.reader = FrameReader(MAX_FRAME)
+        self._pending: deque[_PendingRequest] = deque()
+        self._transport: asyncio.Transport | None = None
+        self._may_write = asyncio.Event()
+        self._may_write.set()
+        self.closed = asyncio.Event()
+        self._timer: asyncio.TimerHandle | None = None
+        self._timer_due = inf
+        """No request is due earlier. One timer serves all, because a follower asks for each batch."""
+        self.answered = False
+        self.received_bytes = 0
+        self.receive: Callable[[Buffer], None] | None = None
+
+    @property
+    def open(self) -> bool:
+        return self._transport is not None and not self._transport.is_closing()
+
+    @property
+    def writable(self) -> bool:
+        """Returns True if a request can be written now."""
+        return self.open and self._may_write.is_set()
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        transport = cast("asyncio.Transport", transport)  # uvloop's transports do not inherit from it
+        transport.set_write_buffer_limits(high=WRITE_HIGH_WATER)
+        self._transport = transport
+
+    def get_buffer(self, sizehint: int) -> memoryview:
+        return self.reader.get_buffer(sizehint)
+
+    def buffer_updated(self, nbytes: int) -> None:
+        self.received_bytes += nbytes
+        try:
+            for frame in self.reader.advance(nbytes):
+                if self.receive is None:
+                    self._take(frame)
+                else:
+                    self.receive(frame)
+        except ProtocolError as problem:
+            self._fail(f"the broker sent what is no answer: {problem}")
+            self.abort()
+
+    @property
+    def local_host(self) -> str | None:
+        address = None if self._transport is None else self._transport.get_extra_info("sockname")
+        return str(address[0]) if address else None
+
+    @property
+    def certificate(self) -> bytes | None:
+        tls: ssl.SSLObject | None = None if self._transport is None else self._transport.get_extra_info("ssl_object")
+        return None if tls is None else tls.getpeercert(binary_form=True)
+
+    async def start_tls(self, context: ssl.SSLContext) -> None:
+        """Raises `OSError`."""
+        if self._transport is None:
+            raise ConnectionResetError("the connection is closed")
+        try:
+            encrypted = await asyncio.get_running_loop().start_tls(self._transport, self, context)
+            if encrypted is None:
+                raise ConnectionResetError("closed during the TLS handshake")
+        except OSError as problem:
+            if self._transport is not None:  # the loop reports no loss during a handshake
+                self.connection_lost(problem)
+            raise
+        self.connection_made(encrypted)
+
+    def connection_lost(self, exc: Exception | None) -> None:
+        self._transport = None
+        self._set_timer(inf)
+        self._fail(f"the connection was lost: {exc}" if exc else "the broker closed the connection")
+        self._may_write.set()
+        self.closed.set()
+
+    def pause_writing(self) -> None:
+        self._may_write.clear()
+
+    def resume_writing(self) -> None:
+        self._may_write.set()
+
+    async def room_to_write(self) -> None:
+        await self._may_write.wait()
+
+    def write(self, buffers: list[Buffer]) -> None:
+        assert self._transport is not None
+        self._transport.writelines(buffers)
+
+    def ask(self, pending: _PendingRequest, buffers: list[Buffer]) -> None:
+        self._pending.append(pending)
+        if pending.due < self._timer_due:
+            self._set_timer(pending.due)
+        self.write(buffers)
+
+    def _set_timer(self, due: float) -> None:
+        if self._timer is not None:
+            self._timer.cancel()
+        self._timer_due = due
+        self._timer = None if due == inf else asyncio.get_running_loop().call_at(due, self._end_if_late)
+
+    def _end_if_late(self) -> None:
+        """Ends the connection if an answer is late, because no later answer can pass it. Its caller may have gone."""
+        late = [pending for pending in self._pending if pending.due <= self._timer_due]
+        for pending in late:
+            if not pending.answer.done():
+                pending.answer.set_exception(TimeoutError())
+        if late:
+            self.abort()
+        else:
+            self._set_timer(min([pending.due for pending in self._pending], default=inf))
+
+    def close(self) -> None:
+        if self._transport is not None:
+            self._transport.close()
+        else:
+            self.closed.set()
+
+    def abort(self) -> None:
+        """A request that was given up must not arrive later: a late EndTxn would end the next transaction."""
+        if self._transport is not None:
+            reset_connection(self._transport)
+
+    def reset_on_close(self) -> None:
+        if self._transport is not None:
+            reset_on_close(self._transport)
+
+    def _take(self, frame: Buffer) -> None:
+        if not self._pending:
+            raise ProtocolError("an answer that nobody asked for")
+        pending = self._pending[0]
+        correlation_id = correlation_id_of(frame)
+        if correlation_id != pending.correlation_id:
+            raise ProtocolError(f"correlation id {correlation_id} where {pending.correlation_id} is due")
+        body = frame[pending.asked.body_start(frame) :]
+        self._pending.popleft()
+        self.answered = True
+        if not pending.answer.done():
+            pending.answer.set_result(body)
+
+    def _fail(self, reason: str) -> None:
+        while self._pending:
+            pending = self._pending.popleft()
+            if not pending.answer.done():
+                pending.answer.set_exception(ConnectionLostError(reason))
+
+
+@lru_cache(maxsize=16)
+def _offered_versions(body: bytes, version: int) -> tuple[int, Mapping[int, VersionRange]]:
+    """Returns the error code and the versions in an answer to ApiVersions. All nodes of a cluster answer the same, and
+    each connection begins with it. Raises `ProtocolError`."""
+    answer = ApiVersionsResponse.parse(body, version)
+    return answer.error_code, {one.api_key: VersionRange(one.min_version, one.max_version) for one in answer.api_keys}

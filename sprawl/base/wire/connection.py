@@ -1,0 +1,536 @@
+"""One client's socket: reads frames for its pipeline (`pipeline.py`), writes the answers, and sets the client's pace.
+
+The connection stops reading while too many of its requests are unanswered, while the node's memory for requests is
+full, while it waits for its turn, or while the client does not read its answers. TCP then slows the client down. A
+request may arrive slowly, unless memory is short.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Callable
+from typing import TYPE_CHECKING, Final, cast
+
+from sprawl.base.config.listeners import address
+from sprawl.base.reporting.client_harm import Validity
+from sprawl.base.reporting.logs import LogLimiter
+from sprawl.base.security.access import Principal
+from sprawl.base.security.logins import ConnectionLogin, LoginPhase
+from sprawl.base.wire.admission import ConnectionLimits
+from sprawl.base.wire.dispatch import Dispatcher, Hangup, Pending, dispatch_token
+from sprawl.base.wire.memory import AnswerMemory, ArrivingRequest, Progress, RequestMemory, UnreadAnswers
+from sprawl.base.wire.pipeline import Pipeline
+from sprawl.base.wire.produce_turns import ProduceTurns
+from sprawl_protocol.api import ApiKey
+from sprawl_protocol.errors import ProtocolError
+from sprawl_protocol.framing import FrameReader
+from sprawl_protocol.primitives import Buffer
+
+if TYPE_CHECKING:
+    from sprawl.base.runtime.interface import FileTransport
+    from sprawl.base.security.listener_tls import ServerContext
+
+log = logging.getLogger("sprawl.wire.connection")
+
+_PROOF: Final = frozenset({ApiKey.SASL_HANDSHAKE, ApiKey.SASL_AUTHENTICATE})
+_PROOF_SECONDS: Final = 5.0
+_REVOKED_SECONDS: Final = 1.0
+"""Time for the answers under way, one of which may be for the request that has revoked the session."""
+_RECEIPT: Final = bytes([0, 0, 0, 4, 0, 0, 0, 0])
+"""An answer to no request. It tells the other end of a relay that its bytes arrive."""
+_RECEIPT_SECONDS: Final = 0.75
+_LARGEST_RELAYED: Final = 2**31 - 1
+"""The other node limits the requests of its clients, and then adds their names."""
+_MOST_BEFORE_LOGIN: Final = 4
+"""Requests that may arrive together before login. Clients send one, and wait for its answer."""
+
+
+class Connection(asyncio.BufferedProtocol):
+    # A dict takes 1.3 KB more, and there may be 10,000 connections.
+    __slots__ = (
+        "__weakref__",
+        "_arriving",
+        "_dispatcher",
+        "_draining",
+        "_ended",
+        "_gate",
+        "_held",
+        "_last_activity",
+        "_limits",
+        "_limits_after_login",
+        "_log_limiter",
+        "_memory",
+        "_muted",
+        "_muted_until",
+        "_now",
+        "_offered",
+        "_on_lost",
+        "_on_made",
+        "_pipeline",
+        "_reader",
+        "_receiving",
+        "_sends_files",
+        "_sent_at",
+        "_starting_tls",
+        "_transport",
+        "_unread",
+        "_with_files",
+        "_writing_paused",
+        "certificate",
+        "client_host",
+        "client_port",
+        "context",
+        "id",
+        "listener",
+        "queued",
+        "reading_paused",
+        "refused",
+    )
+
+    def __init__(
+        self,
+        connection_id: int,
+        dispatcher: Dispatcher,
+        limits: ConnectionLimits,
+        memory: RequestMemory,
+        answers: AnswerMemory,
+        listener: str,
+        now: Callable[[], float],
+        on_made: Callable[[Connection], bool],
+        on_lost: Callable[[Connection], None],
+        scratch: bytearray | None = None,
+        log_limiter: LogLimiter | None = None,
+        with_files: Callable[[asyncio.Transport, asyncio.BaseProtocol], FileTransport | None] = lambda *_: None,
+        turns: ProduceTurns | None = None,
+    ) -> None:
+        """`with_files` is that of `Network`. All connections of a node share `turns`."""
+        self.id = connection_id
+        self.client_host = "unknown"
+        self.client_port = 0
+        self._dispatcher = dispatcher
+        self._limits = limits.before_login or limits
+        self._limits_after_login = limits
+        self._memory = memory
+        self.listener = listener
+        self._now = now
+        self._on_made = on_made
+        self._on_lost = on_lost
+        self._log_limiter = log_limiter or LogLimiter()
+        self.context = dispatcher.context(client_host="unknown", listener=listener, connection_id=connection_id)
+        self._gate: ConnectionLogin | None = None
+        """Decides about requests while the client is not logged in; None afterwards, so that it costs nothing."""
+        if limits.before_login is not None:
+            self._gate = self.context.login = ConnectionLogin(self._logged_in, now() + limits.login_seconds)
+        self._arriving = ArrivingRequest(memory, self.context)
+        self._reader = FrameReader(self._limits.max_frame, scratch, self._arriving.grow, memory.allocate)
+        self._offered = 0
+        """Size of the buffer for the present read."""
+        self._transport: asyncio.Transport | None = None
+        self._with_files = with_files
+        self._sends_files = False
+        self._sent_at = 0.0
+        self._pipeline = Pipeline(self, memory, turns or ProduceTurns(), now)
+        self.reading_paused = False
+        self._writing_paused = False
+        self._unread = UnreadAnswers(answers)
+        self._receiving = Progress()
+        self._draining = False
+        self.refused = ""
+        """Reason why only another node may use the connection; empty if a client may."""
+        self.certificate: Validity | None = None
+        """Validity of the client's certificate, if it has shown one."""
+        self.queued = False
+        """True while a client gets no answers (`admission.py`)."""
+        self._ended = False
+        """The client sends no more."""
+        self._held = False
+        self._starting_tls: asyncio.Task[None] | None = None
+        self._muted: asyncio.TimerHandle | None = None
+        self._muted_until = 0.0
+        self._last_activity = now()
+
+    @property
+    def is_node(self) -> bool:
+        """True if the other end has proved to be another node of the cluster."""
+        return self.context.peer is not None
+
+    @property
+    def awaits_login(self) -> bool:
+        """True if the listener requires a login, and the client has not completed its first one."""
+        return self._gate is not None and self._gate.client is None
+
+    @property
+    def client_id(self) -> str:
+        """The client id of the latest request."""
+        return "" if self.context.latest is None else self.context.latest.client_id
+
+    @property
+    def has_asked(self) -> bool:
+        return self.context.latest is not None
+
+    @property
+    def principal(self) -> Principal:
+        return self.context.principal
+
+    def set_client(self, host: str, port: int) -> None:
+        self.client_host = self.context.client_host = host
+        self.client_port = self.context.client_port = port
+
+    def log_in(self, principal: Principal, certificate_hash: bytes) -> None:
+        """Carries out requests for the principal that TLS has found. `certificate_hash` is that of this node's own
+        certificate."""
+        self.context.principal = principal
+        self.context.certificate_hash = certificate_hash
+
+    def _take_files(self) -> bool:
+        """Lets the answers that follow have parts of files, if the connection can send them. Few connections do, so
+        only these have the transport for it."""
+        if self._sends_files or self._transport is None:
+            return self._sends_files
+        if self.context.certificate_hash:
+            return True  # `TlsChannel` reads them piece by piece
+        has_envelopes = self.is_node and self.context.relayed is None
+        transport = None if has_envelopes else self._with_files(self._transport, self)
+        if transport is None:
+            self.context.takes_files = None
+            return False
+        self._transport = cast("asyncio.Transport", transport)
+        self.context.when_closed(transport.lost)
+        self._sends_files = True
+        return True
+
+    def _start_tls(self, context: ServerContext) -> None:
+        """Encrypts the connection once the present request is answered. The client begins TLS as soon as it has the
+        answer, so nothing is read before this side is ready."""
+        if self._transport is not None and not self.context.certificate_hash:
+            self.hold()
+            asyncio.get_running_loop().call_soon(self._begin_tls, context)
+
+    def _begin_tls(self, context: ServerContext) -> None:
+        loop = asyncio.get_running_loop()
+        if self._transport is None:
+            return
+        if self._pipeline.under_way:
+            loop.call_soon(self._begin_tls, context)
+            return
+        from sprawl.base.wire.tls_channel import TlsChannel  # needs cryptography, which takes its time to import
+
+        channel = TlsChannel(self, below=self._transport)
+        self._transport = cast("asyncio.Transport", channel)
+        self._held = self.reading_paused = False
+        self.context.certificate_hash = context.certificate_hash
+        self._starting_tls = loop.create_task(channel.start_tls(context), name=f"TLS with {self}")
+
+    # -- asyncio's side -------------------------------------------------------------------------------------
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        self._transport = transport = cast(asyncio.Transport, transport)  # uvloop's is no subclass
+        self._arriving.granted = self.pace_reading
+        self.context.start_tls = self._start_tls
+        self.context.takes_files = self._take_files
+        peer = transport.get_extra_info("peername")
+        if peer and self.client_host == "unknown":  # a PROXY header goes first
+            self.set_client(str(peer[0]), int(peer[1]))
+        here = transport.get_extra_info("sockname")
+        if here:
+            self.context.local_address = (str(here[0]), int(here[1]))
+        transport.set_write_buffer_limits(high=self._limits.write_high_water)
+        if not self._on_made(self):
+            self.abort()
+
+    def get_buffer(self, sizehint: int) -> memoryview:
+        buffer = self._reader.get_buffer(sizehint)
+        self._offered = len(buffer)
+        return buffer
+
+    def buffer_updated(self, nbytes: int) -> None:
+        self._last_activity = self._now()
+        if self.context.relayed is not None:
+            self._reader.max_frame = _LARGEST_RELAYED
+            if self._last_activity - self._sent_at > _RECEIPT_SECONDS:
+                self.send([_RECEIPT])
+        in_pieces = self._arriving.wanted
+        try:
+            frames = self._reader.advance(nbytes)
+        except ProtocolError as error:
+            if not self._draining:
+                self._end_after_violation(f"sent invalid data instead of a Kafka request: {error}")
+            return
+        if not self._draining:
+            self._pipeline.receive(frames, self._last_activity, has_more=nbytes >= self._offered)
+        if in_pieces and frames:
+            self._arriving.release()
+            self._receiving.end()
+        if not self._draining:
+            self._pipeline.start_what_may_start()
+
+    def eof_received(self) -> bool:
+        """Carry out what came before, as Kafka does: a client may send its last commit and hang up.
+
+        It gets its answers if it has closed one direction only."""
+        self._ended = True
+        busy = self._pipeline.has_effects_to_come
+        if self._sends_files and not busy:
+            self.close()  # once the parts of files are sent, of which the loop does not know
+            return True
+        return busy and not self._draining
+
+    def connection_lost(self, exc: Exception | None) -> None:
+        self._transport = None
+        self.context.is_closed = True
+        self.context.relayed = None
+        self._arriving.granted = None
+        self.context.start_tls = self.context.takes_files = None
+        if self.context.login is not None:
+            self.context.login.forget_connection()
+        self._arriving.release()
+        self._unread.all_read()
+        self._pipeline.close()
+        callbacks, self.context.at_close = self.context.at_close, None
+        for callback in callbacks or ():
+            callback()
+        self._on_lost(self)
+        self.context.latest = None  # no cycle must be left for the garbage collector
+
+    def pause_writing(self) -> None:
+        self._writing_paused = True
+
+    def resume_writing(self) -> None:
+        self._writing_paused = False
+        self._unread.all_read()
+        self._pipeline.restart_wait(self._now())
+        self._pipeline.start_what_may_start()
+
+    # -- the listener's side --------------------------------------------------------------------------------
+
+    def hold(self) -> None:
+        """Leave what the client sends in the socket until `release`."""
+        self._held = True
+        self.pace_reading()
+
+    def release(self) -> None:
+        self._held = False
+        self.pace_reading()
+
+    def admit(self) -> None:
+        """Carries out the requests that have waited. The time for a login begins now."""
+        self._last_activity = self._now()
+        if self.awaits_login and self._gate is not None:
+            self._gate.ends_at = self._last_activity + self._limits_after_login.login_seconds
+        self._pipeline.restart_wait(self._last_activity)
+        self._pipeline.start_what_may_start()
+
+    def mute(self) -> None:
+        """Reads and carries out nothing for `mute_seconds`, because the client has used up a quota (KIP-219).
+
+        Requests that were under way may ask for a longer time, which then counts from their answers."""
+        loop = asyncio.get_running_loop()
+        until = loop.time() + self.context.mute_seconds
+        self.context.mute_seconds = 0.0
+        if self._muted is None or until > self._muted_until:
+            if self._muted is not None:
+                self._muted.cancel()
+            self._muted_until = until
+            self._muted = loop.call_at(until, self._unmute)
+        self.pace_reading()
+
+    def end_throttling(self) -> None:
+        """Reads again, because the quota that a client waits for has changed."""
+        if self._muted is not None:
+            self._muted.cancel()
+            self._unmute()
+
+    def _unmute(self) -> None:
+        self._muted = None
+        self._last_activity = self._now()
+        self._pipeline.restart_wait(self._last_activity)
+        self._pipeline.start_what_may_start()
+
+    def drain(self) -> None:
+        """Take no further requests; close once those under way are answered."""
+        self._draining = True
+        self._pipeline.drop_received()
+        if self._pipeline.under_way:
+            self.pace_reading()
+        else:
+            self.close()
+
+    def end_if_revoked(self) -> None:
+        client = None if self.context.login is None else self.context.login.client
+        if client is not None and not self._draining and client.is_revoked():
+            self._complain(f"has lost its login as {client.principal}")
+            self.drain()
+            asyncio.get_running_loop().call_later(_REVOKED_SECONDS, self.abort)
+
+    def close(self) -> None:
+        if self._transport is not None:
+            self._transport.close()
+
+    def abort(self) -> None:
+        if self._transport is not None:
+            self._transport.abort()
+
+    def check_deadlines(self, now: float) -> None:
+        """Closes idle connections, and those that hold scarce memory without progress. The listener calls it
+        regularly."""
+        unread, arriving, login = self._unread, self._arriving, self.context.login
+        if (
+            now - self._last_activity <= self._limits.max_idle
+            and not (unread.size or arriving.held or arriving.waits or self.refused)
+            and (login is None or now < login.ends_at)
+        ):
+            return  # as nearly all: nothing can be overdue
+        transport = self._transport
+        if unread.size and transport is not None and unread.note_left(transport.get_write_buffer_size(), now):
+            self._last_activity = now
+        if arriving.waits or self._muted:
+            self._receiving.end()
+        elif arriving.held:
+            self._receiving.note(self._reader.arrived, now)
+        if self.refused and self.context.peer is None and now - self._last_activity > _PROOF_SECONDS:
+            self.hang_up(self.refused)
+            return
+        if login is not None and now >= login.ends_at and not self.queued:
+            if login.phase is LoginPhase.OPEN:
+                login.expire()
+                self._gate = login
+            elif not self._pipeline.under_way:
+                self.hang_up(f"has not logged in within {self._limits_after_login.login_seconds:g} s")
+                return
+        timeout = self._limits.max_stall
+        if self._memory.contended and now - self._receiving.since > timeout:
+            self.hang_up(
+                f"has sent only {self._reader.arrived} bytes of a request in the last {timeout:.0f} s, while other "
+                "clients wait for memory (queued.max.request.bytes)"
+            )
+        elif unread.stalled(timeout, now):
+            self.hang_up(f"has not read {unread.left} bytes of answers for {timeout:.0f} s, while memory is short")
+        elif self._idle and now - self._last_activity > self._limits.max_idle:
+            log.debug("%s: idle for more than %.0f s, closing", self, self._limits.max_idle)
+            self.abort()  # to close would wait until the client has read everything
+
+    @property
+    def _idle(self) -> bool:
+        return bool(self._unread.size) or not (self._pipeline.under_way or self._pipeline.received or self._muted)
+
+    def __str__(self) -> str:
+        return f"client {address(self.client_host, self.client_port)}"
+
+    # -- the pipeline's side --------------------------------------------------------------------------------
+
+    def may_start(self, api_key: int) -> bool:
+        """Returns False if the request must wait. Hangs up on a client that may not use the connection."""
+        if self._writing_paused or self._muted or self._is_full(len(self._pipeline.under_way)):
+            return False
+        if not (self.queued or self.refused) or self.context.peer is not None or api_key in _PROOF:
+            return True
+        if not self.queued:
+            self._pipeline.drop_received()
+            self.hang_up(self.refused)
+        return False
+
+    def _is_full(self, requests: int) -> bool:
+        """A relay has no limit of its own, because the other node limits each of its clients."""
+        return requests >= self._limits.max_pipelined and self.context.relayed is None
+
+    def dispatch(self, frame: Buffer) -> Pending:
+        """Raises as `Dispatcher.dispatch`. Requests that need a login are refused without being parsed."""
+        gate = self._gate
+        if gate is None:
+            return self._dispatcher.dispatch(frame, self.context)
+        if len(self._pipeline.received) >= _MOST_BEFORE_LOGIN:
+            raise Hangup("sent many requests before it logged in")
+        if gate.raw:
+            return dispatch_token(self._dispatcher, frame, self.context)
+        key, version = int.from_bytes(frame[:2], "big"), int.from_bytes(frame[2:4], "big")
+        if not gate.admits(key, version):
+            raise Hangup(f"sent a request before it logged in: API key {key}")
+        return self._dispatcher.dispatch(frame, self.context)
+
+    def _logged_in(self) -> None:
+        self._gate = None
+        self._limits = self._limits_after_login
+        self._reader.max_frame = self._limits.max_frame
+
+    def send(self, buffers: list[Buffer]) -> None:
+        if buffers and self._transport is not None:
+            self._transport.writelines(buffers)
+            if self._writing_paused:
+                self._unread.add(buffers)
+        self._last_activity = self._sent_at = self._now()
+        if (self._draining or self._ended) and not self._pipeline.under_way and not self._pipeline.received:
+            self.close()
+
+    def pace_reading(self) -> None:
+        """Read only while there is room for what would be read."""
+        transport = self._transport
+        if transport is None or self._ended:
+            return
+        waiting = len(self._pipeline.received) + len(self._pipeline.under_way)
+        wanted = (
+            self._held
+            or self._muted is not None
+            or self._draining
+            or self._pipeline.awaits_turn
+            or self._arriving.waits
+            or (bool(self._pipeline.received) and (self.queued or self._writing_paused))
+            or self._is_full(waiting)
+            or (waiting > 0 and self._memory.exhausted and self.context.peer is None)
+        )
+        if wanted == self.reading_paused:
+            return
+        self.reading_paused = wanted
+        if wanted:
+            transport.pause_reading()
+        else:
+            transport.resume_reading()
+
+    # -- ending ---------------------------------------------------------------------------------------------
+
+    def close_after_answer(self) -> None:
+        """Closes a little later, because some clients drop an answer that arrives together with the end."""
+        self._pipeline.drop_received()
+        self.hold()
+        asyncio.get_running_loop().call_later(self._limits.linger, self.close)
+
+    def end_after_failure(self, problem: Exception) -> None:
+        if isinstance(problem, ProtocolError):
+            self.hang_up(f"sent a request that cannot be read: {problem}")
+        elif isinstance(problem, Hangup):
+            self._end_after_violation(str(problem))
+        else:
+            log.error("%s: internal error in a request; closing the connection", self, exc_info=problem)
+            self.abort()
+
+    def refuse_relayed(self, correlation_id: int, problem: Exception) -> list[Buffer]:
+        """Returns an answer without a body, which fails one request of a relay and leaves the others alone."""
+        if not isinstance(problem, ProtocolError | Hangup):
+            log.error("%s: internal error in a relayed request, which is refused", self, exc_info=problem)
+        elif self._log_limiter.due((self.client_host, "relayed"), self._now()):
+            log.warning("%s has relayed an invalid request, which is refused: %s", self, problem)
+        return [_RECEIPT[:4] + correlation_id.to_bytes(4, "big")]
+
+    def _end_after_violation(self, reason: str) -> None:
+        """Closes the connection of a client that breaks the protocol.
+
+        A listener that requires logins waits a little, so that the client cannot come back a thousand times a second.
+        """
+        if self.context.login is None or not self.context.login.required:
+            self.hang_up(reason)
+            return
+        self._complain(reason)
+        self._draining = True
+        self._pipeline.drop_received()
+        self.pace_reading()
+        asyncio.get_running_loop().call_later(self._limits.linger, self.abort)
+
+    def hang_up(self, reason: str) -> None:
+        self._complain(reason)
+        self.abort()
+
+    def _complain(self, reason: str) -> None:
+        """Logs once in a while for each host: health checks that speak HTTP or TLS come every few seconds."""
+        times = self._log_limiter.due((self.client_host, reason.partition(":")[0]), self._now())
+        again = f" ({times} times recently)" if times > 1 else ""
+        log.log(logging.WARNING if times else logging.DEBUG, "%s %s; closing the connection%s", self, reason, again)

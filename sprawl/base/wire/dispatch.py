@@ -1,0 +1,486 @@
+"""Turns a request frame into a response: parses the header, checks the version, calls the handler, and encodes.
+
+Returns a `Pending` with the handler's outcome. Never touches a socket. A malformed frame raises `ProtocolError`
+and costs the client its connection, as in Kafka, because such a frame leaves no field for an error code.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Awaitable, Callable, Container, Iterator, Mapping
+from dataclasses import dataclass, replace
+from typing import TYPE_CHECKING, Any, Final, Protocol, cast
+
+from sprawl.base.config.listeners import address
+from sprawl.base.security.access import ANONYMOUS, Principal
+from sprawl.base.security.logins import ConnectionLogin
+from sprawl.base.security.peers import PeerIdentity
+from sprawl_protocol.api import CONTROLLER_APIS, ApiKey
+from sprawl_protocol.errors import ApiError, ErrorCode, ProtocolError
+from sprawl_protocol.framing import parse_request_header
+from sprawl_protocol.message import Request, Response
+from sprawl_protocol.messages import REQUESTS, ApiVersionsRequest, SaslAuthenticateRequest, SaslAuthenticateResponse
+from sprawl_protocol.primitives import Buffer
+from sprawl_protocol.text import ReplacementOverflowError
+
+if TYPE_CHECKING:
+    from sprawl.base.security.listener_tls import ServerContext
+
+
+log = logging.getLogger("sprawl.wire.dispatch")
+
+Settled = Response | Awaitable[Response | None] | None
+
+_REQUESTS: Final[Mapping[int, type[Request]]] = cast("Mapping[int, type[Request]]", REQUESTS)
+_API_VERSIONS: Final = int(ApiKey.API_VERSIONS)
+
+
+@dataclass(slots=True)
+class RequestContext:
+    """One request's circumstances: what a handler knows besides the request's own fields."""
+
+    api_version: int
+    client_id: str
+    client_host: str
+    principal: Principal
+    listener: str
+    """Name of the listener the connection came in through: addresses in answers are those of this listener."""
+    connection_id: int
+    software_name: str = ""
+    software_version: str = ""
+    peer: PeerIdentity | None = None
+    """The node at the other end, if it is one and has proved it."""
+    passed_on: bool = False
+    """True if another node passed this request on, so that it must not be passed on again."""
+    connection: RequestContext | None = None
+    """The circumstances that all requests of the connection begin with: the place for data about this client."""
+    login: ConnectionLogin | None = None
+    """Connections only: state of the login; None if no login is needed or tried."""
+    local_address: tuple[str, int] = ("", 0)
+    """Address of this node that the client uses."""
+    to_controller: bool = False
+    """True if the listener serves only the APIs of controllers."""
+    passes_on: bool = False
+    """Connections only: True if requests were passed on to other nodes, over their own connections."""
+    at_close: list[Callable[[], None]] | None = None
+    """Connections only: callbacks for the end of the connection."""
+    producer: Any = None
+    """Connections only: state of the records that the client produces."""
+    consumer: Any = None
+    """Connections only: state of the fetches that the client sends without a session."""
+    start_tls: Callable[[ServerContext], None] | None = None
+    """Connections without TLS only: encrypts the connection once the client has the response to its present request."""
+    takes_files: Callable[[], bool] | None = None
+    """Connections only: returns True if the response may have parts of files in place of records. None: never."""
+    certificate_hash: bytes = b""
+    """Connections with TLS only: hash of the certificate that this node has shown."""
+    client_port: int = 0
+    """Connections only."""
+    mute_seconds: float = 0.0
+    """Connections only: time for which nothing is read, once the next response is sent (KIP-219)."""
+    leaders_round: float = 0.0
+    """Connections only: the longest round of pacing that other nodes have told since the last answer (`pacing.py`)."""
+    sent_on_at: float | None = None
+    """Connections only: time from which an isolated node sends the client to other nodes."""
+    latest: RequestContext | None = None
+    """Connections only: circumstances of the latest request."""
+    is_closed: bool = False
+    """Connections only."""
+    routed_batches: Any = None
+    """Connections only: the batches that are on their way to leaders (`broker/any_node/produce.py`)."""
+    relayed: Callable[[int, str], RequestContext] | None = None
+    """Relays only (`broker/any_node/relay.py`): returns the circumstances of a request by its version and client id."""
+    relayed_as: str = ""
+    """The client id under which the request travels through a relay; empty until it is needed."""
+    has_window: bool = False
+    """True if a relayed fetch must not get more than it asks for (`broker/any_node/pieces.py`)."""
+    tunnel: Mapping[ApiKey, Handler] | None = None
+    """Connections only: routes that replace the node's, and lead to another broker (`broker/any_node/tunnels.py`)."""
+    named_broker: int = -1
+    """Connections only: the broker that the client means to reach (KIP-1242); -1 if it has named none."""
+    sees_all_brokers: bool = False
+    """True for the HTTP API and for connections of tools with tunnels: no broker needs to represent the others."""
+
+    @property
+    def is_from_a_node(self) -> bool:
+        """True if a node sent the request, for itself or for a client. It has chosen this node, which answers alone."""
+        return self.passed_on or self.peer is not None
+
+    def of_request(self, api_version: int, client_id: str) -> RequestContext:
+        """Returns the circumstances of a request that came by this connection.
+
+        They are mostly those of the request before, which nothing changes: to make them takes 1.5 us.
+        """
+        latest = self.latest
+        if (
+            latest is not None
+            and latest.api_version == api_version
+            and latest.client_id == client_id
+            and latest.principal is self.principal
+            and latest.peer is self.peer
+        ):
+            return latest
+        self.latest = latest = RequestContext(
+            api_version,
+            client_id,
+            self.client_host,
+            self.principal,
+            self.listener,
+            self.connection_id,
+            self.software_name,
+            self.software_version,
+            self.peer,
+            False,
+            self,
+            None,
+            self.local_address,
+            self.to_controller,
+        )
+        return latest
+
+    def when_closed(self, callback: Callable[[], None]) -> None:
+        connection = self.connection or self
+        if connection.at_close is None:
+            connection.at_close = []
+        connection.at_close.append(callback)
+
+
+class Later:
+    """An answer that a handler will have soon, handed over without a turn of the event loop in between.
+
+    It is settled with the response, or with further work that must be awaited for it."""
+
+    __slots__ = ("_callback", "_change", "_result", "settled")
+
+    def __init__(self) -> None:
+        self.settled = False
+        self._result: Settled = None
+        self._callback: Callable[[Settled], None] | None = None
+        self._change: Callable[[Settled], Settled] | None = None
+
+    def settle(self, result: Settled) -> None:
+        assert not self.settled, "an answer is given once"
+        self.settled = True
+        change, self._change = self._change, None
+        if change is not None:
+            result = change(result)
+        callback, self._callback = self._callback, None  # no cycle must be left for the garbage collector
+        if callback is None:
+            self._result = result
+        else:
+            callback(result)
+
+    def when_settled(self, callback: Callable[[Settled], None]) -> None:
+        if self.settled:
+            callback(self._result)
+        else:
+            self._callback = callback
+
+    def through(self, change: Callable[[Settled], Settled]) -> Later:
+        """Hands over what `change` makes of the result. Returns itself."""
+        before = self._change
+        if self.settled:
+            self._result = change(self._result)
+        else:
+            self._change = change if before is None else lambda result: change(before(result))
+        return self
+
+    def cancel(self) -> None:
+        """The client has gone, and gets no answer."""
+
+
+Outcome = Response | Awaitable[Response | None] | Later | None
+"""A handler's response, now or later. None means that the client expects none (Produce with acks=0)."""
+Handler = Callable[[RequestContext, Any], Outcome]
+
+
+class Hangup(Exception):
+    """Raised by a handler to close the connection: at once (Produce with acks=0 that failed), or after an answer."""
+
+    def __init__(self, reason: str, answer: Response | None = None) -> None:
+        super().__init__(reason)
+        self.answer = answer
+
+
+class Postponed(Exception):
+    """Raised before a request is carried out: it must wait for `RequestContext.mute_seconds`."""
+
+
+Interceptor = Callable[[RequestContext, Any, Handler], Outcome]
+"""Gets each request with its handler, and may answer in its place."""
+
+
+class Throttle(Protocol):
+    """Charges clients for their requests."""
+
+    def handle(self, handler: Handler, context: RequestContext, request: Any, size: int) -> Outcome:
+        """Calls the handler. `size` is that of the request in bytes. Raises `Postponed`."""
+
+
+class _Intercepted(Mapping[int, Handler]):
+    """Routes that all lead past an interceptor. They may grow."""
+
+    def __init__(self, routes: Mapping[int, Handler], interceptor: Interceptor) -> None:
+        self._routes = routes
+        self._interceptor = interceptor
+
+    def __getitem__(self, key: int) -> Handler:
+        handler, interceptor = self._routes[key], self._interceptor
+        return lambda context, request: interceptor(context, request, handler)
+
+    def __iter__(self) -> Iterator[int]:
+        return iter(self._routes)
+
+    def __len__(self) -> int:
+        return len(self._routes)
+
+
+class ServedVersion:
+    """One version of an API. Holds what compiled code would otherwise ask the classes of its messages each time."""
+
+    __slots__ = ("_framer", "_parser", "_response", "api_key", "version")
+
+    def __init__(self, request: type[Request], version: int) -> None:
+        self.api_key = int(request.API_KEY)
+        self.version = version
+        self._response = request.RESPONSE
+        self._parser = request.parser(version)
+        self._framer = request.RESPONSE.framer(version)
+
+    def parse(self, frame: Buffer, body: int) -> Request:
+        """Ignores bytes behind the request, as Kafka does: librdkafka leaves three behind Metadata."""
+        request: Request = self._parser(frame, body, len(frame))
+        return request
+
+    def frame(self, response: Response, correlation_id: int) -> list[Buffer]:
+        if type(response) is self._response:
+            return self._framer(response, correlation_id)
+        return response.framed(self.version, correlation_id)  # a subclass has encoded parts
+
+
+class Dispatcher:
+    """Routes by API key. One per node; holds no state about requests."""
+
+    def __init__(
+        self,
+        routes: Mapping[ApiKey, Handler],
+        *,
+        closed: bool = False,
+        unauthenticated: Container[int] = (),
+        controller_listeners: Container[str] = (),
+    ) -> None:
+        """`routes` may grow. `closed`: until `open`, clients wait, and only other nodes are answered.
+
+        `unauthenticated`: APIs that are always answered, because other nodes use them to log in.
+        `controller_listeners`: names of the listeners that serve only the APIs of controllers."""
+        self._unauthenticated = unauthenticated
+        self._controller_listeners = controller_listeners
+        self._routes: Mapping[int, Handler] = cast("Mapping[int, Handler]", routes)
+        self._opened: asyncio.Event | None = asyncio.Event() if closed else None
+        self._throttle: Throttle | None = None
+        self._served: dict[int, dict[int, ServedVersion]] = {}
+        """By API key and version, from the first request on."""
+
+    def throttle_clients(self, throttle: Throttle | None) -> None:
+        """Charges the requests of clients from now on. None: no quota exists, and requests cost no measurement."""
+        self._throttle = throttle
+
+    def open(self) -> None:
+        opened, self._opened = self._opened, None
+        if opened is not None:
+            opened.set()
+
+    def intercept(self, interceptor: Interceptor) -> None:
+        """Let `interceptor` stand before every handler: for fault injection. Costs nothing where it is not used."""
+        self._routes = _Intercepted(self._routes, interceptor)
+
+    def context(self, *, client_host: str, listener: str, connection_id: int) -> RequestContext:
+        """The circumstances that stay the same for a whole connection, to be refined by each request."""
+        to_controller = listener in self._controller_listeners
+        return RequestContext(0, "", client_host, ANONYMOUS, listener, connection_id, to_controller=to_controller)
+
+    def dispatch(self, frame: Buffer, connection: RequestContext) -> Pending:
+        """Raises `ProtocolError` if the frame cannot be read, `Hangup` if the handler says so, and `Postponed`."""
+        header = parse_request_header(frame)
+        api_key, correlation_id = header.api_key, header.correlation_id
+        if connection.to_controller and api_key not in CONTROLLER_APIS:
+            raise ProtocolError(f"API key {api_key} is not served on controller listener {connection.listener}")
+        served = self._served_version(api_key, header.api_version)
+        version = served.version
+        try:
+            request = served.parse(frame, header.body) if version == header.api_version else ApiVersionsRequest()
+        except ReplacementOverflowError as overflow:
+            return _rejected_for_text(bytes(frame[header.body :]), served, correlation_id, overflow)
+        if api_key == _API_VERSIONS:
+            _note_software(connection, cast("ApiVersionsRequest", request))
+        if connection.relayed is None:
+            context = connection.of_request(header.api_version, header.client_id or "")
+        else:
+            context = connection.relayed(header.api_version, header.client_id or "")
+        try:
+            if self._opened is not None and context.peer is None and api_key not in self._unauthenticated:
+                return Pending(request, served, correlation_id, self._once_open(self._opened, context, request))
+            handler = self.handler_of(api_key)
+            if connection.tunnel is not None:
+                handler = connection.tunnel.get(request.API_KEY, handler)
+            if self._throttle is None or connection.peer is not None:
+                result = handler(context, request)
+            else:
+                result = self._throttle.handle(handler, context, request, len(frame))
+        except ApiError as error:
+            result = _refusal(request, version, error)
+        except (Hangup, Postponed, ProtocolError):
+            raise
+        except Exception:  # noqa: BLE001 - all are logged
+            client = f"client {address(connection.client_host, connection.client_port)}"
+            result = _refusal(request, version, logged_failure(client, request))
+        return Pending(request, served, correlation_id, result)
+
+    def _served_version(self, api_key: int, version: int) -> ServedVersion:
+        """Returns the version of the answer. Raises `ProtocolError`."""
+        versions = self._served.get(api_key)
+        if versions is not None and (served := versions.get(version)) is not None:
+            return served
+        request_type = _REQUESTS.get(api_key)
+        if request_type is None or (self._opened is None and api_key not in self._routes):
+            raise ProtocolError(f"API key {api_key} is not supported")
+        if request_type.MIN_VERSION <= version <= request_type.MAX_VERSION:
+            served = ServedVersion(request_type, version)
+            if api_key in self._routes:
+                self._served.setdefault(api_key, {})[version] = served
+            return served
+        if api_key == _API_VERSIONS:
+            # A client that speaks a newer ApiVersions than we know must still learn what we know: the handler
+            # answers a version it does not know with a version 0 body and error 35 (KIP-511).
+            return self._served_version(api_key, 0)
+        raise ProtocolError(
+            f"{request_type.__name__} version {version} is not supported; supported versions: "
+            f"{request_type.MIN_VERSION} to {request_type.MAX_VERSION}"
+        )
+
+    def handler_of(self, api_key: int) -> Handler:
+        """Raises `ApiError`."""
+        handler = self._routes.get(api_key)
+        if handler is None:
+            raise ApiError(ErrorCode.BROKER_NOT_AVAILABLE, "This node is still starting.")
+        return handler
+
+    async def _once_open(self, opened: asyncio.Event, context: RequestContext, request: Request) -> Response | None:
+        await opened.wait()
+        api_key = request.API_KEY
+        if api_key not in self._routes:
+            raise Hangup(f"API key {api_key} is not supported")
+        return await answer_of(self._routes[api_key](context, request))
+
+
+def _note_software(connection: RequestContext, request: ApiVersionsRequest) -> None:
+    connection.software_name = request.client_software_name[:128]
+    connection.software_version = request.client_software_version[:128]
+    connection.named_broker = request.node_id
+    connection.latest = None
+
+
+async def answer_of(result: Outcome) -> Response | None:
+    """Waits for a handler's result of any kind."""
+    if isinstance(result, Later):
+        later = result
+        done: asyncio.Future[Settled] = asyncio.get_running_loop().create_future()
+        later.when_settled(lambda settled: None if done.done() else done.set_result(settled))
+        try:
+            result = await done
+        except asyncio.CancelledError:
+            later.cancel()
+            raise
+    if result is None or isinstance(result, Response):
+        return result
+    return await result
+
+
+def logged_failure(client: str, request: Request) -> ApiError:
+    """Logs the exception that a handler did not expect, and returns the error for its client."""
+    log.exception("%s: %s failed; the client gets UNKNOWN_SERVER_ERROR", client, type(request).__name__)
+    return ApiError(ErrorCode.UNKNOWN_SERVER_ERROR, "internal error: the broker's log has the reason")
+
+
+def close_unstarted(work: object) -> None:
+    """Closes a coroutine, or what has one, if its task was cancelled before it began.
+
+    Otherwise Python warns of a coroutine that was never awaited. A compiled coroutine must not be closed after its end.
+    """
+    close = getattr(work, "close", None)
+    if close is not None:
+        close()
+
+
+class Pending:
+    """One request, from the call of its handler until its answer is sent."""
+
+    __slots__ = ("answer", "arrival", "correlation_id", "outcome", "request", "served", "size", "work")
+
+    def __init__(self, request: Request, served: ServedVersion, correlation_id: int, outcome: Outcome) -> None:
+        self.request = request
+        self.served = served
+        self.correlation_id = correlation_id
+        self.outcome = outcome
+        self.size = 0
+        """Bytes of the request."""
+        self.arrival = 0.0
+        self.work: asyncio.Future[None] | Later | None = None
+        """The work that ends if the client goes."""
+        self.answer: list[Buffer] | None = None
+        """None until the request has ended."""
+
+    def encode(self, response: Response | None) -> list[Buffer]:
+        """Returns the buffers to send, length prefix included; none where the client expects no answer."""
+        return [] if response is None else self.served.frame(response, self.correlation_id)
+
+    def refusal(self, error: ApiError) -> Response:
+        """Raises `Hangup` where the API has no field that could carry the refusal."""
+        return _refusal(self.request, self.served.version, error)
+
+
+def _rejected_for_text(
+    body: bytes, served: ServedVersion, correlation_id: int, overflow: ReplacementOverflowError
+) -> Pending:
+    """Answers with INVALID_REQUEST, because a client would retry after a disconnect. The response may repeat the
+    string, so question marks replace it. Raises `ProtocolError` if another string overflows, too."""
+    request = served.parse(body.replace(overflow.data, b"?" * len(overflow.data)), 0)
+    error = ApiError(ErrorCode.INVALID_REQUEST, str(overflow))
+    return Pending(request, served, correlation_id, _refusal(request, served.version, error))
+
+
+def _refusal(request: Request, version: int, error: ApiError) -> Response:
+    """Raises `Hangup` where the response has no field for an error."""
+    response = request.error_response(version, int(error.code), error.message)
+    if response is None:
+        raise Hangup(f"{type(request).__name__}: {error.code.name}: {error.message}")
+    return response
+
+
+class PendingToken(Pending):
+    """A SASL token without a request header."""
+
+    __slots__ = ()
+
+    def encode(self, response: Response | None) -> list[Buffer]:
+        assert isinstance(response, SaslAuthenticateResponse), "a token is answered by the SASL mechanism"
+        if response.error_code:
+            return []
+        token = bytes(response.auth_bytes)
+        return [len(token).to_bytes(4, "big"), token]
+
+    def refusal(self, error: ApiError) -> Response:
+        raise Hangup(f"SASL token: {error.message}")
+
+
+def dispatch_token(dispatcher: Dispatcher, frame: Buffer, connection: RequestContext) -> PendingToken:
+    """SASL tokens without request headers, as they follow SaslHandshake version 0 (KIP-43).
+
+    Each frame is one token, and so is each answer. There is no room for an error: a refused client is disconnected.
+    """
+    request = SaslAuthenticateRequest(auth_bytes=frame)
+    context = replace(connection, connection=connection)
+    result = dispatcher.handler_of(ApiKey.SASL_AUTHENTICATE)(context, request)
+    assert isinstance(result, Awaitable | Later), "logins are answered by a coroutine"
+    return PendingToken(request, ServedVersion(SaslAuthenticateRequest, 0), 0, result)

@@ -1,0 +1,232 @@
+"""A listening address and the connections that came in through it.
+
+`open` takes the address, so that its port is known, and lets clients wait; `serve` answers them.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import itertools
+import logging
+from asyncio.tasks import sleep
+from collections.abc import Sequence
+from functools import partial
+from typing import TYPE_CHECKING
+
+from sprawl.base.config.listeners import host_to_bind
+from sprawl.base.reporting.client_harm import ClientHarm
+from sprawl.base.reporting.logs import LogLimiter
+from sprawl.base.runtime import Clock, ListeningSocket, Network
+from sprawl.base.runtime.interface import AcceptedSocket, ProtocolFactory
+from sprawl.base.runtime.pauses import set_within
+from sprawl.base.runtime.tasks import cancel_all, restarting
+from sprawl.base.runtime.turns import in_turns
+from sprawl.base.security.peers import PeerSession
+from sprawl.base.wire.admission import Admission, ConnectionLimits
+from sprawl.base.wire.connection import Connection
+from sprawl.base.wire.dispatch import Dispatcher
+from sprawl.base.wire.memory import AnswerMemory, RequestMemory
+from sprawl.base.wire.produce_turns import ProduceTurns
+from sprawl.base.wire.proxy_protocol import ProxyGate, refuse_header_before_tls
+from sprawl_protocol.errors import ProtocolError
+from sprawl_protocol.framing import SCRATCH_BYTES
+
+if TYPE_CHECKING:
+    from sprawl.base.security.listener_tls import ListenerTls
+    from sprawl.base.wire.tls_channel import TlsChannel
+
+log = logging.getLogger("sprawl.wire.listener")
+
+_SWEEP_SECONDS = 1.0
+_SWEPT_TOGETHER = 200
+"""Connections that are checked in one turn of the event loop, which takes 0.5 ms."""
+
+
+class KafkaListener:
+    """Serves Kafka clients on one address: `open`, `serve`, `drain`, `drained`, `stop`. Owns its connections."""
+
+    def __init__(
+        self,
+        name: str,
+        host: str,
+        port: int,
+        *,
+        network: Network,
+        clock: Clock,
+        dispatcher: Dispatcher,
+        limits: ConnectionLimits,
+        memory: RequestMemory,
+        answers: AnswerMemory,
+        ids: itertools.count[int],
+        admission: Admission | None = None,
+        tls: ListenerTls | None = None,
+        turns: ProduceTurns | None = None,
+        harm: ClientHarm | None = None,
+        proxies: Sequence[str] = (),
+    ) -> None:
+        """Listeners of one node share `admission` and `turns`. Without `admission`, connections have no limit. `tls` is
+        None if clients speak plain text. `proxies` are the addresses that send a PROXY header."""
+        self.name = name
+        self.host = host
+        self._port = port
+        self._network = network
+        self._clock = clock
+        self._dispatcher = dispatcher
+        self._limits = limits
+        self._memory = memory
+        self._answers = answers
+        self._ids = ids
+        self._admission = admission or Admission()
+        self.tls = tls
+        self._proxies = ProxyGate(proxies) if proxies else None
+        self._harm = harm or ClientHarm()
+        self._turns = turns or ProduceTurns()
+        self._scratch = bytearray(SCRATCH_BYTES)
+        self._log_limiter = LogLimiter()
+        self._listener: ListeningSocket | None = None
+        self._connections: dict[Connection, None] = {}
+        """Connections in the order of their arrival. The order of a set would differ from run to run."""
+        self._serving = False
+        self._sweeper: asyncio.Task[None] | None = None
+        self._empty = asyncio.Event()
+        self._empty.set()
+
+    @property
+    def port(self) -> int:
+        """The real port, once open (port 0 asks the system for a free one)."""
+        return self._listener.port if self._listener is not None else self._port
+
+    @property
+    def connections(self) -> int:
+        return len(self._connections)
+
+    async def open(self, *, shares_port: bool = False) -> None:
+        """`shares_port` leaves the other address family to another listener (KIP-797). Raises `OSError`."""
+        self._listener = await self._network.listen(
+            self._accept if self.tls is None else self._accept_tls,
+            self.host if shares_port else host_to_bind(self.host),
+            self._port,
+            backlog=self._limits.backlog,
+            tls=None if self.tls is None else self.tls.context,
+            preamble=None if self.tls is None and self._proxies is None else self._read_proxy_header,
+        )
+        self._sweeper = restarting(self._sweep, f"sweep {self.name}")
+
+    def serve(self) -> None:
+        self._serving = True
+        for connection in list(self._connections):
+            connection.release()
+
+    def end_throttling(self) -> None:
+        """Call this when a quota has changed. Clients that still use too much are throttled again."""
+        for connection in list(self._connections):
+            connection.end_throttling()
+
+    def peer_sessions(self) -> list[PeerSession]:
+        logins = (connection.context.login for connection in self._connections if connection.is_node)
+        return [login.client.peer_session for login in logins if login and login.client and login.client.peer_session]
+
+    async def end_revoked_sessions(self) -> None:
+        async for connection in in_turns(list(self._connections)):
+            connection.end_if_revoked()
+
+    def drain(self) -> None:
+        """Accepts no further connections and requests. Each connection closes once its last response is sent."""
+        if self._listener is not None:
+            self._listener.close()
+        for connection in list(self._connections):
+            connection.drain()
+
+    async def drained(self, timeout: float) -> None:
+        """Wait for the last connection to close, for `timeout` seconds at most."""
+        if not await set_within(self._empty, timeout):
+            log.info("%s: closing %d connections that did not finish in %.1f s", self.name, self.connections, timeout)
+
+    async def stop(self) -> None:
+        await cancel_all([self._sweeper])
+        if self._listener is not None:
+            self._listener.close()
+        for connection in list(self._connections):
+            connection.abort()
+        if self._listener is not None:
+            await self._listener.wait_closed()
+
+    async def _read_proxy_header(self, accepted: AcceptedSocket) -> ProtocolFactory:
+        """Raises `OSError` if the connection must be closed."""
+        try:
+            client = None if self._proxies is None else await self._proxies.client_of(accepted)
+            if self.tls is None:
+                return partial(self._accept, client)
+            await refuse_header_before_tls(accepted)
+        except ProtocolError as problem:
+            if self._log_limiter.due((accepted.peer[0], "PROXY"), self._clock.monotonic()):
+                log.warning("%s: closing a connection from %s: %s", self.name, accepted.peer[0], problem)
+            raise ConnectionAbortedError(str(problem)) from None
+        return partial(self._accept_tls, client)
+
+    def _accept_tls(self, client: tuple[str, int] | None = None) -> TlsChannel:
+        from sprawl.base.wire.tls_channel import (
+            TlsChannel,  # imports cryptography, which listeners without TLS do not need
+        )
+
+        assert self.tls is not None, "this listener speaks TLS"
+        return TlsChannel(self._accept(client), self.tls.principal_of)
+
+    def _accept(self, client: tuple[str, int] | None = None) -> Connection:
+        connection = Connection(
+            next(self._ids),
+            self._dispatcher,
+            self._limits,
+            self._memory,
+            self._answers,
+            self.name,
+            self._clock.monotonic,
+            self._enter,
+            self._forget,
+            self._scratch,
+            self._log_limiter,
+            self._network.with_files,
+            self._turns,
+        )
+        if client is not None:
+            connection.set_client(*client)
+        return connection
+
+    def _enter(self, connection: Connection) -> bool:
+        """Returns False if the connection must be closed."""
+        if not self._admission.enter(connection):
+            return False
+        self._connections[connection] = None
+        if not self._serving:
+            connection.hold()
+        self._empty.clear()
+        return True
+
+    def _forget(self, connection: Connection) -> None:
+        if connection not in self._connections:
+            return
+        del self._connections[connection]
+        self._admission.leave(connection)
+        self._note_certificate(connection)
+        if connection.has_asked and not connection.is_node:
+            self._harm.disconnected(connection)
+        if not self._connections:
+            self._empty.set()
+
+    async def _sweep(self) -> None:
+        while True:
+            await sleep(_SWEEP_SECONDS)
+            self._admission.let_in()  # the limit may have risen
+            connections = list(self._connections)
+            for start in range(0, len(connections), _SWEPT_TOGETHER):
+                if start:
+                    await sleep(0)
+                now = self._clock.monotonic()
+                for connection in connections[start : start + _SWEPT_TOGETHER]:
+                    if connection in self._connections:
+                        connection.check_deadlines(now)
+                        self._note_certificate(connection)
+
+    def _note_certificate(self, connection: Connection) -> None:
+        if connection.certificate is not None and connection.has_asked and not connection.is_node:
+            self._harm.has_certificate(connection, connection.certificate, self._clock.wall_ms() / 1000)

@@ -1,0 +1,231 @@
+"""Moves the queue of a full node into its producers, where waiting records join larger batches.
+
+A record that waits in front of the node is a finished small batch. A record that waits in its producer costs the node
+almost nothing more. Like CoDel (RFC 8289), the pacer acts on a standing queue and leaves bursts alone. It measures only
+the wait until a request starts, so slow disks, replicas and object stores cause no pacing.
+
+Java's producers before 4.4 silently obey `throttle_time_ms` (KIP-219). They get evenly spread turns in a round.
+Other clients are only measured.
+
+docs/decisions/0061-pacing.md has the reasons for the constants.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable
+from dataclasses import dataclass
+from math import fsum, inf
+from typing import Final
+
+from sprawl.base.reporting.producer_traffic import FULL_BATCH_BYTES
+
+INTERVAL_SECONDS: Final = 0.1
+TARGET_SECONDS: Final = 0.005
+STANDING_INTERVALS: Final = 3
+"""A queue stands if the mean wait is above the target in so many intervals in a row."""
+RELEASE_SECONDS: Final = 2.0
+"""Time without requests, or without a backlog, after which pacing ends."""
+_FIRST_ROUND_PER_WAIT: Final = 4.0
+_ROUND_PER_WAIT: Final = 25.0
+"""The round grows while it is shorter than so many waits."""
+_HARMLESS_WAIT: Final = 0.002
+_GROWTH: Final = 1.2
+_DECAY: Final = 0.93
+"""The round shrinks by this factor in an interval without a queue, and faster the longer the queue is gone."""
+LONGEST_ROUND: Final = 1.0
+_LEAST_SAVING: Final = 0.2
+"""The round grows only while the producers that obey it take this part of the node's time."""
+_QUIET_PART: Final = 1 / 8
+"""A producer that costs less than this part of the typical one is quiet."""
+_LOWEST_RATE: Final = 8 * 1024
+"""Bytes a second. It limits the estimate of the time in a socket."""
+_CLIENT_SOCKET_BYTES: Final = 512 * 1024
+"""Usual content of a client's full socket on Linux. The node cannot see it."""
+_JAVA: Final = "apache-kafka-java"
+_JAVA_WARNS_SINCE: Final = (4, 4)
+_VERSION: Final = re.compile(r"([0-9]{1,3})\.([0-9]{1,3})")
+
+
+def pauses_silently(software: str, version: str) -> bool:
+    """Returns True if the client obeys pauses. Java from 4.4 on and kafka-python would log a warning for each."""
+    numbers = _VERSION.match(version)
+    return software == _JAVA and numbers is not None and (int(numbers[1]), int(numbers[2])) < _JAVA_WARNS_SINCE
+
+
+class ProducerPace:
+    """One connection's requests in the present interval, and the pacer's decisions about the connection."""
+
+    def __init__(self, is_silent: bool, is_relay: bool, is_transactional: bool) -> None:
+        """`is_silent`: the client `pauses_silently`."""
+        self.is_relay = is_relay
+        """The node at the other end pauses its clients."""
+        self.takes_pauses = is_relay or (is_silent and not is_transactional)
+        """False for a transactional producer too, because a pause would hold up its commit."""
+        self.requests = 0
+        self.backlogged = 0
+        """Requests that came from a full socket."""
+        self.overlapping = 0
+        """Requests that the producer sent before it had all answers."""
+        self.batches = 0
+        self.size = 0
+        self.cost = 0.0
+        """Seconds of the node."""
+        self.gathers = False
+        """True if a longer wait in this producer would save the node notable work."""
+        self.turn_at = -inf
+        self.backlog_intervals = 0
+
+    def count(self, batches: int, size: int, cost: float, overlaps: bool, has_backlog: bool) -> None:
+        self.requests += 1
+        self.batches += batches
+        self.size += size
+        self.cost += cost
+        self.overlapping += overlaps
+        self.backlogged += has_backlog
+
+
+@dataclass(frozen=True, slots=True)
+class ProduceDelay:
+    """Means over the produce requests of a period. Times are seconds."""
+
+    requests: int
+    wait: float
+    """From the read of a request to its start."""
+    in_sockets: float
+    """Estimated time in full sockets, before the read. It is 0 while the median request comes from no such socket."""
+    pause: float
+    paced_producers: int
+    """Most connections that had pauses at the same time."""
+    lone_batch_seconds: float
+    """The node's total time for producers that send a request for each batch, and take no pauses."""
+
+
+class _DelaySums:
+    def __init__(self) -> None:
+        self.requests = 0
+        self.wait = 0.0
+        self.backlogged = 0
+        self.in_sockets = 0.0
+        self.pause = 0.0
+        self.paced_producers = 0
+        self.lone_batch_seconds = 0.0
+
+
+class Pacer:
+    """One for each node."""
+
+    def __init__(self) -> None:
+        self.is_enabled: Callable[[], bool] = lambda: True
+        self.round = 0.0
+        """Seconds between two turns of a paced producer; 0 without a standing queue."""
+        self._producers: list[ProducerPace] = []
+        """The connections with requests in the present interval."""
+        self._began = -inf
+        self._requests = 0
+        self._waited = 0.0
+        self._standing = 0
+        """Intervals in a row with a wait above the target."""
+        self._queued_at = -inf
+        self._gathering = 1
+        """Number of producers that share a round."""
+        self._last_turn = -inf
+        self._sums = _DelaySums()
+
+    def starting(self, pace: ProducerPace, now: float, waited: float) -> None:
+        """Notes the start of a request. The caller then counts the request in `pace`."""
+        if now - self._began >= max(INTERVAL_SECONDS, self.round):
+            self._end_interval(now)
+        if not pace.requests:
+            self._producers.append(pace)
+        self._requests += 1
+        self._waited += waited
+        self._sums.requests += 1
+        self._sums.wait += waited
+
+    def pause(self, pace: ProducerPace, arrival: float, now: float, leaders_round: float) -> float:
+        """Returns the seconds from an answer to the producer's next turn.
+
+        The round counts from the request's arrival, so an answer that takes longer than a round has no pause."""
+        length = max(self.round, leaders_round)
+        if not (length and pace.gathers and pace.takes_pauses):
+            return 0.0
+        if pace.turn_at <= arrival:
+            free_turn = max(self._last_turn + length / self._gathering, now)
+            pace.turn_at = min(free_turn, arrival + length)
+            self._last_turn = max(self._last_turn, pace.turn_at)
+        seconds = max(pace.turn_at - now, 0.0)
+        self._sums.pause += seconds
+        return seconds
+
+    def take_delay(self) -> ProduceDelay:
+        """Returns the delay since the last call."""
+        sums = self._sums
+        self._sums = _DelaySums()
+        count = max(sums.requests, 1)
+        # The limit is a median latency, so full sockets begin to count when a third of the requests meet them.
+        weight = min(max(3 * sums.backlogged / count - 1, 0.0), 1.0)
+        return ProduceDelay(
+            sums.requests,
+            sums.wait / count,
+            weight * sums.in_sockets / count,
+            sums.pause / count,
+            sums.paced_producers,
+            sums.lone_batch_seconds,
+        )
+
+    def _end_interval(self, now: float) -> None:
+        seconds = now - self._began
+        is_enabled = self.is_enabled()
+        typical = _typical_cost(self._producers)
+        gathering = paced = 0
+        obeying_cost = 0.0
+        for pace in self._producers:
+            has_small_batches = pace.size < FULL_BATCH_BYTES * pace.batches
+            pace.gathers = (
+                is_enabled and has_small_batches and pace.overlapping > 0 and pace.cost > _QUIET_PART * typical
+            )
+            if pace.gathers and pace.takes_pauses:
+                gathering += not pace.is_relay
+                obeying_cost += pace.cost
+            if pace.batches <= pace.requests and not pace.takes_pauses:
+                self._sums.lone_batch_seconds += pace.cost
+            self._count_backlog(pace, seconds)
+            paced += pace.turn_at > self._began
+            pace.requests = pace.backlogged = pace.overlapping = pace.batches = pace.size = 0
+            pace.cost = 0.0
+        self._adjust_round(now, self._waited / max(self._requests, 1), obeying_cost >= _LEAST_SAVING * seconds)
+        self._gathering = max(gathering, 1)
+        self._sums.paced_producers = max(self._sums.paced_producers, paced)
+        self._producers = []
+        self._began = now
+        self._requests = 0
+        self._waited = 0.0
+
+    def _adjust_round(self, now: float, wait: float, can_save: bool) -> None:
+        self._standing = self._standing + 1 if can_save and wait > TARGET_SECONDS else 0
+        if not self.round:
+            if self._standing >= STANDING_INTERVALS:
+                self.round = min(_FIRST_ROUND_PER_WAIT * wait, LONGEST_ROUND)
+                self._queued_at = now
+        elif can_save and wait > max(_HARMLESS_WAIT, self.round / _ROUND_PER_WAIT):
+            self.round = min(self.round * _GROWTH, LONGEST_ROUND)
+            self._queued_at = now
+        elif now - self._began < RELEASE_SECONDS and self.round > TARGET_SECONDS:
+            self.round *= _DECAY ** (1 + 2 * (now - self._queued_at))
+        else:
+            self.round = 0.0
+
+    def _count_backlog(self, pace: ProducerPace, seconds: float) -> None:
+        rate = pace.size / seconds
+        has_backlog = 2 * pace.backlogged > pace.requests and seconds < RELEASE_SECONDS
+        pace.backlog_intervals = pace.backlog_intervals + 1 if has_backlog else 0
+        if pace.backlog_intervals >= STANDING_INTERVALS:
+            self._sums.backlogged += pace.requests
+            self._sums.in_sockets += pace.requests * _CLIENT_SOCKET_BYTES / max(rate, _LOWEST_RATE)
+
+
+def _typical_cost(producers: list[ProducerPace]) -> float:
+    """Returns the mean cost of the clients, weighted by cost, so that many quiet ones do not lower it."""
+    costs = [pace.cost for pace in producers if not pace.is_relay]
+    return fsum(cost * cost for cost in costs) / fsum(costs) if any(costs) else 0.0

@@ -1,0 +1,410 @@
+"""Connections to the other nodes of the cluster: one for each node and lane, made when it is needed.
+
+In: requests, for a node by number or for an address. Out: answers, or a `ClientError` that says whether the other node
+may have acted. Answers on one connection come in the order of the requests, so what may wait long goes in a lane of its
+own. Each connection begins with the proof that both ends are of this cluster (`sprawl.base.security.peers`), and that
+the other end is the node that is meant. Connections to other machines are encrypted
+(`sprawl.base.wire.node_encryption`). A request is never sent twice; what is lost with a connection fails, and the next
+request makes a new one.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import hashlib
+import itertools
+import ssl
+from collections.abc import Awaitable, Callable, Container, Iterator
+from contextlib import contextmanager
+from dataclasses import dataclass
+from typing import Final, TypeVar
+
+from sprawl.base.config import listeners
+from sprawl.base.runtime import Clock, Runtime
+from sprawl.base.security.cluster_secrets import ClusterSecrets
+from sprawl.base.security.peers import (
+    COULD_ENCRYPT,
+    MECHANISM,
+    NONCE_BYTES,
+    TLS_MECHANISM,
+    PeerClientHandshake,
+    PeerIdentity,
+    PeerRefused,
+    PeerSession,
+)
+from sprawl.base.wire.client import ClientError, KafkaClient, NotConnectedError, NotListeningError, TimedOutError
+from sprawl.base.wire.given_up import GIVEN_UP, GivenUpNodes
+from sprawl.base.wire.node_encryption import NodeEncryption
+from sprawl_protocol.message import Request, Response
+from sprawl_protocol.messages import (
+    SaslAuthenticateRequest,
+    SaslAuthenticateResponse,
+    SaslHandshakeRequest,
+    SaslHandshakeResponse,
+)
+
+R = TypeVar("R", bound=Response)
+Address = tuple[str, int]
+CONNECT_SECONDS: Final = 2.0
+"""Limit for connecting, including all requests before the first real one."""
+COOL_DOWN: Final = 0.05
+"""Seconds after a failed attempt in which no other is made."""
+REFUSED_COOL_DOWN: Final = 1.0
+"""The same, where the nodes do not belong together: that takes a person to mend."""
+_HANDSHAKE_VERSION: Final = 1
+_AUTHENTICATE_VERSION: Final = 2
+_LONGEST_REASON: Final = 300
+_CANCELLABLE: Final = "cancellable-"
+_IDLE_LANE_SECONDS: Final = 10.0
+
+
+class PeerRefusedError(NotConnectedError):
+    """Raised if the other end is not the expected node, or does not accept this one as a node of its cluster."""
+
+
+@dataclass(frozen=True, slots=True)
+class _PeerConnection:
+    client: KafkaClient
+    session: PeerSession
+
+
+class PeerConnections:
+    def __init__(
+        self,
+        runtime: Runtime,
+        me: PeerIdentity,
+        secrets: ClusterSecrets,
+        address_of: Callable[[int], Address | None],
+        encryption: NodeEncryption | None = None,
+        given_up: GivenUpNodes | None = None,
+    ) -> None:
+        """`address_of` returns the present address of a node, if it is known. Without `encryption`, connections are
+        plain."""
+        self._runtime = runtime
+        self._me = me
+        self._secrets = secrets
+        self._address_of = address_of
+        self._encryption = encryption
+        self._given_up = given_up
+        self._lanes: dict[tuple[int | Address, str], _Lane] = {}
+        self._lane_numbers = itertools.count()
+        self._idle_lanes: dict[str, asyncio.TimerHandle] = {}
+        """Cancellable lanes that await reuse, each with the timer that closes it."""
+        self._closed = False
+        self.on_failure: Callable[[int], None] = lambda _: None
+        """Called with each node that has not answered a request."""
+
+    async def request(self, node_id: int, message: Request, *, expect: type[R], timeout: float, lane: str = "") -> R:
+        """Raises `ClientError`."""
+        address = self._address_of(node_id)
+        if address is None:
+            raise NotConnectedError(f"the address of node {node_id} is unknown")
+        try:
+            return await self._ask(self._lane(node_id, lane), address, message, expect, timeout)
+        except ClientError:
+            self.on_failure(node_id)
+            raise
+
+    @contextmanager
+    def cancellable_lane(self) -> Iterator[str]:
+        """Yields a lane for the exclusive use of one long request, so that no other request waits behind it.
+
+        A cancellation resets the connection. The other broker then cancels the request, even if it runs version 0.6.
+        """
+        if self._idle_lanes:
+            name, expiry = self._idle_lanes.popitem()
+            expiry.cancel()
+        else:
+            name = f"{_CANCELLABLE}{next(self._lane_numbers)}"
+        try:
+            yield name
+        except BaseException:
+            self.drop_lane(name)
+            raise
+        self._idle_lanes[name] = asyncio.get_running_loop().call_later(_IDLE_LANE_SECONDS, self._close_idle_lane, name)
+
+    def _close_idle_lane(self, name: str) -> None:
+        del self._idle_lanes[name]
+        self.drop_lane(name)
+
+    async def client_of(self, node_id: int, lane: str) -> KafkaClient:
+        """Returns the connection of a lane that has one user. Raises `ClientError`."""
+        address = self._address_of(node_id)
+        if address is None:
+            raise NotConnectedError(f"the address of node {node_id} is unknown")
+        return (await self._lane(node_id, lane).connected(address)).client
+
+    def prepare(self, node_id: int, message: Request, *, lane: str = "") -> None:
+        """Encodes the next `request` of a lane ahead, if there is a connection. Raises `ClientError`."""
+        found = self._lanes.get((node_id, lane))
+        if found is not None:
+            found.prepare(message)
+
+    async def request_at(
+        self, host: str, port: int, message: Request, *, expect: type[R], timeout: float, lane: str = ""
+    ) -> R:
+        """Sends a request to an address whose node id is unknown. Raises `ClientError`."""
+        address = host, port
+        return await self._ask(self._lane(address, lane), address, message, expect, timeout)
+
+    async def identity_at(self, host: str, port: int) -> PeerIdentity:
+        """Returns the proven identity of the node at an address, with its cluster's id. Raises `ClientError`."""
+        address = host, port
+        return (await self._lane(address, "").connected(address)).session.peer
+
+    async def tls_to(self, host: str, port: int) -> ssl.SSLContext | None:
+        """Returns None if the listener there speaks plain text at first."""
+        encryption = self._encryption
+        if encryption is None or not encryption.speaks_tls(host, port):
+            return None
+        return await self._runtime.in_thread(encryption.client_context)
+
+    def drop(self, node_id: int, but: Container[str] = ()) -> None:
+        """Cuts the connections to a node, except the lanes in `but`. Requests under way there fail."""
+        for (to, name), lane in self._lanes.items():
+            if to == node_id and name not in but:
+                lane.cut()
+
+    def sessions(self) -> list[PeerSession]:
+        return [session for lane in self._lanes.values() if (session := lane.session)]
+
+    def end_revoked(self) -> None:
+        """Cuts the connections whose secret no longer counts."""
+        for lane in self._lanes.values():
+            if lane.session is not None and lane.session.secret not in self._secrets.accepted:
+                lane.cut()
+
+    def drop_lane(self, name: str) -> None:
+        """Cut a lane to all nodes, and forget it: whom it was for is gone."""
+        for key in [key for key in self._lanes if key[1] == name]:
+            self._lanes.pop(key).cut()
+
+    async def close(self) -> None:
+        """Closes all connections. Requests under way fail."""
+        self._closed = True
+        while self._idle_lanes:
+            self._idle_lanes.popitem()[1].cancel()
+        await asyncio.gather(*(lane.close() for lane in self._lanes.values()))
+        self._lanes.clear()
+
+    def _lane(self, to: int | Address, name: str) -> _Lane:
+        if self._closed:
+            raise NotConnectedError("this node is stopping")
+        found = self._lanes.get((to, name))
+        if found is None:
+            node_id = to if isinstance(to, int) else None
+            found = _Lane(self._runtime.clock, lambda address: self._connect(address, node_id, name))
+            self._lanes[to, name] = found
+        return found
+
+    async def _ask(self, lane: _Lane, address: Address, message: Request, expect: type[R], timeout: float) -> R:
+        clock = self._runtime.clock
+        until = clock.monotonic() + timeout
+        connection = lane.ready(address)
+        if connection is None:
+            try:
+                async with asyncio.timeout(timeout):
+                    connection = await lane.connected(address)
+            except TimeoutError:
+                raise NotConnectedError(f"{_name(address)}: no connection within {timeout:g} s") from None
+        return await connection.client.request(message, timeout=max(until - clock.monotonic(), 0), expect=expect)
+
+    # -- one connection -------------------------------------------------------------------------------------------
+
+    async def _connect(self, address: Address, node_id: int | None, lane: str) -> _PeerConnection:
+        """Raises `ClientError`."""
+        tls = await self.tls_to(*address)
+        client = KafkaClient(self._runtime, client_id=f"node-{self._me.node_id}", timeout=CONNECT_SECONDS, tls=tls)
+        found: list[_PeerConnection] = []
+
+        async def authenticate() -> None:
+            found.append(await self._authenticate(client, address[0], node_id))
+
+        try:
+            async with asyncio.timeout(CONNECT_SECONDS):
+                await client.connect(*address, authenticate=authenticate)
+        except TimeoutError:
+            raise NotConnectedError(f"{_name(address)}: no connection within {CONNECT_SECONDS:g} s") from None
+        except PeerRefused as refused:
+            raise PeerRefusedError(f"{_name(address)}: {refused}") from refused
+        except NotListeningError:
+            if self._encryption is not None:
+                self._encryption.note_gone(*address)
+            raise
+        except TimedOutError:
+            raise
+        except ClientError:
+            if self._encryption is not None and not client.answered:
+                self._encryption.note_misunderstood(*address, with_tls=tls is not None)
+            raise
+        if lane.startswith(_CANCELLABLE):
+            client.reset_on_close()
+        return found[0]
+
+    async def _authenticate(self, client: KafkaClient, host: str, node_id: int | None) -> _PeerConnection:
+        """Raises `ClientError`, `PeerRefused`."""
+        nonce = self._runtime.token_bytes(NONCE_BYTES)
+        if not await self._encrypted(client, host):
+            if not await _offers(client, MECHANISM):
+                raise PeerRefused("no Sprawl node, or not the first listener of one: check the address")
+            if self._encryption is not None and not self._encryption.stays_here(host):
+                nonce = nonce[: -len(COULD_ENCRYPT)] + COULD_ENCRYPT
+        shown = client.certificate
+        handshake = PeerClientHandshake(
+            self._me, self._secrets, nonce, b"" if shown is None else hashlib.sha256(shown).digest()
+        )
+        challenge = await _say(client, handshake.hello())
+        if challenge.error_code:
+            raise PeerRefused(_readable(challenge.error_message))
+        verdict = await _say(client, handshake.answer(challenge.auth_bytes))
+        peer = handshake.server()
+        if self._given_up is not None:
+            self._given_up.check_server(
+                peer, bytes(verdict.auth_bytes), gave_up_this_node=verdict.error_code == GIVEN_UP
+            )
+        if verdict.error_code:
+            raise PeerRefused(_readable(verdict.error_message))
+        if node_id is not None and peer.node_id != node_id:
+            raise PeerRefused(f"this address belongs to {peer}, not to node {node_id}")
+        return _PeerConnection(client, handshake.session())
+
+    async def _encrypted(self, client: KafkaClient, host: str) -> bool:
+        """Returns True if the peer handshake can begin inside TLS. Older nodes lack that. Raises `ClientError`."""
+        encryption = self._encryption
+        if encryption is None or (client.certificate is None and encryption.stays_here(host)):
+            return False
+        if not await _offers(client, TLS_MECHANISM):
+            return False
+        if client.certificate is None:
+            await client.start_tls(await self._runtime.in_thread(encryption.client_context))
+        return True
+
+
+class _Lane:
+    """Holds one connection to one address at a time. A connection attempt continues if its callers stop waiting."""
+
+    def __init__(self, clock: Clock, connect: Callable[[Address], Awaitable[_PeerConnection]]) -> None:
+        self._clock = clock
+        self._connect = connect
+        self._turn = asyncio.Lock()
+        self._waiting = 0
+        """Number of callers that wait for the connection."""
+        self._address: Address | None = None
+        self._connection: _PeerConnection | None = None
+        self._attempt: asyncio.Task[None] | None = None
+        self._failure: ClientError | None = None
+        self._failed_at = 0.0
+        self._closed = False
+
+    def ready(self, address: Address) -> _PeerConnection | None:
+        """Returns the connection if it exists and no caller waits for it, because requests must stay in order."""
+        return None if self._waiting else self._open(address)
+
+    def prepare(self, message: Request) -> None:
+        if self._connection is not None:
+            self._connection.client.prepare(message)
+
+    async def connected(self, address: Address) -> _PeerConnection:
+        """Raises `ClientError`."""
+        self._waiting += 1
+        try:
+            return await self._in_turn(address)
+        finally:
+            self._waiting -= 1
+
+    async def _in_turn(self, address: Address) -> _PeerConnection:
+        async with self._turn:
+            if self._address != address:
+                self.cut()
+                self._address = address
+            found = self._open(address)
+            if found is None:
+                self._check_may_try()
+                if self._attempt is None:
+                    self._attempt = asyncio.create_task(self._try(address), name=f"connect to {_name(address)}")
+                attempt = self._attempt
+                await asyncio.wait((attempt,))
+                if not attempt.cancelled():
+                    attempt.result()
+                found = self._open(address)
+            if found is None:
+                raise self._failed() or NotConnectedError(f"{_name(address)}: connection lost")
+            return found
+
+    @property
+    def session(self) -> PeerSession | None:
+        connection = self._connection
+        return connection.session if connection is not None and connection.client.connected else None
+
+    def cut(self) -> None:
+        if self._attempt is not None:
+            self._attempt.cancel()
+        if self._connection is not None:
+            self._connection.client.abort()
+        self._attempt = self._connection = self._failure = None
+
+    async def close(self) -> None:
+        self._closed = True
+        attempt, connection = self._attempt, self._connection
+        self.cut()
+        if attempt is not None:
+            await asyncio.wait((attempt,))
+        if connection is not None:
+            await connection.client.close()
+
+    def _open(self, address: Address) -> _PeerConnection | None:
+        connection = self._connection
+        is_open = connection is not None and connection.client.connected and self._address == address
+        return connection if is_open else None
+
+    def _check_may_try(self) -> None:
+        if self._closed:
+            raise NotConnectedError("this node is stopping")
+        failure = self._failed()
+        if failure is None:
+            return
+        pause = REFUSED_COOL_DOWN if isinstance(failure, PeerRefusedError) else COOL_DOWN
+        if self._clock.monotonic() - self._failed_at < pause:
+            raise failure
+
+    def _failed(self) -> ClientError | None:
+        """The last failure, for one more to raise. Nothing was sent for it."""
+        failure = self._failure
+        if failure is None:
+            return None
+        return (type(failure) if isinstance(failure, NotConnectedError) else NotConnectedError)(str(failure))
+
+    async def _try(self, address: Address) -> None:
+        me = asyncio.current_task()
+        try:
+            connection = await self._connect(address)
+        except ClientError as failure:
+            if self._attempt is me:
+                self._failure, self._failed_at = failure, self._clock.monotonic()
+        else:
+            assert self._attempt is me, "an attempt that is given up is cancelled"
+            self._connection, self._failure = connection, None
+        finally:
+            if self._attempt is me:
+                self._attempt = None
+
+
+async def _offers(client: KafkaClient, mechanism: str) -> bool:
+    """Raises `ClientError`."""
+    asked = SaslHandshakeRequest(mechanism=mechanism)
+    return not (await client.request(asked, _HANDSHAKE_VERSION, expect=SaslHandshakeResponse)).error_code
+
+
+async def _say(client: KafkaClient, what: bytes) -> SaslAuthenticateResponse:
+    return await client.request(
+        SaslAuthenticateRequest(auth_bytes=what), _AUTHENTICATE_VERSION, expect=SaslAuthenticateResponse
+    )
+
+
+def _name(address: Address) -> str:
+    return listeners.address(*address)
+
+
+def _readable(reason: str | None) -> str:
+    """Makes the text of an unknown sender safe for a log."""
+    return "".join(filter(str.isprintable, reason or ""))[:_LONGEST_REASON] or "refused without a reason"

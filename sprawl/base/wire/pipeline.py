@@ -1,0 +1,303 @@
+"""The requests of one connection, from their frames to their answers. Answers leave in request order.
+
+- Produce requests overlap. The broker appends their records in order of arrival, and waits for the disk and the
+  replicas of several requests at once. All connections share a budget of time for them (`produce_turns.py`).
+- Every other request runs alone, as in Kafka. So requests take effect in the order in which the client sent them,
+  for example a fetch and then a commit.
+- A relay has the requests of many clients (`broker/any_node/relay.py`). All overlap, and answers leave in any order.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable
+from typing import TYPE_CHECKING, Final
+
+from sprawl.base.wire.dispatch import (
+    Hangup,
+    Later,
+    Outcome,
+    Pending,
+    Postponed,
+    RequestContext,
+    close_unstarted,
+    logged_failure,
+)
+from sprawl.base.wire.memory import RequestMemory
+from sprawl.base.wire.pacing import ProducerPace, pauses_silently
+from sprawl.base.wire.produce_turns import ProduceTurns
+from sprawl_protocol.api import ApiKey
+from sprawl_protocol.errors import ApiError
+from sprawl_protocol.framing import api_key_of
+from sprawl_protocol.message import Response
+from sprawl_protocol.messages import ProduceRequest, ProduceResponse
+from sprawl_protocol.primitives import Buffer
+
+if TYPE_CHECKING:
+    from sprawl.base.wire.connection import Connection
+
+_PRODUCE: Final = int(ApiKey.PRODUCE)
+_FEW_UNDER_WAY: Final = 2
+"""With more requests under way, the answers of one turn are sent together. librdkafka sends a request for each batch,
+and a write to a socket takes as long as the rest of such a request."""
+_WINDOW: Final = 5
+"""Most requests that a client with a window has under way. It waits for answers, so it piles up none in the socket."""
+_WAITING: Final = frozenset({ApiKey.FETCH, ApiKey.SHARE_FETCH, ApiKey.JOIN_GROUP, ApiKey.SYNC_GROUP})
+"""Requests that may wait for a long time, for nothing if the client has disconnected."""
+
+
+class Pipeline:
+    __slots__ = (
+        "_connection",
+        "_has_backlog",
+        "_memory",
+        "_now",
+        "_pace",
+        "_sends_soon",
+        "_turns",
+        "_waiting_since",
+        "awaits_turn",
+        "received",
+        "under_way",
+    )
+
+    def __init__(
+        self, connection: Connection, memory: RequestMemory, turns: ProduceTurns, now: Callable[[], float]
+    ) -> None:
+        # An empty deque takes 0.7 KB more than a list, and there may be 10,000 connections.
+        self.received: list[Buffer] = []
+        """Frames of the requests that have not started."""
+        self.under_way: list[Pending] = []
+        """Started requests, until their answers are sent."""
+        self.awaits_turn = False
+        self._connection: Connection | None = connection
+        """None once the connection is lost."""
+        self._memory = memory
+        self._turns = turns
+        self._now = now
+        self._pace: ProducerPace | None = None
+        self._sends_soon = False
+        self._has_backlog = False
+        """True if the last read has left requests in the socket."""
+        self._waiting_since = 0.0
+        """Time since which the connection has had requests that have not started."""
+
+    @property
+    def has_effects_to_come(self) -> bool:
+        """Returns True if a request is left that does more than to wait for news."""
+        return bool(self.received) or any(pending.request.API_KEY not in _WAITING for pending in self.under_way)
+
+    def receive(self, frames: list[Buffer], now: float, *, has_more: bool) -> None:
+        """`has_more`: the read has filled its buffer."""
+        self._has_backlog = has_more and len(frames) > _WINDOW
+        if not self.received:
+            self._waiting_since = now
+        for frame in frames:
+            self._memory.take(len(frame))
+        self.received += frames
+
+    def drop_received(self) -> None:
+        for frame in self.received:
+            self._memory.give_back(len(frame))
+        self.received.clear()
+
+    def close(self) -> None:
+        """Ends all requests, because the connection is lost."""
+        self._connection = None
+        self.drop_received()
+        for pending in self.under_way:
+            self._memory.give_back(pending.size)
+            if pending.work is not None:
+                # In the next turn: a task that is cancelled before it has begun never awaits what it was given.
+                asyncio.get_running_loop().call_soon(pending.work.cancel)
+        self.under_way.clear()
+
+    # -- starting -------------------------------------------------------------------------------------------
+
+    def start_what_may_start(self) -> None:
+        connection, under_way = self._connection, self.under_way
+        if connection is None:
+            return
+        while self.received and not self.awaits_turn:
+            api_key = api_key_of(self.received[0])
+            is_produce = api_key == _PRODUCE
+            may_overlap = not under_way or (is_produce and under_way[-1].served.api_key == _PRODUCE)
+            if not may_overlap and connection.context.relayed is None:
+                break
+            if not connection.may_start(api_key):
+                break
+            if not is_produce:
+                self._start_next(connection)
+            elif self._turns.is_open:
+                self._start_produce(connection)
+            else:
+                self.awaits_turn = True
+                self._turns.wait(self._take_turn)
+        connection.pace_reading()
+
+    def restart_wait(self, now: float) -> None:
+        """Forgets the wait so far, because a quota, a limit or the client has caused it, and not the node's load."""
+        self._waiting_since = now
+        if self._pace is not None:
+            self._pace.backlog_intervals = 0
+
+    def _take_turn(self) -> None:
+        self.awaits_turn = False
+        self.start_what_may_start()
+
+    def _start_produce(self, connection: Connection) -> None:
+        began = self._now()
+        overlaps = len(self.received) + len(self.under_way) > 1
+        pending = self._start_next(connection)
+        cost = self._now() - began
+        self._turns.spend(cost)
+        if pending is None or not isinstance(request := pending.request, ProduceRequest):
+            return
+        pace = self._pace
+        if pace is None:
+            context = connection.context
+            is_silent = pauses_silently(context.software_name, context.software_version)
+            pace = ProducerPace(is_silent, context.relayed is not None, request.transactional_id is not None)
+            self._pace = pace
+        batches = 0
+        for topic in request.topic_data:
+            batches += len(topic.partition_data)
+        self._turns.pacer.starting(pace, began, began - pending.arrival)
+        pace.count(batches, pending.size, cost, overlaps, self._has_backlog)
+
+    def _start_next(self, connection: Connection) -> Pending | None:
+        """Returns None if the request has not started."""
+        frame = self.received.pop(0)
+        try:
+            pending = connection.dispatch(frame)
+        except Postponed:
+            self.received.insert(0, frame)
+            connection.mute()
+            return None
+        except Exception as problem:  # noqa: BLE001 - all are logged
+            self._memory.give_back(len(frame))
+            if connection.context.relayed is None:
+                self._fail(connection, problem)
+            else:
+                connection.send(connection.refuse_relayed(int.from_bytes(frame[4:8], "big"), problem))
+            return None
+        pending.size = len(frame)
+        pending.arrival = self._waiting_since
+        self.under_way.append(pending)
+        self._follow(connection, pending, pending.outcome)
+        if connection.context.mute_seconds:  # the requests behind it must wait, also if it has no answer yet
+            connection.mute()
+        return pending
+
+    def _fail(self, connection: Connection, problem: Exception) -> None:
+        self.drop_received()
+        connection.end_after_failure(problem)
+
+    # -- answering ------------------------------------------------------------------------------------------
+
+    def _follow(self, connection: Connection, pending: Pending, outcome: Outcome) -> None:
+        """Sends the answer in its turn, or waits for it."""
+        if isinstance(outcome, Later):
+            self._follow_later(pending, outcome)
+        elif outcome is None or isinstance(outcome, Response):
+            self._answer(connection, pending, outcome)
+        else:
+            self._follow_in_task(pending, outcome)
+
+    def _follow_later(self, pending: Pending, later: Later) -> None:
+        pending.work = later
+        later.when_settled(lambda settled: self._resume(pending, settled))
+
+    def _follow_in_task(self, pending: Pending, work: Awaitable[Response | None]) -> None:
+        pending.outcome = work
+        task = pending.work = asyncio.ensure_future(self._await(pending, work))
+        task.add_done_callback(lambda _: close_unstarted(pending.outcome))
+
+    def _resume(self, pending: Pending, outcome: Outcome) -> None:
+        connection = self._connection
+        if connection is None:
+            close_unstarted(outcome)
+            return
+        self._follow(connection, pending, outcome)
+        if connection.context.mute_seconds:
+            connection.mute()
+        if (self.received or connection.reading_paused) and not self._sends_soon:
+            self.start_what_may_start()
+
+    async def _await(self, pending: Pending, work: Awaitable[Response | None]) -> None:
+        pending.outcome = None  # it has begun, so it needs no closing
+        try:
+            response = await self._response_to(pending, work)
+        except Hangup as reason:
+            if self._connection is None:
+                return
+            if reason.answer is None:
+                self._connection.hang_up(str(reason))
+                return
+            self._connection.close_after_answer()
+            response = reason.answer
+        self._resume(pending, response)
+
+    async def _response_to(self, pending: Pending, work: Awaitable[Response | None]) -> Response | None:
+        """Turns a failure into a refusal. Raises `Hangup`."""
+        try:
+            return await work
+        except ApiError as error:
+            return pending.refusal(error)
+        except Hangup:
+            raise
+        except Exception:  # noqa: BLE001 - all are logged
+            return pending.refusal(logged_failure(str(self._connection or "a former client"), pending.request))
+
+    def _answer(self, connection: Connection, pending: Pending, response: Response | None) -> None:
+        """Sends an answer in its order, together with others that may follow in this turn."""
+        if type(response) is ProduceResponse and not response.throttle_time_ms:
+            response.throttle_time_ms = self._pause_ms(connection.context, pending)
+        try:
+            pending.answer = pending.encode(response)
+        except Exception as problem:  # noqa: BLE001 - all are logged
+            if connection.context.relayed is None:
+                self._fail(connection, problem)
+                return
+            pending.answer = connection.refuse_relayed(pending.correlation_id, problem)
+        if connection.context.relayed is None:
+            is_last = self.under_way[-1].answer is not None or len(self.under_way) <= _FEW_UNDER_WAY
+        else:
+            is_last = len(self.under_way) == 1 and not self.received
+        if is_last:
+            self._send_answers(connection)
+        elif not self._sends_soon:
+            self._sends_soon = True
+            asyncio.get_running_loop().call_soon(self._send_gathered)
+
+    def _pause_ms(self, context: RequestContext, pending: Pending) -> int:
+        """Returns the producer's pause. A relay gets the negated round instead, which older nodes ignore."""
+        pacer = self._turns.pacer
+        if context.relayed is not None:
+            return -int(pacer.round * 1000)
+        leaders_round = context.leaders_round
+        context.leaders_round = 0.0
+        if self._pace is None:
+            return 0
+        return int(pacer.pause(self._pace, pending.arrival, self._now(), leaders_round) * 1000)
+
+    def _send_gathered(self) -> None:
+        self._sends_soon = False
+        if self._connection is not None:
+            self._send_answers(self._connection)
+            self.start_what_may_start()
+
+    def _send_answers(self, connection: Connection) -> None:
+        """Sends all answers that are first in line; on a relay, all others too."""
+        under_way = self.under_way
+        buffers: list[Buffer] = []
+        while under_way and (answer := under_way[0].answer) is not None:
+            self._memory.give_back(under_way.pop(0).size)
+            buffers += answer
+        if under_way and connection.context.relayed is not None:
+            for pending in under_way:
+                if pending.answer is not None:
+                    self._memory.give_back(pending.size)
+                    buffers += pending.answer
+            under_way[:] = [pending for pending in under_way if pending.answer is None]
+        connection.send(buffers)

@@ -1,0 +1,55 @@
+"""Limits the time that produce requests take of one turn of the event loop, and shares it among their connections.
+
+A turn serves every connection that has sent something. With a hundred busy producers it would last seconds, and
+heartbeats, commits, fetches and health checks would wait for it. So once the budget is used up, further producers wait
+in line, and their sockets are not read. Their batches grow meanwhile, which makes each record cheaper.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections import deque
+from collections.abc import Callable
+from typing import Final
+
+from sprawl.base.wire.pacing import Pacer
+
+BUDGET_SECONDS: Final = 0.010
+"""A turn ends with a sync and with an answer to each consumer, whatever it has taken. With 2 ms, these took so much of
+a busy node's time that records waited four times as long."""
+_SECONDS_OF_OTHERS: Final = 4 * BUDGET_SECONDS
+"""Producers go on after the turn that ends this time, because heavy readers would otherwise starve them."""
+_TURNS_OF_OTHERS: Final = 4
+"""Turns without producers after each full one. Other work has several steps, each in a turn of its own: a commit of
+offsets takes about twenty until followers have it. A turn without work takes some microseconds."""
+
+
+class ProduceTurns:
+    """One for each node. A connection starts a produce request only while `is_open`, and reports the time it took."""
+
+    def __init__(self) -> None:
+        self.is_open = True
+        self._spent = 0.0
+        self._waiting: deque[Callable[[], None]] = deque()
+        self.pacer = Pacer()
+
+    def spend(self, seconds: float) -> None:
+        self._spent += seconds
+        if self._spent >= BUDGET_SECONDS and self.is_open:
+            self.is_open = False
+            loop = asyncio.get_running_loop()
+            loop.call_soon(self._next_turn, _TURNS_OF_OTHERS, loop.time() + _SECONDS_OF_OTHERS)
+
+    def wait(self, resume: Callable[[], None]) -> None:
+        """Calls `resume` in a later turn, after all connections that wait already. Only while it is not open."""
+        self._waiting.append(resume)
+
+    def _next_turn(self, left_to_others: int, deadline: float) -> None:
+        loop = asyncio.get_running_loop()
+        if left_to_others and loop.time() < deadline:
+            loop.call_soon(self._next_turn, left_to_others - 1, deadline)
+            return
+        self._spent = 0.0
+        self.is_open = True
+        while self._waiting and self.is_open:
+            self._waiting.popleft()()

@@ -1,0 +1,158 @@
+"""Logs a client in by SASL PLAIN (RFC 4616), SCRAM (RFC 5802, RFC 7677) or OAUTHBEARER (RFC 7628).
+
+`Scram` is a plain class: the server's messages go in, the client's come out. `prove` exchanges them over a
+connection. Exceptions contain no secrets. SCRAM also verifies the broker: one that does not know the password is
+refused.
+"""
+
+from __future__ import annotations
+
+import base64
+import hashlib
+import hmac
+import re
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+from typing import TYPE_CHECKING, Final
+
+from sprawl_protocol.messages import (
+    SaslAuthenticateRequest,
+    SaslAuthenticateResponse,
+    SaslHandshakeRequest,
+    SaslHandshakeResponse,
+)
+
+if TYPE_CHECKING:
+    from sprawl.base.wire.client import KafkaClient
+
+SCRAM: Final = {"SCRAM-SHA-256": "sha256", "SCRAM-SHA-512": "sha512"}
+MECHANISMS: Final = ("PLAIN", *SCRAM)
+OAUTHBEARER: Final = "OAUTHBEARER"
+AWS_MSK_IAM: Final = "AWS_MSK_IAM"
+_NONCE_BYTES: Final = 24
+_MOST_ITERATIONS: Final = 1_000_000
+_VERSION: Final = 1
+
+
+_JAAS_OPTION: Final = re.compile(r"""([A-Za-z_.]+)\s*=\s*(?:"((?:[^"\\]|\\.)*)"|'([^']*)'|([^\s;"']+))""")
+_DEFAULT_MECHANISM: Final = "GSSAPI"
+
+
+class SaslError(Exception):
+    """Not let in, or not by whom it should be."""
+
+
+@dataclass(frozen=True, slots=True)
+class Credentials:
+    mechanism: str
+    username: str
+    password: str = field(repr=False)
+    """For OAUTHBEARER: the pairs of RFC 7628, with the token. For AWS_MSK_IAM: the signed message."""
+
+
+def jaas_options(given: Mapping[str, str]) -> dict[str, str]:
+    return {
+        name: re.sub(r"\\(.)", r"\1", double) if double else single or bare
+        for name, double, single, bare in _JAAS_OPTION.findall(given.get("sasl.jaas.config", ""))
+    }
+
+
+def credentials_in(given: Mapping[str, str]) -> Credentials:
+    """Returns the login in the settings of a client. Raises `ValueError`."""
+    mechanism = given.get("sasl.mechanism", _DEFAULT_MECHANISM).upper()
+    if mechanism not in MECHANISMS:
+        raise ValueError(f"sasl.mechanism={mechanism}: Sprawl's clients know {', '.join(MECHANISMS)}")
+    options = jaas_options(given)
+    username = options.get("username", given.get("sasl.username"))
+    password = options.get("password", given.get("sasl.password"))
+    if username is None or password is None:
+        raise ValueError(
+            'the login is missing: username="..." and password="..." in sasl.jaas.config, or sasl.username and '
+            "sasl.password"
+        )
+    return Credentials(mechanism, username, password)
+
+
+class Scram:
+    """`first`, then `final` with the server's challenge, then `check` with its last word."""
+
+    def __init__(self, credentials: Credentials, nonce: str) -> None:
+        self._hash = SCRAM[credentials.mechanism]
+        self._password = credentials.password.encode()
+        self._nonce = nonce
+        name = credentials.username.replace("=", "=3D").replace(",", "=2C")
+        self._bare = f"n={name},r={nonce}"
+        self._server_proof = b""
+
+    def first(self) -> bytes:
+        return f"n,,{self._bare}".encode()
+
+    def final(self, challenge: bytes) -> bytes:
+        """Raises `SaslError`."""
+        said = _attributes(challenge)
+        try:
+            nonce, salt, iterations = said["r"], base64.b64decode(said["s"], validate=True), int(said["i"])
+        except (KeyError, ValueError):
+            raise SaslError("the broker's SCRAM challenge cannot be read") from None
+        if not nonce.startswith(self._nonce) or len(nonce) == len(self._nonce):
+            raise SaslError("the broker's SCRAM challenge is for another login")
+        if not 0 < iterations <= _MOST_ITERATIONS:
+            raise SaslError(f"the broker asks for {iterations} SCRAM iterations")
+        salted = hashlib.pbkdf2_hmac(self._hash, self._password, salt, iterations)
+        ending = f"c=biws,r={nonce}"
+        signed = ",".join((self._bare, challenge.decode(), ending)).encode()
+        key = self._mac(salted, b"Client Key")
+        signature = self._mac(hashlib.new(self._hash, key).digest(), signed)
+        proof = bytes(one ^ other for one, other in zip(key, signature, strict=True))
+        self._server_proof = self._mac(self._mac(salted, b"Server Key"), signed)
+        return f"{ending},p={base64.b64encode(proof).decode()}".encode()
+
+    def check(self, last: bytes) -> None:
+        """Raises `SaslError`."""
+        said = _attributes(last)
+        if "e" in said:
+            raise SaslError(f"the broker refuses: {said['e']}")
+        expected = base64.b64encode(self._server_proof).decode()
+        if not hmac.compare_digest(said.get("v", "").encode(), expected.encode()):
+            raise SaslError("the broker could not prove that it knows the password: do not trust it")
+
+    def _mac(self, key: bytes, message: bytes) -> bytes:
+        return hmac.digest(key, message, self._hash)
+
+
+async def prove(client: KafkaClient, credentials: Credentials, random_bytes: bytes) -> int:
+    """Returns the lifetime of the login in milliseconds; 0: it does not end. Raises `SaslError`, `ClientError`."""
+    asked = SaslHandshakeRequest(mechanism=credentials.mechanism)
+    hello = await client.request(asked, _VERSION, expect=SaslHandshakeResponse)
+    if hello.error_code:
+        offered = ", ".join(hello.mechanisms) or "none"
+        raise SaslError(f"the broker does not accept {credentials.mechanism}; it accepts {offered}")
+    if credentials.mechanism == "PLAIN":
+        last = await _say(client, f"\0{credentials.username}\0{credentials.password}".encode())
+    elif credentials.mechanism == AWS_MSK_IAM:
+        last = await _say(client, credentials.password.encode())
+    elif credentials.mechanism == OAUTHBEARER:
+        last = await _say(client, f"n,,\1{credentials.password}\1".encode())
+        if last.auth_bytes:
+            await _say(client, b"\1")  # the broker tells its reason only after this
+            raise SaslError("the broker refuses the token")
+    else:
+        scram = Scram(credentials, base64.b64encode(random_bytes[:_NONCE_BYTES]).decode())
+        challenge = await _say(client, scram.first())
+        last = await _say(client, scram.final(bytes(challenge.auth_bytes)))
+        scram.check(bytes(last.auth_bytes))
+    return last.session_lifetime_ms
+
+
+async def _say(client: KafkaClient, what: bytes) -> SaslAuthenticateResponse:
+    answer = await client.request(SaslAuthenticateRequest(auth_bytes=what), _VERSION, expect=SaslAuthenticateResponse)
+    if answer.error_code:
+        raise SaslError(f"login failed: {answer.error_message or f'error {answer.error_code}'}")
+    return answer
+
+
+def _attributes(message: bytes) -> dict[str, str]:
+    try:
+        return {name: value for name, _, value in (part.partition("=") for part in message.decode().split(","))}
+    except UnicodeDecodeError:
+        raise SaslError("the broker's SCRAM message cannot be read") from None

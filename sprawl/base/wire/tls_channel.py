@@ -1,0 +1,270 @@
+"""Stands between asyncio's TLS transport and a Kafka connection, and hands answers over in small pieces.
+
+asyncio encrypts all that it is given at once, and then counts it as sent. A fetch answer of 55 MiB would hold the event
+loop for tens of milliseconds, and no budget would know of its encrypted copy. The channel encrypts `TURN_BYTES` in one
+turn of the loop at most, and only while the client reads. The rest stays where it is, and counts as unread. The channel
+reads parts of files (`FilePart`) piece by piece.
+
+TLS knows no half-closed connections. A client that sends its last request and hangs up is served all the same: the
+connection ends once it has nothing left to do.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import ssl
+from collections import deque
+from collections.abc import Callable, Iterable
+from typing import Any, Final, cast
+
+from sprawl.base.reporting.client_harm import Validity
+from sprawl.base.runtime import FilePart
+from sprawl.base.security.access import ANONYMOUS, Principal
+from sprawl.base.security.certificate_principals import PrincipalRefused
+from sprawl.base.security.listener_tls import ServerContext
+from sprawl.base.wire.connection import Connection
+from sprawl_protocol.primitives import Buffer
+
+log = logging.getLogger("sprawl.wire.tls_channel")
+
+PIECE_BYTES: Final = 64 * 1024
+TURN_BYTES: Final = 1024 * 1024
+"""Takes about half a millisecond to encrypt."""
+CLOSING_SECONDS: Final = 2.0
+"""Time for the client to confirm the end of TLS. Java's client overlooks an end that arrives together with an answer.
+Its next request would then wait for the 30 s in which asyncio keeps the socket open."""
+
+
+class TlsChannel(asyncio.BufferedProtocol):
+    """A protocol towards asyncio's transport, and a transport towards the connection."""
+
+    def __init__(
+        self,
+        connection: Connection,
+        principal_of: Callable[[bytes | None], Principal] = lambda _: ANONYMOUS,
+        *,
+        below: asyncio.Transport | None = None,
+    ) -> None:
+        """`principal_of` returns the principal for a client's DER certificate, or raises `PrincipalRefused`. `below` is
+        the transport of a connection that began in plain text."""
+        self._connection = connection
+        self._principal_of = principal_of
+        self._transport: asyncio.Transport | None = None
+        self._below = below
+        self._backlog: deque[memoryview | FilePart] = deque()
+        self._size = 0
+        """Bytes in the backlog."""
+        self._high_water = PIECE_BYTES
+        self._full = False
+        """The transport takes nothing at present."""
+        self._paused = False
+        """The connection has been told that its client does not read."""
+        self._next_turn: asyncio.Handle | asyncio.Task[None] | None = None
+        self._closing = False
+        self._closing_deadline: asyncio.TimerHandle | None = None
+        self._lost = False
+        self._reading = True
+        self._ended: bool | None = None
+        """Set once the client sends no more: True if the connection still has requests to carry out."""
+
+    # asyncio's side
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        self._transport = transport = cast("asyncio.Transport", transport)  # uvloop's is no subclass
+        transport.set_write_buffer_limits(high=PIECE_BYTES)
+        self._connection.connection_made(cast("asyncio.Transport", self))
+        tls: ssl.SSLObject = transport.get_extra_info("ssl_object")
+        assert isinstance(tls.context, ServerContext), "listeners have such contexts"
+        principal = ANONYMOUS
+        try:
+            principal = self._principal_of(tls.getpeercert(binary_form=True))
+        except PrincipalRefused as refused:
+            self._connection.refused = f"is refused: {refused}"
+        if shown := tls.getpeercert():
+            times = (ssl.cert_time_to_seconds(str(shown[name])) for name in ("notBefore", "notAfter"))
+            self._connection.certificate = Validity(*times)
+        self._connection.log_in(principal, tls.context.certificate_hash)
+
+    async def start_tls(self, context: ServerContext) -> None:
+        """Encrypts a connection that began in plain text. Answers wait until that is done."""
+        assert self._below is not None, "the connection began in plain text"
+        problem: Exception | None = None
+        transport: asyncio.Transport | None = None
+        try:
+            transport = await asyncio.get_running_loop().start_tls(self._below, self, context, server_side=True)
+        except OSError as failure:
+            log.debug("%s: TLS failed: %s", self._connection, failure)
+            problem = failure
+        if self._lost:
+            return
+        if transport is None:  # the loop reports no loss during a handshake
+            self.connection_lost(problem)
+            return
+        self._transport = transport
+        transport.set_write_buffer_limits(high=PIECE_BYTES)
+        if not self._reading:
+            transport.pause_reading()
+        self._write()
+
+    def get_buffer(self, sizehint: int) -> memoryview:
+        return self._connection.get_buffer(sizehint)
+
+    def buffer_updated(self, nbytes: int) -> None:
+        self._connection.buffer_updated(nbytes)
+
+    def eof_received(self) -> None:
+        self._ended = self._connection.eof_received()
+
+    def connection_lost(self, exc: Exception | None) -> None:
+        self._transport = None
+        self._lost = True
+        if self._closing_deadline is not None:
+            self._closing_deadline.cancel()
+        self._drop_backlog()
+        if exc is None and not self._closing and self._ended is None:
+            self._ended = self._connection.eof_received()
+        if exc is not None or self._closing or not self._ended:
+            self._connection.connection_lost(exc)
+        elif self._paused:
+            self._paused = False
+            self._connection.resume_writing()
+
+    def pause_writing(self) -> None:
+        self._full = True
+
+    def resume_writing(self) -> None:
+        self._full = False
+        if self._next_turn is None:
+            self._write()
+
+    # the connection's side
+
+    def get_extra_info(self, name: str, default: Any = None) -> Any:
+        return default if self._transport is None else self._transport.get_extra_info(name, default)
+
+    def set_write_buffer_limits(self, high: int | None = None, low: int | None = None) -> None:
+        self._high_water = PIECE_BYTES if high is None else high
+
+    def get_write_buffer_size(self) -> int:
+        return self._size + (0 if self._transport is None else self._transport.get_write_buffer_size())
+
+    def writelines(self, buffers: Iterable[Buffer | FilePart]) -> None:
+        if self._lost or self._closing:
+            return
+        for buffer in buffers:
+            if len(buffer):
+                self._backlog.append(memoryview(buffer) if isinstance(buffer, Buffer) else buffer)
+                self._size += len(buffer)
+        if self._next_turn is None:
+            self._write()
+        if self._size > self._high_water and not self._paused:
+            self._paused = True
+            self._connection.pause_writing()
+
+    def pause_reading(self) -> None:
+        self._reading = False
+        if self._transport is not None:
+            self._transport.pause_reading()
+
+    def resume_reading(self) -> None:
+        self._reading = True
+        if self._transport is not None and not self._transport.is_closing():
+            self._transport.resume_reading()
+
+    def is_closing(self) -> bool:
+        return self._closing or self._lost
+
+    def close(self) -> None:
+        """Closes once the client has everything."""
+        if self._closing:
+            return
+        self._closing = True
+        if self._lost:
+            asyncio.get_running_loop().call_soon(self._connection.connection_lost, None)
+        else:
+            self._end_if_sent()
+
+    def _end_if_sent(self) -> None:
+        if not self._backlog and self._transport is not None and self._closing_deadline is None:
+            self._closing_deadline = asyncio.get_running_loop().call_later(CLOSING_SECONDS, self.abort)
+            self._transport.close()
+
+    def abort(self) -> None:
+        if self._lost:
+            self.close()
+            return
+        self._closing = True
+        if self._transport is None:
+            assert self._below is not None, "the channel has a transport, or is about to get one"
+            self._below.abort()
+            return
+        self._drop_backlog()
+        self._transport.abort()
+
+    # pieces
+
+    def _write(self) -> None:
+        self._next_turn = None
+        left = TURN_BYTES
+        while self._backlog and not self._full and left > 0 and self._transport is not None:
+            try:
+                piece = self._next_piece()
+            except OSError as problem:
+                log.warning("%s: its records cannot be read: %s; closing the connection", self._connection, problem)
+                self.abort()
+                return
+            if not piece:
+                self._next_turn = asyncio.get_running_loop().create_task(self._load(), name="load a part of a file")
+                return
+            left -= len(piece)
+            self._transport.write(piece)
+        if self._backlog and not self._full and self._transport is not None:
+            self._next_turn = asyncio.get_running_loop().call_soon(self._write)
+        if self._paused and self._size <= self._high_water // 4:
+            self._paused = False
+            self._connection.resume_writing()
+        if self._closing:
+            self._end_if_sent()
+
+    async def _load(self) -> None:
+        first = self._backlog[0]
+        assert not isinstance(first, memoryview), "only parts of files must be loaded"
+        try:
+            await first.load()
+        except OSError:
+            self.abort()
+            return
+        self._write()
+
+    def _next_piece(self) -> Buffer:
+        """Joins small buffers, because each piece becomes TLS records of its own.
+
+        Returns nothing if a part of a file must be loaded first. Raises `OSError`."""
+        parts: list[Buffer] = []
+        room = PIECE_BYTES
+        while self._backlog and room:
+            first = self._backlog[0]
+            if not isinstance(first, memoryview):
+                data = first.take(room)
+                if data is None:
+                    break
+                parts.append(data)
+                if not len(first):
+                    self._backlog.popleft()
+            elif len(first) > room:
+                parts.append(first[:room])
+                self._backlog[0] = first[room:]
+            else:
+                parts.append(first)
+                self._backlog.popleft()
+            room -= len(parts[-1])
+        self._size -= PIECE_BYTES - room
+        return parts[0] if len(parts) == 1 else b"".join(parts)
+
+    def _drop_backlog(self) -> None:
+        self._backlog.clear()
+        self._size = 0
+        if self._next_turn is not None:
+            self._next_turn.cancel()
+            self._next_turn = None

@@ -1,0 +1,37 @@
+"""Opens a tunnel to a broker through the connected node. `broker/any_node/tunnels.py` has the node's side."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from sprawl import __version__
+from sprawl.base.config.listeners import address
+from sprawl.base.wire.client import KafkaClient, NotConnectedError
+from sprawl_protocol.messages import ApiVersionsRequest, ApiVersionsResponse
+
+TUNNEL_SOFTWARE: Final = "sprawl-tunnel"
+"""The software name of the ApiVersions request that opens a tunnel."""
+TUNNEL_FEATURE: Final = "sprawl.tunnel.through."
+"""Begins a feature in the answer, which ends with the id of the connected node. Kafka and older nodes lack it."""
+_NAMES_BROKER: Final = 5
+"""First version in which ApiVersions names the wanted broker."""
+
+
+async def open_tunnel(client: KafkaClient, broker: int = -1, cluster_id: str | None = None) -> int | None:
+    """Leads a connection to a broker. Without a broker, the connection only gets to see the true brokers.
+
+    Returns the id of the connected node; None if it offers no tunnels. Raises `ClientError`.
+    """
+    if client.version_for(ApiVersionsRequest) < _NAMES_BROKER:
+        return None
+    greeting = ApiVersionsRequest(
+        client_software_name=TUNNEL_SOFTWARE, client_software_version=__version__, cluster_id=cluster_id, node_id=broker
+    )
+    answer = await client.request(greeting, expect=ApiVersionsResponse)
+    if answer.error_code and broker >= 0:
+        raise NotConnectedError(f"{address(*client.address)} does not lead to this broker")
+    for feature in answer.supported_features:
+        if feature.name.startswith(TUNNEL_FEATURE):
+            client.limit_versions({api.api_key: api.max_version for api in answer.api_keys})
+            return int(feature.name.removeprefix(TUNNEL_FEATURE))
+    return None

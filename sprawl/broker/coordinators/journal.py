@@ -1,0 +1,402 @@
+"""Writes the records of one partition to the log in order, and compacts the log.
+
+Each entry has records and a `done` callback. One append writes all entries that are queued by then, so many small
+decisions cost one write. The callbacks run after the append, in the order of the entries. The applied state is
+therefore always a prefix of the log. An entry that comes while nothing else is under way is appended at once, and needs
+no turn of the event loop.
+
+Compaction: once the log has grown enough since the last snapshot, the journal writes the live state again, in chunks
+between the entries. It then trims everything before the first chunk. A crash in between only leaves a longer log.
+
+Transactions: records of a producer's transaction are in the log, but not in the live state until their marker arrives.
+A snapshot does not have them. So the log keeps everything from the first transaction on that was open when the snapshot
+began. Markers are entries too, because a marker between a chunk and the state that it shows would be undone by it.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections import deque
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from dataclasses import dataclass
+from functools import partial
+from typing import Final
+
+from sprawl.broker.internal_topics.keyed_log import KeyedLog, KeyValue, TransactionalProducer, TransactionEnd
+from sprawl.broker.partitions.transaction_verification import TransactionSupport
+from sprawl.broker.partitions.waiting import Commit
+from sprawl_protocol.errors import ApiError, ErrorCode
+from sprawl_protocol.unencodable import UnencodableError
+
+log: Final = logging.getLogger("sprawl.coordinators.journal")
+
+Build = Callable[[], Sequence[KeyValue]]
+Done = Callable[[ApiError | None], None]
+Apply = Callable[[], None]
+
+_BATCH_BYTES: Final = 256 * 1024
+_ENTRY_COST: Final = 500
+"""Telling the result of an entry takes as long as writing this many bytes."""
+_QUEUE_BYTES: Final = 16 * 1024 * 1024
+
+
+@dataclass(frozen=True, slots=True)
+class _JournalEntry:
+    records: Sequence[KeyValue]
+    done: Done
+    size: int = 0
+    build: Build | None = None
+    """Builds the records when the entry's turn comes, after all earlier entries are applied."""
+    producer: TransactionalProducer | None = None
+    """The records belong to a transaction of this producer."""
+    end: TransactionEnd | None = None
+    """The entry is a transaction marker."""
+
+    @property
+    def is_plain(self) -> bool:
+        return self.producer is None and self.end is None
+
+
+@dataclass(slots=True)
+class _JournalAppend:
+    """Entries that are appended together, and the result."""
+
+    entries: list[_JournalEntry]
+    commit: Commit | None = None
+    error: ApiError | None = None
+
+
+class CoordinatorJournal:
+    """Queues entries. Either the task in `run` works, or at most one entry is under way without it."""
+
+    def __init__(self, log: KeyedLog, topic: str, partition: int, epoch: int, snapshot_bytes: int) -> None:
+        """`epoch` is the leader epoch in which this node leads the partition. A snapshot follows once the log has grown
+        by `snapshot_bytes` and by the size of its live state."""
+        self.partition: Final = partition
+        self.epoch: Final = epoch
+        self.name: Final = f"{topic}-{partition}"
+        self._log = log
+        self._snapshot_bytes = snapshot_bytes
+        self._queue: deque[_JournalEntry] = deque()
+        self._queued_bytes = 0
+        self._wake = asyncio.Event()
+        self._is_idle = False
+        """True while the task waits for work."""
+        self._at_once: _JournalEntry | None = None
+        """The entry that was appended without the task, until it is committed."""
+        self._bug: Exception | None = None
+        """Raised by the append or the callback of such an entry. The task fails with it."""
+        self._closed: ApiError | None = None
+        self._grown = 0
+        self._last_snapshot_size = 0
+        self._snapshot: Iterator[Sequence[KeyValue]] | None = None
+        self._snapshot_start = 0
+        self._snapshot_size = 0
+
+    # Decisions
+
+    async def commit(
+        self, records: Sequence[KeyValue], apply: Apply, producer: TransactionalProducer | None = None
+    ) -> None:
+        """Writes the records, calls `apply` once they are committed, and returns. Raises `ApiError`.
+
+        Without records, it waits for all earlier entries. If the caller is cancelled, the records are still written and
+        applied. With a `producer`, the records belong to its transaction.
+        """
+        await self.put(records, apply, producer).wait()
+
+    def put(self, records: Sequence[KeyValue], apply: Apply, producer: TransactionalProducer | None = None) -> Commit:
+        """Commits like `commit`, but returns a future. The future is settled after `apply`."""
+        self.check_room()
+        written = Commit(-1)
+        entry = _JournalEntry(records, _settling(written.settle, apply), _size(records), producer=producer)
+        self._put(entry, may_finish=True)
+        return written
+
+    async def commit_built(self, build: Build, apply: Apply) -> None:
+        """As `commit`, but builds the records after all earlier entries are applied. Passes on an `ApiError` of
+        `build`."""
+        await self.put_built(build, apply).wait()
+
+    def put_built(self, build: Build, apply: Apply, producer: TransactionalProducer | None = None) -> Commit:
+        """Commits like `commit_built`, but returns a future."""
+        self.check_room()
+        written = Commit(-1)
+        self._put(_JournalEntry((), _settling(written.settle, apply), build=build, producer=producer))
+        return written
+
+    async def verify(self, transactional_id: str, producer: TransactionalProducer, support: TransactionSupport) -> None:
+        """Asks the transaction coordinator about the producer's transaction. Call it before `commit` with a producer.
+
+        Raises `ApiError`.
+        """
+        try:
+            await self._log.verify(self.partition, transactional_id, producer, support)
+        except ApiError as refusal:
+            raise client_error(refusal) from None
+
+    def check_room(self) -> None:
+        """Raises `ApiError` if too many bytes are queued."""
+        if self._queued_bytes > _QUEUE_BYTES:
+            raise ApiError(
+                ErrorCode.COORDINATOR_NOT_AVAILABLE,
+                f"{self._queued_bytes} bytes are queued for {self.name}: try again later",
+            )
+
+    def write(self, records: Sequence[KeyValue], done: Done) -> None:
+        """Calls `done` once the records are committed, or with the error for the client."""
+        self._put(_JournalEntry(records, done, _size(records)))
+
+    def write_encoded(self, encode: Callable[[], KeyValue], done: Done) -> None:
+        """As `write`, for a decision that `done` must confirm or revert. An `UnencodableError` goes to `done`, too."""
+        try:
+            record = encode()
+        except UnencodableError as error:
+            rejection = error
+            self.write((), lambda _: done(rejection))
+        else:
+            self.write([record], done)
+
+    def write_built(self, build: Build, done: Done) -> None:
+        """As `write`, but builds the records after all earlier entries are applied. An `ApiError` raised by `build`
+        goes to `done`."""
+        self._put(_JournalEntry((), done, build=build))
+
+    def end_transaction(self, end: TransactionEnd, done: Done) -> None:
+        """Writes a transaction marker, and calls `done` as `write` does."""
+        self._put(_JournalEntry((), done, end=end))
+
+    def _put(self, entry: _JournalEntry, *, may_finish: bool = False) -> None:
+        """`may_finish`: the caller expects that the entry may be done when this returns."""
+        if self._closed is not None:
+            entry.done(self._closed)
+            return
+        is_free = self._is_idle and self._at_once is None and not self._queue
+        if is_free and entry.records and entry.is_plain and self._append_at_once(entry, may_finish):
+            return
+        self._queue.append(entry)
+        self._queued_bytes += entry.size
+        self._rouse()
+
+    def _rouse(self) -> None:
+        """Lets the task work, unless an entry is under way without it."""
+        if self._at_once is None:
+            self._is_idle = False
+            self._wake.set()
+
+    def _append_at_once(self, entry: _JournalEntry, may_finish: bool) -> bool:
+        """Returns False if the append fails. The task then handles the entry."""
+        try:
+            commit = self._log.put(self.partition, entry.records, self.epoch, write=may_finish)
+        except ApiError:
+            return False
+        except Exception as bug:  # noqa: BLE001 - `run` raises it, so that the coordinator reloads its state
+            self._bug = bug
+            return False
+        self._at_once = entry
+        if commit.settled and not may_finish:
+            asyncio.get_running_loop().call_soon(self._written_at_once, commit)
+        else:
+            commit.when_settled(partial(self._written_at_once, commit))
+        return True
+
+    def _written_at_once(self, commit: Commit) -> None:
+        entry, self._at_once = self._at_once, None
+        if entry is None:
+            return  # the journal was closed
+        error = self._note(_JournalAppend([entry], commit, commit.error))
+        try:
+            entry.done(error)
+        except Exception as bug:  # noqa: BLE001 - the log calls this, and must not suffer from it
+            self._bug = bug
+        if self._queue or self._has_grown or self._bug is not None:
+            self._rouse()
+
+    # The owner's side
+
+    def close(self, error: ApiError) -> None:
+        """Refuses further entries and fails all queued ones with `error`, in order."""
+        self._closed = error
+        entry, self._at_once = self._at_once, None
+        if entry is not None:
+            entry.done(error)
+        while self._queue:
+            self._queue.popleft().done(error)
+        self._queued_bytes = 0
+
+    async def run(self, snapshot: Callable[[], Iterator[Sequence[KeyValue]]], loaded_bytes: int = 0) -> None:
+        """Appends queued entries and snapshots until cancelled. `loaded_bytes` is the size of the log so far."""
+        self._grown = loaded_bytes
+        while True:
+            if self._bug is not None:
+                raise self._bug
+            if self._queue:
+                await self._write_next()
+                if self._snapshot is None and self._has_grown:
+                    self._begin_snapshot(snapshot)
+            if self._snapshot is not None:
+                await self._continue_snapshot(self._snapshot)
+            elif not self._queue:
+                self._wake.clear()
+                self._is_idle = True
+                await self._wake.wait()
+                if self._has_grown:  # by entries without this task
+                    self._begin_snapshot(snapshot)
+
+    @property
+    def _has_grown(self) -> bool:
+        """Returns True if a snapshot is due."""
+        return self._grown > max(self._snapshot_bytes, self._last_snapshot_size)
+
+    async def _write_next(self) -> None:
+        entries = self._take_batch()
+        try:
+            appends = self._append(entries)
+            for append in appends:
+                if append.commit is not None:
+                    try:
+                        await append.commit.wait()
+                    except ApiError as refusal:
+                        append.error = refusal
+            for append in appends:
+                error = self._note(append)
+                for _ in append.entries:
+                    entries.popleft().done(error)
+        finally:
+            # After a cancellation or a bug, `close` follows and fails those that were not told their result.
+            self._queue.extendleft(reversed(entries))
+
+    def _append(self, entries: Iterable[_JournalEntry]) -> list[_JournalAppend]:
+        """Appends plain entries together, and transactional ones alone, because the log may refuse each of them."""
+        appends: list[_JournalAppend] = []
+        for entry in entries:
+            if entry.is_plain and appends and appends[-1].entries[0].is_plain:
+                appends[-1].entries.append(entry)
+            else:
+                appends.append(_JournalAppend([entry]))
+        for append in appends:
+            try:
+                append.commit = self._put_in_log(append.entries)
+            except ApiError as refusal:
+                append.error = refusal
+        return appends
+
+    def _put_in_log(self, entries: list[_JournalEntry]) -> Commit | None:
+        first = entries[0]
+        if first.end is not None:
+            return self._log.put_marker(self.partition, first.end, self.epoch)
+        records = [record for entry in entries for record in entry.records]
+        return self._log.put(self.partition, records, self.epoch, first.producer) if records else None
+
+    def _note(self, append: _JournalAppend) -> ApiError | None:
+        """Returns the error for clients."""
+        if append.error is None:
+            self._grown += sum(entry.size for entry in append.entries)
+            return None
+        level = logging.WARNING if append.entries[0].is_plain else logging.INFO
+        log.log(level, "%s: write of %d entries failed: %s", self.name, len(append.entries), append.error.message)
+        return client_error(append.error)
+
+    def _take_batch(self) -> deque[_JournalEntry]:
+        """Takes the next entries that have their records. An entry that still builds its records is taken alone."""
+        taken: deque[_JournalEntry] = deque()
+        size = 0
+        while self._queue and (not taken or size + self._queue[0].size + _ENTRY_COST <= _BATCH_BYTES):
+            if self._queue[0].build is not None:
+                return taken or self._take_built(self._queue.popleft())
+            entry = self._queue.popleft()
+            self._queued_bytes -= entry.size
+            size += entry.size + _ENTRY_COST
+            taken.append(entry)
+        return taken
+
+    def _take_built(self, entry: _JournalEntry) -> deque[_JournalEntry]:
+        assert entry.build is not None, "the entry has no build function"
+        try:
+            records = list(entry.build())
+        except ApiError as refusal:
+            entry.done(refusal)
+            return deque()
+        except Exception as bug:
+            # The coordinator loads its state again. UNKNOWN_SERVER_ERROR keeps clients from repeating the request.
+            entry.done(ApiError(ErrorCode.UNKNOWN_SERVER_ERROR, f"the coordinator failed at this request: {bug!r}"))
+            raise
+        return deque([_JournalEntry(records, entry.done, _size(records), producer=entry.producer)])
+
+    # Snapshots
+
+    def _begin_snapshot(self, snapshot: Callable[[], Iterator[Sequence[KeyValue]]]) -> None:
+        try:
+            open_since = self._log.stable_offset(self.partition)
+            self._snapshot_start = min(open_since, self._log.end_offset(self.partition))
+        except ApiError:
+            return  # this node lost the leadership, and the journal will be closed
+        self._snapshot = snapshot()
+        self._snapshot_size = 0
+        self._grown = 0
+
+    async def _continue_snapshot(self, snapshot: Iterator[Sequence[KeyValue]]) -> None:
+        try:
+            chunk = next(snapshot, None)
+            if chunk is not None:
+                await self._log.put(self.partition, chunk, self.epoch).wait()
+                self._snapshot_size += _size(chunk)
+                return
+            await self._log.trim(self.partition, self._snapshot_start)
+            self._last_snapshot_size = self._snapshot_size
+            log.info(
+                "%s: compacted to %d bytes of live state, trimmed before offset %d",
+                self.name,
+                self._snapshot_size,
+                self._snapshot_start,
+            )
+        except ApiError as refusal:
+            log.warning("%s: compaction failed, retrying later: %s", self.name, refusal.message)
+        self._snapshot = None
+
+
+def _settling(settle: Done, apply: Apply) -> Done:
+    def done(error: ApiError | None) -> None:
+        if error is None:
+            try:
+                apply()
+            except BaseException:
+                message = "the decision is written, but the coordinator failed and loads its state again"
+                settle(ApiError(ErrorCode.COORDINATOR_NOT_AVAILABLE, message))
+                raise
+        settle(error)
+
+    return done
+
+
+def settle(written: asyncio.Future[None], error: ApiError | None) -> None:
+    """Ends the wait for a write, unless the request was cancelled meanwhile."""
+    if written.done():
+        return
+    if error is None:
+        written.set_result(None)
+    else:
+        written.set_exception(error)
+
+
+def _size(records: Sequence[KeyValue]) -> int:
+    return sum(len(key) + len(value or b"") for key, value in records)
+
+
+_CLIENT_ERRORS: Final = {
+    ErrorCode.UNKNOWN_TOPIC_OR_PARTITION: ErrorCode.COORDINATOR_NOT_AVAILABLE,
+    ErrorCode.NOT_ENOUGH_REPLICAS: ErrorCode.COORDINATOR_NOT_AVAILABLE,
+    ErrorCode.NOT_ENOUGH_REPLICAS_AFTER_APPEND: ErrorCode.COORDINATOR_NOT_AVAILABLE,
+    ErrorCode.REQUEST_TIMED_OUT: ErrorCode.COORDINATOR_NOT_AVAILABLE,
+    ErrorCode.NOT_LEADER_OR_FOLLOWER: ErrorCode.NOT_COORDINATOR,
+    ErrorCode.KAFKA_STORAGE_ERROR: ErrorCode.NOT_COORDINATOR,
+    ErrorCode.MESSAGE_TOO_LARGE: ErrorCode.UNKNOWN_SERVER_ERROR,
+    ErrorCode.RECORD_LIST_TOO_LARGE: ErrorCode.UNKNOWN_SERVER_ERROR,
+    ErrorCode.INVALID_FETCH_SIZE: ErrorCode.UNKNOWN_SERVER_ERROR,
+}
+
+
+def client_error(error: ApiError) -> ApiError:
+    """Translates an error of the log into one that clients of a coordinator can handle."""
+    return ApiError(_CLIENT_ERRORS.get(error.code, error.code), error.message)

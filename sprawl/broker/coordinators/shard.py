@@ -1,0 +1,63 @@
+"""The interface that each kind of coordinator implements: the replicated state of one partition, and its requests.
+
+The state is the result of replaying the partition's records in order. A shard does not change it when it decides. It
+writes the decision to its journal and changes the state in `apply`, once the records are committed. The next leader
+replays the same records and comes to the same state.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from typing import Final, Protocol, TypeVar
+
+from sprawl.broker.coordinators.journal import CoordinatorJournal
+from sprawl.broker.internal_topics.keyed_log import KeyedRecord, KeyValue
+from sprawl_protocol.errors import ApiError
+
+
+class CoordinatorShard(Protocol):
+    """One partition, in one leader epoch of this node. Each attempt to load the partition makes a new shard."""
+
+    def replay(self, record: KeyedRecord) -> bool:
+        """Applies one record of the log. Returns False if its kind is unknown or it is damaged."""
+
+    async def loaded(self) -> None:
+        """Called once after the last record was replayed. The shard may use its journal from now on, and gets requests
+        once this returns. It pauses for other tasks, because the state may be large."""
+
+    def snapshot(self) -> Iterator[Sequence[KeyValue]]:
+        """Yields all live state as records, in chunks of some 100 KB. The state may change between two chunks.
+
+        Each chunk must hold the state at the time when it is yielded, because the journal writes it between two
+        decisions.
+        """
+
+    def end(self, error: ApiError) -> None:
+        """Answers all waiting requests with `error` and stops all timers, because this node no longer leads the
+        partition. The journal fails everything that it has not written."""
+
+
+ShardT = TypeVar("ShardT", bound=CoordinatorShard)
+MakeShard = Callable[[CoordinatorJournal], ShardT]
+
+
+CHUNK_BYTES: Final = 100_000
+_RECORD_COST: Final = 400
+"""Encoding and writing a record takes as long as writing this many bytes. A chunk takes a few milliseconds."""
+
+
+def in_chunks(parts: Iterable[Sequence[KeyValue]]) -> Iterator[Sequence[KeyValue]]:
+    """Ends a chunk once it has `CHUNK_BYTES` or some hundred records, but keeps the records of a part together.
+
+    Takes parts only when it fills a chunk, so that each chunk holds the state at the time when it is yielded.
+    """
+    chunk: list[KeyValue] = []
+    size = 0
+    for part in parts:
+        chunk.extend(part)
+        size += sum(_RECORD_COST + len(key) + len(value or b"") for key, value in part)
+        if size >= CHUNK_BYTES:
+            yield chunk
+            chunk, size = [], 0
+    if chunk:
+        yield chunk

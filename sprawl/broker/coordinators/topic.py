@@ -1,0 +1,168 @@
+"""An internal topic whose partition leaders are coordinators, kept in step with the metadata image.
+
+On each new image, `CoordinatorTopic` leads and resigns partitions. It creates the topic when a client first needs a
+coordinator.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable, Mapping, Sequence
+from dataclasses import dataclass
+from enum import IntEnum
+from typing import Final, Generic
+from uuid import UUID
+
+from sprawl.base.runtime.tasks import cancel_all, restarting
+from sprawl.broker.coordinators.led_partitions import CoordinatorTopicSettings, LedPartitions, Sweep
+from sprawl.broker.coordinators.shard import MakeShard, ShardT
+from sprawl.broker.internal_topics.keyed_log import KeyedLog
+from sprawl.broker.routing.isolation import Isolation
+from sprawl.cluster.metadata.deleted_topics import ended_notes
+from sprawl.cluster.metadata.image import MetadataImage
+from sprawl_protocol.errors import ApiError, ErrorCode
+
+
+class CoordinatorKind(IntEnum):
+    """The key types of FindCoordinator."""
+
+    GROUP = 0
+    TRANSACTION = 1
+    SHARE = 2
+
+
+CreateTopic = Callable[[str, int, int, Mapping[str, str]], Awaitable[None]]
+"""Takes name, partitions, replication factor and settings. Raises `ApiError`."""
+
+WaitUntilApplied = Callable[[int], Awaitable[None]]
+"""Waits until this node's partitions match the image at that offset."""
+
+
+@dataclass(frozen=True, slots=True)
+class CoordinatorNode:
+    """The parts of a node that all coordinator topics need."""
+
+    node_id: int
+    image: Callable[[], MetadataImage]
+    settled: WaitUntilApplied
+    create_topic: CreateTopic
+    isolation: Isolation
+    clock_in_doubt: Callable[[], bool]
+
+
+class CoordinatorTopic(Generic[ShardT]):
+    def __init__(
+        self,
+        settings: CoordinatorTopicSettings,
+        node: CoordinatorNode,
+        log: KeyedLog,
+        make_shard: MakeShard[ShardT],
+        sweeps: Sequence[Sweep[ShardT]] = (),
+        forget: Callable[[Mapping[UUID, str]], Awaitable[None]] | None = None,
+    ) -> None:
+        """`forget` gets the names of deleted topics by their ids, after the coordinators have followed the image.
+
+        It gets a kept topic again when that is purged or undeleted, and must look at the image."""
+        self._settings = settings
+        self._node = node
+        self._forget = forget
+        self._deleted: dict[UUID, str] = {}
+        self.led: Final = LedPartitions(
+            settings, log, make_shard, self.partition_count, sweeps, clock_in_doubt=node.clock_in_doubt
+        )
+        self._topic_id: UUID | None = None
+        self._changed = asyncio.Event()
+        self._creating = asyncio.Lock()
+        self._worker: asyncio.Task[None] | None = None
+
+    def start(self) -> None:
+        """Starts the coordinators. Call it when the partitions of the present image are open."""
+        self.led.start()
+        self._node.isolation.on_doubt(self._doubt_began)
+        self._follow(self._node.image())
+        self._worker = restarting(self._work, f"{self._settings.topic}: following the metadata")
+
+    async def stop(self) -> None:
+        """Stops all tasks. Waiting requests get NOT_COORDINATOR."""
+        await cancel_all([self._worker])
+        await self.led.stop()
+
+    def image_changed(self, old: MetadataImage | None, new: MetadataImage) -> None:
+        if self._forget is not None and old is not None and old.topics_by_id is not new.topics_by_id:
+            changed = (old.topics[name] for name in new.changed_topics(old) if name in old.topics)
+            self._deleted.update({topic.id: topic.name for topic in changed if topic.id not in new.topics_by_id})
+        if self._forget is not None and old is not None:
+            self._deleted.update({deleted.id: deleted.name for deleted in ended_notes(old, new)})
+        self._changed.set()
+
+    def _doubt_began(self, topic_id: UUID, partition: int) -> None:
+        if topic_id == self._topic_id:
+            self.led.reload(partition)
+
+    # Finding coordinators
+
+    def partition_count(self) -> int | None:
+        """Returns None while the topic does not exist."""
+        topic = self._node.image().topics.get(self._settings.topic)
+        return None if topic is None else len(topic.partitions)
+
+    def leader_of(self, key: str) -> int | None:
+        """Returns the node that coordinates the key, -1 if its partition has no leader, None while the topic does not
+        exist."""
+        partition = self.led.partition_of(key)
+        topic = self._node.image().topics.get(self._settings.topic)
+        return None if topic is None or partition is None else self._node.isolation.leader_of(topic, partition)
+
+    async def partition_for(self, key: str) -> int:
+        """Returns the partition of the key. Creates the topic if it does not exist. Raises `ApiError`."""
+        if self.led.partition_of(key) is None:
+            await self.ensure_topic()
+        partition = self.led.partition_of(key)
+        if partition is None:
+            raise ApiError(ErrorCode.COORDINATOR_NOT_AVAILABLE, f"{self._settings.topic} was deleted: try again")
+        return partition
+
+    async def ensure_topic(self) -> None:
+        """Creates the topic if it does not exist. Raises `ApiError` COORDINATOR_NOT_AVAILABLE."""
+        settings = self._settings
+        async with self._creating:
+            if self.partition_count() is None:
+                replicas = max(min(settings.replication_factor, len(self._node.image().brokers)), 1)
+                try:
+                    await self._node.create_topic(settings.topic, settings.partitions, replicas, settings.config)
+                except ApiError as refusal:
+                    if refusal.code is not ErrorCode.TOPIC_ALREADY_EXISTS:
+                        raise ApiError(
+                            ErrorCode.COORDINATOR_NOT_AVAILABLE,
+                            f"{settings.topic} cannot be created: {refusal.message}",
+                        ) from refusal
+        image = self._node.image()
+        await self._node.settled(image.offset)
+        self._follow(image)
+
+    # Following the metadata
+
+    async def _work(self) -> None:
+        while True:
+            self._changed.clear()
+            image = self._node.image()
+            await self._node.settled(image.offset)
+            self._follow(image)
+            if self._forget is not None and self._deleted:
+                deleted, self._deleted = self._deleted, {}
+                await self._forget(deleted)
+            await self._changed.wait()
+
+    def _follow(self, image: MetadataImage) -> None:
+        topic = image.topics.get(self._settings.topic)
+        if topic is None or topic.id != self._topic_id:
+            self.led.follow({})  # a new topic of the same name: drop the state of the old one
+            self._topic_id = None if topic is None else topic.id
+        partitions = () if topic is None else topic.partitions
+        self.led.follow(
+            {
+                partition.index: partition.leader_epoch
+                for partition in partitions
+                if partition.leader == self._node.node_id
+            }
+        )

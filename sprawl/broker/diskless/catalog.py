@@ -1,0 +1,71 @@
+"""The interface between the journal and the topic `__sprawl_tier`, which tells where a partition's records are.
+
+A diskless partition is its tier segments and one section of one journal. `sprawl/broker/tiers` implements this.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection
+from dataclasses import dataclass
+from typing import Protocol
+
+from sprawl.broker.partitions.unified_log import Beginning
+from sprawl.cluster.metadata.image import TopicIdPartition
+
+
+class LeaderReplaced(Exception):
+    """A later leader has claimed the partition, or the same one has moved its records."""
+
+
+@dataclass(frozen=True, slots=True)
+class PartitionStanding:
+    """A partition as its former leaders left it."""
+
+    section: str
+    """Has all records behind the tier's end. Empty: no leader has taken records yet."""
+    beginning: Beginning
+    """The end of the tier's records."""
+    log_start: int
+    deleted_until: int
+    """DeleteRecords removed everything below."""
+    restored: bool = False
+    """True if the cluster was restored from the bucket since. No coordinator knows the open transactions."""
+
+
+class PartitionCatalog(Protocol):
+    """Methods that write raise `LeaderReplaced`, `ApiError`, `ClientError` and `TimeoutError`.
+
+    After the last three, the record may still take effect."""
+
+    async def claim(self, key: TopicIdPartition, leader_epoch: int) -> PartitionStanding:
+        """Voids all later records of former leaders. Raises `StoreError`, too."""
+
+    async def name_section(self, key: TopicIdPartition, leader_epoch: int, section: str, former: str) -> None:
+        """The section has all records that `former` had. Raises `LeaderReplaced` if the newest ones are elsewhere."""
+
+    async def leave_section(self, key: TopicIdPartition, leader_epoch: int, section: str, until: int) -> None:
+        """This node writes no more to the section. The journal's objects from `until` on have nothing of it."""
+
+    async def note_start(self, key: TopicIdPartition, leader_epoch: int, log_start: int) -> None: ...
+
+    def left_until(self, key: TopicIdPartition, section: str) -> int:
+        """Returns what the section's owner has told with `leave_section`; -1 if it has not."""
+
+    async def named_journals(self, exists: Callable[[TopicIdPartition], bool]) -> frozenset[str] | None:
+        """Returns the journals with the newest records of any partition that `exists`, as of a moment after the call.
+
+        Returns None if another node is to delete the other journals, or if this one cannot tell.
+        """
+
+    def needs(self, key: TopicIdPartition, section: str, end_offset: int, *, recent: bool) -> bool:
+        """Returns False if nobody will read the section's records below `end_offset` again.
+
+        Recent records count also after DeleteRecords: their producers may repeat them to the next leader."""
+
+
+class FormerJournals(Protocol):
+    """Keeps the journals of a former cluster, after a recovery or a restore. See `tiers/bucket/former_objects.py`."""
+
+    def recovery_id(self) -> str: ...
+
+    async def kept(self, ids: Collection[str]) -> frozenset[str]: ...

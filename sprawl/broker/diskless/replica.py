@@ -1,0 +1,87 @@
+"""The only replica of a diskless partition: it commits what the object store has.
+
+Differs from other replicas in five points. There are no followers to wait for, whatever the topic's replicas are.
+acks=1 means the same as acks=all. Producers get an error while too many records wait for the store, and a timeout if
+the store does not answer. DeleteRecords ends when the next leader will know of it, too. Any node can be that leader.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable
+from dataclasses import replace
+
+from sprawl.base.runtime import Clock
+from sprawl.broker.diskless.sections import JournalSection
+from sprawl.broker.diskless.writer import JournalWriter
+from sprawl.broker.partitions.replica import Replica, ReplicaEvents
+from sprawl.broker.partitions.waiting import Commit
+from sprawl.cluster.metadata.image import PartitionImage
+from sprawl.storage.log.log import Log
+from sprawl_protocol.errors import ApiError, ErrorCode
+
+
+class DisklessReplica(Replica):
+    def __init__(
+        self,
+        log: Log,
+        *,
+        node_id: int,
+        clock: Clock,
+        writer: JournalWriter,
+        note_start: Callable[[int], Awaitable[None]],
+        surely_leading: Callable[[], bool],
+        events: ReplicaEvents,
+    ) -> None:
+        """`note_start` makes the log's start known to later leaders. It raises `ApiError`. `surely_leading`: see
+        `Replica`."""
+        super().__init__(log, node_id=node_id, clock=clock, surely_leading=surely_leading, events=events)
+        self.section: JournalSection | None = None
+        """Takes the log's records from its beginning on."""
+        self._writer = writer
+        self._note_start = note_start
+
+    def lead(self, image: PartitionImage) -> None:
+        me = (self._node_id,)
+        super().lead(
+            replace(
+                image,
+                replicas=me,
+                isr=me,
+                eligible_leader_replicas=(),
+                directories=(),
+                adding_replicas=(),
+                removing_replicas=(),
+            )
+        )
+
+    @property
+    def surely_leads(self) -> bool:
+        return self._is_confirmed  # other nodes can lead it, too
+
+    def has_led_until(self, time: float) -> bool:
+        return self.insync is not None and self.surely_leads
+
+    def is_deserted(self, since: float) -> bool:
+        return self.insync is not None and not self.surely_leads
+
+    def takes_records(self, *, all_replicas: bool) -> bool:
+        return self.accepting is not None and not self._writer.full
+
+    def refuse_if_too_few(self) -> None:
+        if self._writer.full:
+            raise ApiError(
+                ErrorCode.NOT_ENOUGH_REPLICAS,
+                f"{self}: {self._writer.unstored_bytes} bytes of new records wait for the object store, and this node "
+                "takes no more for now: retry",
+            )
+
+    def settle_when_safe(self, commit: Commit, *, all_replicas: bool) -> None:
+        super().settle_when_safe(commit, all_replicas=True)
+        commit.by_replicas = True  # the producer's timeout counts
+
+    async def until_room(self) -> None:
+        """Waits until more of the former leader's records may be appended."""
+        await self._writer.half_empty.wait()
+
+    async def until_deleted(self, before_offset: int) -> None:
+        await self._note_start(self.log.log_start_offset)

@@ -1,0 +1,72 @@
+"""A partition's part of a journal, from one takeover to the loss of leadership.
+
+In: a log to which its leader appends. Out: the batches that the journal has not stored yet, piece by piece. Nothing is
+kept in memory for it: the log's own memory or file has the batches until they are stored.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+from sprawl.base.runtime import Buffer
+from sprawl.storage.log.log import Log
+from sprawl_protocol.errors import ApiError
+
+
+class JournalSection:
+    def __init__(
+        self, journal: str, number: int, log: Log, unreadable: Callable[[ApiError], None] | None = None
+    ) -> None:
+        """`unreadable` is called if the log cannot be read. None: `take` raises the `ApiError`."""
+        self._unreadable = unreadable
+        self.name = f"{journal}/{number}"
+        """As `__sprawl_tier` has it."""
+        self.number = number
+        self.log = log
+        self.next_offset = log.log_end_offset
+        """Records below it are in an object that is stored or about to be."""
+        self.unstored_bytes = 0
+        """Size of the records that are not stored yet."""
+        self.ended = False
+        """True if this node takes no more records for the partition."""
+        self._segment = log.segments.active.base_offset
+        self._size = log.segments.active.size
+
+    def grown(self) -> int:
+        """Returns the number of bytes that were written to the log since the last call."""
+        grown = -self._size
+        for segment in reversed(self.log.segments.all):
+            grown += segment.size
+            if segment.base_offset <= self._segment:
+                break
+        active = self.log.segments.active
+        self._segment, self._size = active.base_offset, active.size
+        return max(grown, 0)
+
+    @property
+    def has_more(self) -> bool:
+        return not self.ended and not self.log.closed and self.next_offset < self.log.written_offset
+
+    async def take(self, max_bytes: int, *, minimum_one: bool) -> tuple[list[Buffer], int]:
+        """Returns the next batches and their size. An empty list means that the next batch is larger, or that this node
+        gave up the partition."""
+        log, found, size = self.log, list[Buffer](), 0
+        while self.has_more and size < max_bytes:
+            until, least = log.written_offset, minimum_one and not found
+            try:
+                read = log.reader.read_now(self.next_offset, max_bytes - size, until, least)
+                if read is None:
+                    read = await log.reader.read(self.next_offset, max_bytes - size, until, least)
+            except ApiError as problem:
+                if self.ended or log.closed:
+                    break
+                if self._unreadable is None:
+                    raise
+                self._unreadable(problem)
+                break
+            if not read.size:
+                break
+            found += read.buffers
+            size += read.size
+            self.next_offset = read.next_offset
+        return found, size

@@ -1,0 +1,464 @@
+"""Writes the journal of a node: one numbered object after another, each put only if its number is free.
+
+In: sections with new batches. Out: `LogFlusher.stored`, from which the high watermark and the answers follow.
+
+- An object is closed `interval` after the one before it, or when it is full. So the first record after a pause waits
+  for nothing, and the number of requests does not depend on the number of partitions.
+- Several objects are put at the same time. They count in the order of their numbers, so that a successor finds all that
+  was acknowledged before the first free number.
+- A number has one content for ever. After a lost answer the same bytes are put again, and an object that is there
+  already is compared with them.
+- If the number has a seal, another node has ended this journal. Nothing is stored any more (`sealed`).
+- After its put, a node answers only while it surely leads. A store may break its conditions, and a node may have slept
+  until the seal was deleted.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from asyncio.tasks import sleep
+from collections import deque
+from collections.abc import Awaitable, Callable
+from dataclasses import dataclass, field
+from functools import partial
+from typing import Any, Final, Self
+
+from crc32c import crc32c
+
+from sprawl.base.config.broker import BrokerConfig
+from sprawl.base.objects.contract import Policy
+from sprawl.base.objects.deletion import ConfirmHistory, delete_objects
+from sprawl.base.objects.errors import Corrupt, NotFound, PreconditionFailed, StoreError
+from sprawl.base.objects.store import ObjectStore
+from sprawl.base.runtime import Buffer, Runtime
+from sprawl.base.runtime.pauses import pause_after, set_within
+from sprawl.base.runtime.tasks import cancel_all, until_first_ends
+from sprawl.base.runtime.turns import in_turns
+from sprawl.broker.diskless.objects import JournalHeader, JournalPart, key_of, start_key
+from sprawl.broker.diskless.sections import JournalSection
+from sprawl.storage.log.log import Log
+from sprawl_protocol.errors import ApiError
+
+log_ = logging.getLogger("sprawl.journal.writer")
+
+JOURNAL_POLICY: Final = Policy(deadline=15.0, attempt=3.0, most_pause=1.0)
+"""Producers wait for these requests, so the store is asked again soon."""
+_AT_ONCE: Final = 4
+"""Objects that are put at the same time."""
+_TOGETHER: Final = 64
+"""Objects that are deleted together."""
+_SECTIONS_PER_TURN: Final = 64
+"""Sections from which batches are taken in one turn of the event loop: 2 ms."""
+_FIRST_LATENCY: Final = 0.2
+_LONG: Final = 3.0
+"""A put without an answer is sent again after so many times the usual latency."""
+_LEAST_WAIT: Final = 0.05
+_LEAST_PAUSE: Final = 0.1
+_MOST_PAUSE: Final = 1.0
+
+
+@dataclass(frozen=True, slots=True)
+class JournalLimits:
+    interval: float
+    """Seconds between two objects."""
+    object_bytes: int
+    unstored_bytes: int
+
+    @classmethod
+    def of(cls, config: BrokerConfig) -> Self:
+        return cls(
+            config.diskless_append_commit_interval_ms / 1000,
+            config.diskless_append_buffer_max_bytes,
+            config.sprawl_diskless_unstored_bytes,
+        )
+
+
+@dataclass(slots=True, eq=False)
+class StoredObjects:
+    """Some objects in a row. Remembering each part of each object would take a gigabyte for thousands of partitions."""
+
+    first: int
+    end: int
+    """Exclusive."""
+    parts: dict[int, JournalPart] = field(default_factory=dict)
+    """The last part of each section."""
+    stored_at: float = 0.0
+    """Monotonic time of the last one."""
+
+
+@dataclass(slots=True)
+class _Object:
+    header: JournalHeader
+    data: bytes
+    sections: tuple[JournalSection, ...]
+    """The sections of the header's parts."""
+    closed_at: float
+    """Monotonic."""
+
+
+class JournalWriter:
+    def __init__(
+        self,
+        journal: str,
+        store: ObjectStore,
+        runtime: Runtime,
+        limits: JournalLimits,
+        until_sure: Callable[[], Awaitable[None]],
+    ) -> None:
+        """`until_sure` returns when no other node can lead this node's partitions yet."""
+        self.journal = journal
+        self.sealed = asyncio.Event()
+        self.unstored_bytes = 0
+        self.half_empty = asyncio.Event()
+        """Takeovers wait for it before they add records, so that producers of other partitions have room."""
+        self.half_empty.set()
+        self.failing_since: float | None = None
+        """Monotonic time since which the store has taken no object; None if it works."""
+        self.open_bytes = 0
+        """Bytes that were written to the logs since large segments were last closed."""
+        self.puts = 0
+        self.latency = 0.0
+        """Seconds that the last object took."""
+        self._usual_latency = _FIRST_LATENCY
+        self._store = store
+        self._runtime = runtime
+        self._limits = limits
+        self._until_sure = until_sure
+        self._waiting: dict[JournalSection, None] = {}
+        """Sections with records that are in no object yet."""
+        self._unclosed_bytes = 0
+        self._changed = asyncio.Event()
+        self._full = asyncio.Event()
+        """Set when there is enough for an object."""
+        self._slots = asyncio.Semaphore(_AT_ONCE)
+        self._under_way: deque[tuple[_Object, asyncio.Task[bool]]] = deque()
+        self._put = asyncio.Event()
+        self._closing = asyncio.Lock()
+        """Held while an object is being closed."""
+        self._settled = asyncio.Condition()
+        self.next_number = 0
+        self._next_stored = 0
+        self._kept: deque[StoredObjects] = deque()
+        """Stored objects that partitions need, in the order of their numbers."""
+        self._unneeded: deque[tuple[float, StoredObjects]] = deque()
+        """Objects below `start`, and since when they are not needed."""
+
+    @property
+    def kept(self) -> int:
+        """Returns the number of stored objects that partitions need."""
+        return sum(each.end - each.first for each in self._kept)
+
+    @property
+    def waiting_seconds(self) -> float:
+        """Returns the time for which the oldest unstored object waits for the store; 0 if none does."""
+        return self._runtime.clock.monotonic() - self._under_way[0][0].closed_at if self._under_way else 0.0
+
+    # -- sections -----------------------------------------------------------------------------------------------
+
+    @property
+    def full(self) -> bool:
+        """True while so many records wait for the store that producers must wait, too."""
+        return self.unstored_bytes >= self._limits.unstored_bytes
+
+    def begin(self, number: int, log: Log, unreadable: Callable[[ApiError], None] | None = None) -> JournalSection:
+        """`number`: higher than that of all earlier sections of this node. The log ends where the section begins.
+        `unreadable`: see `JournalSection`."""
+        section = JournalSection(self.journal, number, log, unreadable)
+        log.flusher.unstored = partial(self._written, section)
+        return section
+
+    def _written(self, section: JournalSection) -> None:
+        """The log has new batches in its file."""
+        if section.ended:
+            return
+        grown = section.grown()
+        section.unstored_bytes += grown
+        self._count_unstored(grown)
+        self._unclosed_bytes += grown
+        self.open_bytes += grown
+        self._waiting[section] = None
+        self._changed.set()
+        if self._unclosed_bytes >= self._limits.object_bytes:
+            self._full.set()
+
+    def end(self, section: JournalSection) -> None:
+        """This node takes no more records for the partition. Those that are in no object yet are dropped."""
+        section.ended = True
+        self._waiting.pop(section, None)
+        self._count_unstored(-section.unstored_bytes)
+        section.unstored_bytes = 0
+
+    def _count_unstored(self, grown: int) -> None:
+        self.unstored_bytes += grown
+        if self.unstored_bytes < self._limits.unstored_bytes // 2:
+            self.half_empty.set()
+        else:
+            self.half_empty.clear()
+
+    async def settled(self) -> int:
+        """Waits until all objects closed so far are stored. Returns the number of the next one."""
+        async with self._closing:  # the object that is being closed may have records of a section that has ended
+            number = self.next_number
+        async with self._settled:
+            await self._settled.wait_for(lambda: self._next_stored >= number or self.sealed.is_set())
+        return number
+
+    # -- closing objects ----------------------------------------------------------------------------------------
+
+    async def run(self) -> None:
+        """Returns when the journal is sealed."""
+        closing = asyncio.create_task(self._close_objects(), name="journal objects")
+        acknowledging = asyncio.create_task(self._acknowledge(), name="journal answers")
+        try:
+            await until_first_ends(closing, acknowledging)
+        finally:
+            await cancel_all((closing, acknowledging, *(putting for _, putting in self._under_way)))
+
+    async def _close_objects(self) -> None:
+        clock, last = self._runtime.clock, float("-inf")
+        while True:
+            await self._changed.wait()
+            await self._until_due(last + self._limits.interval)
+            await self._slots.acquire()
+            last = clock.monotonic()
+            async with self._closing:
+                closed = await self._close()
+            if closed is None:
+                self._slots.release()
+                continue
+            self._under_way.append((closed, asyncio.create_task(self._store_object(closed), name="journal put")))
+            self._put.set()
+
+    async def _until_due(self, due: float) -> None:
+        """Waits until then, or until there is enough for an object."""
+        left = due - self._runtime.clock.monotonic()
+        if left > 0 and not self._full.is_set():
+            await set_within(self._full, left)
+
+    async def _close(self) -> _Object | None:
+        """Takes as many waiting batches as fit into one object. Returns None if there are none."""
+        room = self._limits.object_bytes
+        parts, sections, body = list[JournalPart](), list[JournalSection](), list[Buffer]()
+        async for section in in_turns(list(self._waiting), _SECTIONS_PER_TURN):
+            if room <= 0:
+                break
+            base = section.next_offset
+            found, size = await section.take(room, minimum_one=not parts)
+            if size:
+                checksum = 0
+                for each in found:
+                    checksum = crc32c(each, checksum)
+                log = section.log
+                parts.append(
+                    JournalPart(
+                        section.number,
+                        log.topic,
+                        log.topic_id,
+                        log.partition,
+                        base,
+                        section.next_offset,
+                        size,
+                        checksum,
+                        log.epochs.latest,
+                    )
+                )
+                sections.append(section)
+                body += found
+                room -= size
+            self._waiting.pop(section, None)
+            if section.has_more:
+                self._waiting[section] = None  # behind the others
+        self._unclosed_bytes = max(0, self._unclosed_bytes - sum(part.size for part in parts))
+        if not self._waiting:
+            self._changed.clear()
+            self._unclosed_bytes = 0
+        if self._unclosed_bytes < self._limits.object_bytes:
+            self._full.clear()
+        if not parts:
+            return None
+        packed = [part.pack() async for part in in_turns(parts)]
+        header = JournalHeader(self.journal, self.next_number, tuple(parts), stored=self._next_stored)
+        self.next_number += 1
+        closed_at = self._runtime.clock.monotonic()
+        return _Object(header, b"".join([header.pack(packed), *body]), tuple(sections), closed_at)
+
+    # -- storing them -------------------------------------------------------------------------------------------
+
+    async def _store_object(self, wanted: _Object) -> bool:
+        """Puts the object until it is stored. Returns False if its number has a seal."""
+        clock, tries = self._runtime.clock, 0
+        began, key = clock.monotonic(), key_of(self.journal, wanted.header.number)
+        try:
+            while True:
+                try:
+                    await self._put_soon(key, wanted)
+                    break
+                except PreconditionFailed:
+                    own = await self._is_own(key, wanted)
+                    if own is not None:
+                        if not own:
+                            return False
+                        break
+                except StoreError as problem:
+                    self._note_failure(problem, began)
+                tries += 1
+                await sleep(pause_after(tries, _LEAST_PAUSE, _MOST_PAUSE, self._runtime.rng))
+            self.latency = clock.monotonic() - began
+            self._usual_latency += (min(self.latency, 4 * self._usual_latency) - self._usual_latency) / 8
+            if self.failing_since is not None:
+                log_.warning("journal %s: the store takes records again", self.journal)
+                self.failing_since = None
+            return True
+        finally:
+            self._slots.release()
+
+    async def _put_soon(self, key: str, wanted: _Object) -> None:
+        """Puts the object, and a second time if the first answer takes long while later objects wait for it.
+
+        This is safe, because both have the same bytes, and only one can take the number. Raises `StoreError`."""
+        puts: set[asyncio.Task[Any]] = set()
+        begun = 0
+        try:
+            while True:
+                if not begun or (begun == 1 and self._under_way[0][0] is wanted):
+                    begun += 1
+                    self.puts += 1
+                    puts.add(asyncio.create_task(self._store.put(key, wanted.data, if_absent=True)))
+                done, _ = await asyncio.wait(
+                    puts,
+                    timeout=max(_LEAST_WAIT, _LONG * self._usual_latency),
+                    return_when=asyncio.FIRST_COMPLETED,
+                )
+                problems = [put.exception() for put in done]
+                if None in problems:
+                    return
+                for problem in problems:
+                    if problem is not None and (isinstance(problem, PreconditionFailed) or done == puts):
+                        raise problem
+                puts -= done
+        finally:
+            await cancel_all(puts)
+
+    async def _is_own(self, key: str, wanted: _Object) -> bool | None:
+        """Returns whether the object that is there has the bytes of this one; None if that is not known."""
+        try:
+            return bytes(await self._store.get(key)) == wanted.data
+        except StoreError:
+            return None
+
+    def _note_failure(self, problem: StoreError, began: float) -> None:
+        if self.failing_since is None:
+            self.failing_since = began
+            log_.error(
+                "journal %s: the store does not take new records, and producers of diskless topics wait; retrying: %s",
+                self.journal,
+                problem,
+            )
+
+    async def _acknowledge(self) -> None:
+        """Tells the logs what is stored, in the order of the objects. Returns when the journal is sealed."""
+        while True:
+            while not self._under_way:
+                self._put.clear()
+                await self._put.wait()
+            wanted, putting = self._under_way[0]
+            if not await asyncio.shield(putting):
+                log_.warning(
+                    "journal %s: ended by another node at object %d",
+                    self.journal,
+                    wanted.header.number,
+                )
+                self.sealed.set()
+                async with self._settled:
+                    self._settled.notify_all()
+                return
+            self._under_way.popleft()
+            await self._until_sure()
+            self._keep(wanted.header)
+            async for part, section in in_turns(list(zip(wanted.header.parts, wanted.sections, strict=True))):
+                if not section.ended:
+                    done = min(part.size, section.unstored_bytes)
+                    section.unstored_bytes -= done
+                    self._count_unstored(-done)
+                    section.log.flusher.stored(part.end_offset)
+            self._next_stored = wanted.header.number + 1
+            async with self._settled:
+                self._settled.notify_all()
+
+    def _keep(self, header: JournalHeader) -> None:
+        if not self._kept or self._kept[-1].end - self._kept[-1].first >= _TOGETHER:
+            self._kept.append(StoredObjects(header.number, header.number))
+        self._kept[-1].end = header.number + 1
+        self._kept[-1].parts.update({part.section: part for part in header.parts})
+        self._kept[-1].stored_at = self._runtime.clock.monotonic()
+
+    def first_kept(self) -> StoredObjects | None:
+        """Returns the oldest objects that partitions need."""
+        return self._kept[0] if self._kept else None
+
+    # -- deleting them ------------------------------------------------------------------------------------------
+
+    async def trim(
+        self, is_needed: Callable[[StoredObjects], bool], confirm: ConfirmHistory, grace_seconds: float = 0.0
+    ) -> None:
+        """Drops the first objects that are not needed, and deletes them after some time. Raises `StoreError`.
+
+        The object `start` is raised before that. A node that would seal a deleted number finds it. The grace is for a
+        restore of the cluster, whose backup may not know the newest segments.
+        """
+        gone = list[StoredObjects]()
+        for each in list(self._kept):
+            end = each.end
+            if is_needed(each):
+                break
+            await sleep(0)  # it may have had a part of each partition
+            if each.end != end:
+                break  # it has got more objects meanwhile
+            gone.append(each)
+        if self.sealed.is_set():
+            return
+        now = self._runtime.clock.monotonic()
+        if gone:
+            for _ in gone:
+                self._kept.popleft()  # at once, because new objects join the last of them
+            try:
+                await raise_start(self._store, self.journal, gone[-1].end)
+            except BaseException:
+                self._kept.extendleft(reversed(gone))
+                raise
+            self._unneeded += ((now, each) for each in gone)
+        while self._unneeded and now - self._unneeded[0][0] >= grace_seconds:
+            each = self._unneeded[0][1]
+            keys = [key_of(self.journal, number) for number in range(each.first, each.end)]
+            await delete_objects(self._store, keys, confirm)
+            self._unneeded.popleft()
+
+
+async def raise_start(store: ObjectStore, journal: str, number: int) -> None:
+    """Call it before objects below that number are deleted. Never lowers it: a node that ended the journal while its
+    owner slept may have raised it further. Raises `StoreError`."""
+    key = start_key(journal)
+    try:
+        etag = (await store.head(key)).etag
+        if await _number_at(store, key, etag) >= number:
+            return
+    except NotFound:
+        etag = None
+    await store.put(key, b"%d" % number, if_absent=etag is None, if_match=etag)
+
+
+async def first_number(store: ObjectStore, journal: str) -> int:
+    """Returns the number of the first object that its owner has not deleted. Raises `StoreError`."""
+    try:
+        return await _number_at(store, start_key(journal))
+    except NotFound:
+        return 0
+
+
+async def _number_at(store: ObjectStore, key: str, etag: str | None = None) -> int:
+    """Raises `StoreError`."""
+    raw = bytes(await store.get(key, etag=etag))
+    if not raw.isdigit():
+        raise Corrupt(f"{key} in {store.url} is no number", "Write the number of the journal's first object into it")
+    return int(raw)

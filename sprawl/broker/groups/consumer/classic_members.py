@@ -1,0 +1,201 @@
+"""Members of a consumer group that still use the classic protocol, while consumers move to the new one (KIP-848).
+
+    request      effect
+    JoinGroup    adds the member, or moves it towards the target assignment: a heartbeat of the new protocol does this
+    SyncGroup    returns the member's current assignment
+    Heartbeat    asks the member to join again if it has to give up partitions, or can get more
+    LeaveGroup   removes members
+
+The coordinator assigns all partitions, so no classic member is told that it leads. A member's generation is its epoch.
+Follows Kafka's `GroupMetadataManager`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping, Sequence
+from struct import Struct
+from typing import Final
+
+from sprawl.broker.groups.consumer.members import ClassicMember, MemberDetails, MemberState, Partitions
+from sprawl.broker.groups.consumer.membership import ConsumerMembership
+from sprawl.broker.groups.consumer.records import by_topic
+from sprawl.broker.groups.deadlines import Alarm, DeadlineKind
+from sprawl.broker.groups.requests import (
+    NO_MEMBER,
+    Instant,
+    JoinAnswer,
+    JoinRequest,
+    LeaveAnswer,
+    Leaving,
+    Left,
+    SyncAnswer,
+    SyncRequest,
+)
+from sprawl.broker.groups.subscription import CONSUMER_PROTOCOL_TYPE, ClassicSubscription, read_subscription
+from sprawl.cluster.metadata.image import MetadataImage, TopicIdPartition
+from sprawl_protocol.errors import ApiError, ErrorCode, ProtocolError
+from sprawl_protocol.messages import ConsumerProtocolAssignment
+from sprawl_protocol.messages.parts import TopicPartition
+
+
+class ClassicMembers:
+    def __init__(self, membership: ConsumerMembership) -> None:
+        self._membership = membership
+        self._state = membership.state
+
+    def join(self, request: JoinRequest, now: Instant, image: MetadataImage) -> JoinAnswer:
+        """Raises `ApiError`, without any change."""
+        membership, instance_id = self._membership, request.instance_id
+        member_id = request.member_id or request.fresh_id
+        subscription = self._must_support(request)
+        membership.must_have_room(member_id, instance_id)
+        if request.member_id == NO_MEMBER and instance_id is None and request.must_return_with_id:
+            message = "join again with the member id in this response"
+            return JoinAnswer(ErrorCode.MEMBER_ID_REQUIRED, message, member_id)
+        if instance_id is not None:
+            if request.member_id != NO_MEMBER:
+                membership.must_have(member_id, instance_id)
+            membership.replace_static(instance_id, member_id)
+        details = MemberDetails(
+            client_id=request.client_id,
+            client_host=request.client_host,
+            instance_id=instance_id,
+            rack_id=subscription.rack_id,
+            rebalance_timeout_ms=request.rebalance_timeout_ms,
+            topics=subscription.topics,
+            classic=ClassicMember(request.session_timeout_ms, request.strategies),
+        )
+        current = membership.put(member_id, details, partition_ids(subscription.owned, image), now, image)
+        for kind in (DeadlineKind.JOIN_PHASE, DeadlineKind.REVOCATION):
+            membership.deadlines.cancel(Alarm(kind, member_id))
+        membership.expect(DeadlineKind.SYNC_PHASE, member_id, now)
+        membership.expect_heartbeat(member_id, now)
+        return JoinAnswer(
+            member_id=member_id,
+            generation=current.epoch,
+            protocol_type=CONSUMER_PROTOCOL_TYPE,
+            protocol_name=request.strategies[0].name,
+        )
+
+    def _must_support(self, request: JoinRequest) -> ClassicSubscription:
+        """Returns the subscription, which is the same for all strategies of a member. Raises `ApiError`."""
+        names = [strategy.name for strategy in request.strategies]
+        if request.protocol_type != CONSUMER_PROTOCOL_TYPE or not self._state.supports_any(names):
+            raise ApiError(
+                ErrorCode.INCONSISTENT_GROUP_PROTOCOL,
+                f"group {self._state.group_id!r} is of protocol type 'consumer' and shares no assignment protocol"
+                f" with {names} of type {request.protocol_type!r}",
+            )
+        try:
+            return read_subscription(request.strategies[0].metadata)
+        except ProtocolError as problem:
+            raise ApiError(
+                ErrorCode.INCONSISTENT_GROUP_PROTOCOL, f"the metadata of {names[0]!r} is no subscription: {problem}"
+            ) from None
+
+    def sync(self, request: SyncRequest, now: Instant, image: MetadataImage) -> SyncAnswer:
+        """Raises `ApiError`."""
+        member_id = request.member_id
+        strategy = self._must_be_at(member_id, request.instance_id, request.generation).strategies[0]
+        for requested, expected in (
+            (request.protocol_type, CONSUMER_PROTOCOL_TYPE),
+            (request.protocol_name, strategy.name),
+        ):
+            if requested is not None and requested != expected:
+                raise ApiError(
+                    ErrorCode.INCONSISTENT_GROUP_PROTOCOL,
+                    f"member {member_id} was told {expected!r}, not {requested!r}",
+                )
+        current = self._state.current_of(member_id)
+        if current.epoch < self._state.target_epoch and current.state is not MemberState.UNREVOKED_PARTITIONS:
+            raise self._must_rejoin(member_id, now)
+        self._membership.deadlines.cancel(Alarm(DeadlineKind.SYNC_PHASE, member_id))
+        self._membership.expect_heartbeat(member_id, now)
+        version = read_subscription(strategy.metadata).version
+        return SyncAnswer(
+            protocol_type=request.protocol_type,
+            protocol_name=request.protocol_name,
+            assignment=encode_assignment(current.assigned, version, image),
+        )
+
+    def heartbeat(self, member_id: str, instance_id: str | None, generation: int, now: Instant) -> None:
+        """Raises `ApiError`: REBALANCE_IN_PROGRESS asks the member to join again."""
+        self._must_be_at(member_id, instance_id, generation)
+        self._membership.expect_heartbeat(member_id, now)
+        state, current = self._state, self._state.current_of(member_id)
+        missing = state.target.get(member_id, frozenset()) - current.assigned.keys()
+        if (
+            current.epoch < state.target_epoch
+            or current.state is MemberState.UNREVOKED_PARTITIONS
+            or (
+                current.state is MemberState.UNRELEASED_PARTITIONS
+                and all(state.is_free(partition, member_id) for partition in missing)
+            )
+        ):
+            raise self._must_rejoin(member_id, now)
+
+    def leave(self, leaving: tuple[Leaving, ...], image: MetadataImage) -> LeaveAnswer:
+        """Removes members of either protocol, because administrators remove static members in this way."""
+        member_ids: dict[str, None] = {}
+        left: list[Left] = []
+        for identity in leaving:
+            try:
+                member_ids[self._leaving_member(identity)] = None
+            except ApiError as refusal:
+                left.append(Left(identity.member_id, identity.instance_id, refusal.code, refusal.message))
+            else:
+                left.append(Left(identity.member_id, identity.instance_id))
+        if member_ids:
+            self._membership.fence(member_ids, image)
+        return LeaveAnswer(members=tuple(left))
+
+    def _leaving_member(self, leaving: Leaving) -> str:
+        """Raises `ApiError`."""
+        if leaving.instance_id is None:
+            self._membership.must_have(leaving.member_id)
+            return leaving.member_id
+        member_id = leaving.member_id or self._state.member_of_instance(leaving.instance_id) or NO_MEMBER
+        self._membership.must_have(member_id, leaving.instance_id)
+        return member_id
+
+    def _must_be_at(self, member_id: str, instance_id: str | None, generation: int) -> ClassicMember:
+        """Raises `ApiError` if there is no such classic member, or if it is at another epoch."""
+        classic: ClassicMember | None = self._membership.must_have(member_id, instance_id).classic
+        if classic is None:
+            raise ApiError(ErrorCode.UNKNOWN_MEMBER_ID, f"member {member_id} uses the consumer protocol")
+        epoch = self._state.current_of(member_id).epoch
+        if generation != epoch:
+            raise ApiError(
+                ErrorCode.ILLEGAL_GENERATION, f"member {member_id} is at epoch {epoch}, not {generation}: join again"
+            )
+        return classic
+
+    def _must_rejoin(self, member_id: str, now: Instant) -> ApiError:
+        """Gives the member its rebalance timeout to join again."""
+        if not self._membership.deadlines.is_set(Alarm(DeadlineKind.JOIN_PHASE, member_id)):
+            self._membership.expect(DeadlineKind.JOIN_PHASE, member_id, now)
+        return ApiError(
+            ErrorCode.REBALANCE_IN_PROGRESS,
+            f"group {self._state.group_id!r} has another assignment for member {member_id}: join again",
+        )
+
+
+_VERSION: Final = Struct(">h")
+
+
+def encode_assignment(partitions: Iterable[TopicIdPartition], version: int, image: MetadataImage) -> bytes:
+    """`version` is that of the member's subscription. Leaves out topics that were deleted."""
+    topics = [
+        TopicPartition(topic=image.topics_by_id[topic_id].name, partitions=indexes)
+        for topic_id, indexes in by_topic(partitions).items()
+        if topic_id in image.topics_by_id
+    ]
+    return _VERSION.pack(version) + ConsumerProtocolAssignment(assigned_partitions=topics).encode(version)
+
+
+def partition_ids(partitions: Mapping[str, Sequence[int]], image: MetadataImage) -> Partitions:
+    """Leaves out topics that do not exist."""
+    topics = image.topics
+    return frozenset(
+        (topics[name].id, index) for name, indexes in partitions.items() if name in topics for index in indexes
+    )

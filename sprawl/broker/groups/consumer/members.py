@@ -1,0 +1,137 @@
+"""The members of a consumer group: their subscription, and the partitions that they have now."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import dataclass, field, replace
+from enum import IntEnum
+
+from sprawl.base.config.consumer_groups import (
+    ASSIGNMENT_INTERVAL,
+    ASSIGNOR_OFFLOAD,
+    HEARTBEAT_INTERVAL,
+    SESSION_TIMEOUT,
+)
+from sprawl.broker.groups.requests import Strategy
+from sprawl.cluster.metadata.image import TopicIdPartition
+from sprawl.cluster.metadata.own_settings import OwnGroupSettings
+
+Partitions = frozenset[TopicIdPartition]
+PartitionEpochs = Mapping[TopicIdPartition, int]
+"""Partitions of a member, each with the member epoch in which the member got it."""
+
+JOINING = 0
+LEAVING = -1
+LEAVING_FOR_A_WHILE = -2
+"""Epoch of a static member that restarts."""
+
+
+class MemberState(IntEnum):
+    """Kafka's numbers."""
+
+    STABLE = 0
+    UNREVOKED_PARTITIONS = 1
+    """The member must give up partitions before it gets others."""
+    UNRELEASED_PARTITIONS = 2
+    """The member waits for partitions that other members still have."""
+    UNKNOWN = 127
+    """Written by a later version of Kafka."""
+
+
+@dataclass(frozen=True, slots=True)
+class ClassicMember:
+    """A member that still uses JoinGroup, SyncGroup and Heartbeat."""
+
+    session_timeout_ms: int
+    strategies: tuple[Strategy, ...]
+    """In order of preference. The member gets its assignments by the first one."""
+
+
+@dataclass(frozen=True, slots=True)
+class MemberDetails:
+    client_id: str = ""
+    client_host: str = ""
+    instance_id: str | None = None
+    rack_id: str | None = None
+    rebalance_timeout_ms: int = -1
+    topics: frozenset[str] = frozenset()
+    regex: str = ""
+    """Empty if the member subscribes to names only."""
+    assignor: str | None = None
+    classic: ClassicMember | None = None
+    """None if the member uses the consumer protocol."""
+
+
+@dataclass(frozen=True, slots=True)
+class CurrentAssignment:
+    epoch: int = JOINING
+    previous_epoch: int = JOINING
+    """The epoch of a member that has not received the last answer yet."""
+    state: MemberState = MemberState.STABLE
+    assigned: PartitionEpochs = field(default_factory=dict)
+    revoking: PartitionEpochs = field(default_factory=dict)
+    """Partitions that the member must give up."""
+
+
+@dataclass(frozen=True, slots=True)
+class ResolvedRegex:
+    topics: frozenset[str]
+    version: int
+    """Offset of the metadata image whose topics were matched."""
+    resolved_ms: int
+
+
+@dataclass(frozen=True, slots=True)
+class ConsumerGroupSettings:
+    session_timeout_ms: int
+    heartbeat_interval_ms: int
+    assignors: tuple[str, ...]
+    """The first one is used unless members ask for another."""
+    max_size: int
+    assignment_interval_ms: int
+    """A target assignment is made at most once in this time, so that members that start together cost few of them."""
+    assigns_in_threads: bool
+    """Large target assignments are made in a thread, so that they do not hold the event loop."""
+    regex_refresh_interval_ms: int
+
+    def of_group(self, own: OwnGroupSettings) -> ConsumerGroupSettings:
+        """Returns the settings of a group that has some of its own."""
+        return replace(
+            self,
+            session_timeout_ms=own.get(SESSION_TIMEOUT, self.session_timeout_ms),
+            heartbeat_interval_ms=own.get(HEARTBEAT_INTERVAL, self.heartbeat_interval_ms),
+            assignment_interval_ms=own.get(ASSIGNMENT_INTERVAL, self.assignment_interval_ms),
+            assigns_in_threads=own.get(ASSIGNOR_OFFLOAD, self.assigns_in_threads),
+        )
+
+
+@dataclass(frozen=True, slots=True)
+class ConsumerHeartbeat:
+    """None means that the member's former value stays."""
+
+    member_id: str
+    epoch: int
+    client_id: str
+    client_host: str
+    instance_id: str | None = None
+    rack_id: str | None = None
+    rebalance_timeout_ms: int | None = None
+    topics: frozenset[str] | None = None
+    regex: str | None = None
+    assignor: str | None = None
+    owned: Partitions | None = None
+
+    @property
+    def is_full(self) -> bool:
+        """A member that sends everything again also wants its assignment again."""
+        subscribes = self.topics is not None or self.regex is not None
+        return self.rebalance_timeout_ms is not None and subscribes and self.owned is not None
+
+
+@dataclass(frozen=True, slots=True)
+class HeartbeatAnswer:
+    member_id: str
+    epoch: int
+    heartbeat_interval_ms: int
+    assigned: PartitionEpochs | None = None
+    """None if the member knows its assignment."""

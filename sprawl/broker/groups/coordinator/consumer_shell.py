@@ -1,0 +1,176 @@
+"""The asyncio shell of the consumer groups in one `__consumer_offsets` partition (KIP-848).
+
+Most heartbeats change nothing and are answered at once. The others wait for their turn in the journal
+(`HeartbeatGroups`). By then the group may have changed from one protocol to the other (`GroupMigration`). Requests of
+classic members return None if it is a classic group.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Iterable
+from dataclasses import replace
+from functools import partial
+from typing import Any, Final, TypeVar
+
+from sprawl.base.runtime import Runtime
+from sprawl.broker.coordinators.journal import CoordinatorJournal
+from sprawl.broker.groups.classic.classic import ClassicGroup
+from sprawl.broker.groups.consumer.group import ConsumerGroup
+from sprawl.broker.groups.consumer.members import JOINING, ConsumerHeartbeat, HeartbeatAnswer
+from sprawl.broker.groups.coordinator.group_tasks import GroupTasks
+from sprawl.broker.groups.coordinator.heartbeat_groups import HeartbeatGroups
+from sprawl.broker.groups.coordinator.shard import Shard
+from sprawl.broker.groups.migration import ClassicSuccessor, GroupMigration
+from sprawl.broker.groups.records import GroupRecord, GroupsRecord
+from sprawl.broker.groups.requests import (
+    JoinAnswer,
+    JoinRequest,
+    LeaveAnswer,
+    Leaving,
+    SyncAnswer,
+    SyncRequest,
+)
+from sprawl.broker.groups.share.group import ShareGroup
+from sprawl.broker.groups.streams.group import StreamsGroup
+from sprawl.broker.groups.subscribed_topics import match_topics
+from sprawl.cluster.metadata.image import MetadataImage
+from sprawl_protocol.errors import ErrorCode
+
+MayDescribe = Callable[[str], bool]
+"""Returns whether the sender of a request may see a topic."""
+
+_OWN_TOPICS: Final = "__sprawl_"
+"""Topics that no regular expression matches, because Kafka does not have them."""
+
+R = TypeVar("R")
+
+
+class ConsumerGroupShell(HeartbeatGroups[ConsumerGroup]):
+    kind = ConsumerGroup
+
+    def __init__(
+        self,
+        runtime: Runtime,
+        shard: Shard,
+        journal: CoordinatorJournal,
+        image: Callable[[], MetadataImage],
+        give_way: Callable[[str], None],
+        succeed: Callable[[str, ClassicSuccessor], None],
+        migration: GroupMigration,
+    ) -> None:
+        """`succeed` begins a classic group that takes the place of a consumer group."""
+        super().__init__(runtime, shard, journal, image, give_way)
+        self._succeed = succeed
+        self._migration = migration
+        self._matching = GroupTasks("matching topics")
+
+    def end(self) -> None:
+        self._matching.end()
+        super().end()
+
+    # Members of the consumer protocol
+
+    async def heartbeat(self, group_id: str, beat: ConsumerHeartbeat, may_describe: MayDescribe) -> HeartbeatAnswer:
+        """Raises `ApiError`."""
+        group, image = self._find(group_id), self._image()
+        answer = None if group is None else group.quiet_answer(beat, self._now(), image)
+        if answer is None:
+            answer = await self._submit(group_id, partial(self._decide, beat))
+        self._match_regexes(group_id, may_describe)
+        assigning = self._assign(group_id)
+        while assigning is not None and beat.epoch == JOINING:
+            # A joining member waits for a large assignment, because it cannot go on with epoch 0.
+            await asyncio.wait({assigning})
+            if not assigning.cancelled() and (problem := assigning.exception()) is not None:
+                raise problem
+            answer = await self._submit(group_id, partial(self._decide, replace(beat, epoch=answer.epoch)))
+            assigning = self._assign(group_id) if answer.epoch == JOINING else None
+        return answer
+
+    def _match_regexes(self, group_id: str, may_describe: MayDescribe) -> None:
+        """Matches new regular expressions in a thread, at most once at a time for each group."""
+        group = self._find(group_id)
+        if group is None or self._matching.running(group_id) is not None:
+            return
+        regexes = group.due_regexes(self._now(), self._image())
+        if regexes:
+            self._matching.begin(group_id, self._match(group_id, regexes, may_describe))
+
+    async def _match(self, group_id: str, regexes: frozenset[str], may_describe: MayDescribe) -> None:
+        image = self._image()
+        names = [name for name in image.topics if not name.startswith(_OWN_TOPICS)]
+        matches = await self._runtime.in_thread(partial(match_topics, regexes, names))
+        visible = {regex: frozenset(filter(may_describe, topics)) for regex, topics in matches.items()}
+        await self._submit(group_id, lambda draft: draft.regexes_resolved(visible, self._now(), image))
+
+    def _decide(self, beat: ConsumerHeartbeat, draft: ConsumerGroup) -> Any:
+        """Lets a new group take the members of a classic one."""
+        if not draft.state.exists and beat.epoch == JOINING:
+            classic = self._shard.find(ClassicGroup, draft.state.group_id)
+            if classic is not None:
+                draft.take_over(self._migration.consumer_group(classic, self._image()), self._now())
+        return super()._decide(beat, draft)
+
+    # Members of the classic protocol
+
+    async def join(self, group_id: str, request: JoinRequest) -> JoinAnswer | None:
+        """Raises `ApiError`."""
+        self._migration.must_take_classic_members(group_id)
+        return await self._submit_classic(
+            group_id, lambda draft: draft.classic.join(request, self._now(), self._image())
+        )
+
+    async def leave(self, group_id: str, leaving: tuple[Leaving, ...]) -> LeaveAnswer | None:
+        """Raises `ApiError`."""
+        return await self._submit_classic(group_id, lambda draft: draft.classic.leave(leaving, self._image()))
+
+    def sync(self, group: ConsumerGroup, request: SyncRequest) -> SyncAnswer:
+        """Raises `ApiError`."""
+        try:
+            return group.classic.sync(request, self._now(), self._image())
+        finally:
+            self._watch(group.state.group_id)
+
+    def classic_heartbeat(self, group: ConsumerGroup, member_id: str, instance_id: str | None, generation: int) -> None:
+        """Raises `ApiError`."""
+        try:
+            group.classic.heartbeat(member_id, instance_id, generation, self._now())
+        finally:
+            self._watch(group.state.group_id)
+            self._assign(group.state.group_id)
+
+    async def _submit_classic(self, group_id: str, decide: Callable[[ConsumerGroup], R]) -> R | None:
+        return await self._submit(group_id, lambda draft: decide(draft) if self._is_consumer_group(draft) else None)
+
+    # Drafts
+
+    def _new_group(self, group_id: str) -> tuple[ConsumerGroup, Iterable[GroupsRecord]]:
+        """Raises `ApiError` if the group is a share group or a streams group."""
+        self._shard.refuse(ShareGroup, group_id, ErrorCode.GROUP_ID_NOT_FOUND)
+        self._shard.refuse(StreamsGroup, group_id, ErrorCode.GROUP_ID_NOT_FOUND)
+        classic = self._shard.find(ClassicGroup, group_id)
+        replaced = [GroupRecord(group_id, None)] if classic is not None and classic.stored is not None else ()
+        return self._shard.new(ConsumerGroup, group_id), replaced
+
+    def _is_consumer_group(self, draft: ConsumerGroup) -> bool:
+        """Returns False for a classic group that no member of the consumer protocol has joined."""
+        state = draft.state
+        return self._find(state.group_id) is not None or len(state.members) > state.classic_members
+
+    def _take_records(self, draft: ConsumerGroup) -> list[GroupsRecord]:
+        if not self._is_consumer_group(draft):
+            return []
+        records, state = super()._take_records(draft), draft.state
+        draft.successor = self._migration.classic_group(state, self._now(), self._image())
+        if draft.successor is not None:
+            records += [*state.tombstones(), GroupRecord(state.group_id, draft.successor.stored)]
+        return records
+
+    def _keep(self, group_id: str, draft: ConsumerGroup) -> None:
+        if draft.successor is not None:
+            del self._shard.groups[group_id]
+            self._watch(group_id)
+            self._succeed(group_id, draft.successor)
+        elif self._is_consumer_group(draft):
+            super()._keep(group_id, draft)

@@ -1,0 +1,360 @@
+"""The group coordinator that request handlers call: checks a request, finds the shard of its group, passes it on.
+
+Input: requests free of wire versions. Output: answers, or `ApiError` with the error for the client.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Awaitable, Callable, Collection, Iterator, Mapping, Sequence, Set
+from dataclasses import dataclass, replace
+from itertools import chain
+from typing import Final
+from uuid import UUID
+
+from sprawl.base.config.delays import PROGRESS_GROUP
+from sprawl.base.contract.pauses import ResettingClient
+from sprawl.base.security.reserved_names import check_group_for_applications, check_offsets_may_change
+from sprawl.broker.coordinators.led_partitions import LedPartitions
+from sprawl.broker.groups.classic.classic import ClassicGroup
+from sprawl.broker.groups.consumer.group import ConsumerGroup
+from sprawl.broker.groups.consumer.members import JOINING, ConsumerHeartbeat, HeartbeatAnswer
+from sprawl.broker.groups.coordinator.consumer_shell import MayDescribe
+from sprawl.broker.groups.coordinator.coordinator_shard import (
+    Committer,
+    GroupCoordinatorShard,
+    OffsetReader,
+    Offsets,
+    OffsetTransaction,
+    leader_error,
+)
+from sprawl.broker.groups.coordinator.shard import AnyGroup, topics_of
+from sprawl.broker.groups.health.activity import GroupActivity
+from sprawl.broker.groups.offsets import CommittedOffset, GroupOffsets, TopicNamePartition
+from sprawl.broker.groups.requests import JoinAnswer, JoinRequest, LeaveAnswer, Leaving, Left, SyncAnswer, SyncRequest
+from sprawl.broker.groups.saved_offsets import SavedPlace
+from sprawl.broker.groups.settings import GroupSettings
+from sprawl.broker.groups.share.group import ShareGroup
+from sprawl.broker.groups.share.members import ShareHeartbeat, ShareHeartbeatAnswer
+from sprawl.broker.groups.streams.group import StreamsGroup
+from sprawl.broker.groups.streams.members import StreamsHeartbeat, StreamsHeartbeatAnswer
+from sprawl.broker.groups.subscription import SUBSCRIBING
+from sprawl.broker.internal_topics.keyed_log import TransactionEnd
+from sprawl.broker.partitions.waiting import Commit
+from sprawl_protocol.errors import ApiError, ErrorCode
+from sprawl_protocol.text import MAX_TEXT_BYTES
+
+log: Final = logging.getLogger("sprawl.groups.coordinator")
+
+_LONGEST_ID_PREFIX: Final = 255
+
+
+@dataclass(frozen=True, slots=True)
+class GroupListing:
+    group_id: str
+    protocol_type: str
+    state: str
+    members: int
+    group_type: str = ClassicGroup.group_type
+
+
+class GroupCoordinator:
+    def __init__(self, led: LedPartitions[GroupCoordinatorShard], settings: GroupSettings) -> None:
+        self._led = led
+        self._settings = settings
+        self.activity: Final = GroupActivity()
+        """Handlers note joins and leaves here, because only they know the connections."""
+        self.before_first_member: Callable[[str], Awaitable[None]] | None = None
+        """Is awaited before a group without members gets one. None in clusters without links."""
+        self.before_reset: Callable[[str, ResettingClient, Sequence[tuple[str, int]]], Awaitable[None]] | None = None
+        """Is awaited before an OffsetFetch response reports these partitions of a group as uncommitted."""
+
+    async def _prepare(self, group_id: str) -> None:
+        """Raises `ApiError`."""
+        listing = self.listing_of(group_id)
+        if self.before_first_member is not None and (listing is None or not listing.members):
+            await self.before_first_member(group_id)
+
+    # Members
+
+    async def join(self, group_id: str, request: JoinRequest) -> JoinAnswer:
+        """`request.fresh_id` holds the prefix for a new member id: the client id or the `group.instance.id`."""
+        try:
+            limits = self._settings.limits
+            _check_group_id(group_id)
+            check_group_for_applications(group_id)
+            if not limits.min_session_timeout_ms <= request.session_timeout_ms <= limits.max_session_timeout_ms:
+                raise ApiError(
+                    ErrorCode.INVALID_SESSION_TIMEOUT,
+                    f"session timeout of {request.session_timeout_ms} ms is not between group.min.session.timeout.ms"
+                    f" ({limits.min_session_timeout_ms}) and group.max.session.timeout.ms"
+                    f" ({limits.max_session_timeout_ms})",
+                )
+            names = (strategy.name for strategy in request.strategies)
+            _check_storable(group_id, request.instance_id, request.client_id, request.protocol_type, *names)
+            if self.before_first_member is not None:
+                await self._prepare(group_id)
+            shard = self._led.shard_of(group_id)
+            fresh_id = shard.fresh_id(request.fresh_id[:_LONGEST_ID_PREFIX])
+            return await shard.join(group_id, replace(request, fresh_id=fresh_id))
+        except ApiError as refusal:
+            return JoinAnswer(refusal.code, refusal.message, request.member_id)
+
+    async def sync(self, group_id: str, request: SyncRequest) -> SyncAnswer:
+        try:
+            _check_group_id(group_id)
+            return await self._led.shard_of(group_id).sync(group_id, request)
+        except ApiError as refusal:
+            return SyncAnswer(refusal.code, refusal.message)
+
+    def heartbeat(self, group_id: str, member_id: str, instance_id: str | None, generation: int) -> None:
+        """Accepts every heartbeat while the shard is loading. Raises `ApiError`."""
+        _check_group_id(group_id)
+        try:
+            shard = self._led.shard_of(group_id)
+        except ApiError as refusal:
+            if refusal.code is ErrorCode.COORDINATOR_LOAD_IN_PROGRESS:
+                return
+            raise
+        shard.heartbeat(group_id, member_id, instance_id, generation)
+
+    async def leave(self, group_id: str, leaving: tuple[Leaving, ...]) -> LeaveAnswer:
+        try:
+            _check_group_id(group_id)
+            return await self._led.shard_of(group_id).leave(group_id, leaving)
+        except ApiError as refusal:
+            if refusal.code is ErrorCode.UNKNOWN_MEMBER_ID:  # the group does not exist, so none of these members does
+                left = tuple(Left(each.member_id, each.instance_id, refusal.code, refusal.message) for each in leaving)
+                return LeaveAnswer(members=left)
+            return LeaveAnswer(refusal.code, refusal.message)
+
+    # Members of the consumer protocol
+
+    async def consumer_heartbeat(
+        self, group_id: str, beat: ConsumerHeartbeat, may_describe: MayDescribe
+    ) -> HeartbeatAnswer:
+        """`may_describe` limits the topics that a regular expression of this member matches. Raises `ApiError`."""
+        check_group_for_applications(group_id)
+        texts = beat.member_id, beat.instance_id, beat.rack_id, beat.client_id, beat.regex
+        _check_storable(group_id, *texts, *(beat.topics or ()))
+        if self.before_first_member is not None and beat.epoch == JOINING:
+            await self._prepare(group_id)
+        shard = self._led.shard_of(group_id)
+        if not beat.member_id:
+            beat = replace(beat, member_id=shard.fresh_id("consumer"))
+        return await shard.consumers.heartbeat(group_id, beat, may_describe)
+
+    def consumer_group(self, group_id: str) -> ConsumerGroup:
+        """Returns a group that the caller must not change. Raises `ApiError`."""
+        return self._led.shard_of(group_id).find(ConsumerGroup, group_id)
+
+    # Share groups
+
+    async def share_heartbeat(self, group_id: str, beat: ShareHeartbeat) -> ShareHeartbeatAnswer:
+        """Raises `ApiError`."""
+        check_group_for_applications(group_id)
+        _check_storable(group_id, beat.member_id, beat.rack_id, beat.client_id, *(beat.topics or ()))
+        if self.before_first_member is not None and beat.epoch == JOINING:
+            await self._prepare(group_id)
+        return await self._led.shard_of(group_id).shares.heartbeat(group_id, beat)
+
+    def share_group(self, group_id: str) -> ShareGroup:
+        """Returns a group that the caller must not change. Raises `ApiError`."""
+        return self._led.shard_of(group_id).find(ShareGroup, group_id)
+
+    async def reset_share_offsets(
+        self, group_id: str, offsets: Mapping[tuple[UUID, int], int]
+    ) -> Mapping[tuple[UUID, int], ApiError | None]:
+        """Sets the start offsets of an empty group. Returns the result for each partition. Raises `ApiError`."""
+        _check_group_id(group_id)
+        _check_storable(group_id)
+        check_group_for_applications(group_id)
+        return await self._led.shard_of(group_id).shares.reset_offsets(group_id, offsets)
+
+    async def delete_share_offsets(self, group_id: str, topic_ids: frozenset[UUID]) -> Mapping[UUID, ApiError | None]:
+        """Returns the result for each topic that had offsets. Raises `ApiError`."""
+        self.share_group(group_id)
+        return await self._led.shard_of(group_id).shares.delete_offsets(group_id, topic_ids)
+
+    # Streams groups
+
+    async def streams_heartbeat(self, group_id: str, beat: StreamsHeartbeat) -> StreamsHeartbeatAnswer:
+        """Raises `ApiError`."""
+        check_group_for_applications(group_id)
+        _check_storable(group_id, beat.member_id, beat.instance_id, beat.rack_id, beat.client_id, beat.process_id)
+        _check_storable(*(beat.endpoint or ())[:1], *chain.from_iterable(beat.client_tags or ()))
+        _check_storable(*(() if beat.topology is None else beat.topology.texts))
+        if self.before_first_member is not None and beat.epoch == JOINING:
+            await self._prepare(group_id)
+        return await self._led.shard_of(group_id).streams.heartbeat(group_id, beat)
+
+    def streams_group(self, group_id: str) -> StreamsGroup:
+        """Returns a group that the caller must not change. Raises `ApiError`."""
+        return self._led.shard_of(group_id).find(StreamsGroup, group_id)
+
+    # Offsets
+
+    def check_metadata(self, metadata: str) -> None:
+        """Raises `ApiError` if the metadata of an offset is too long."""
+        limit = self._settings.offset_metadata_max_bytes
+        _check_storable(metadata)
+        if len(metadata) > limit:
+            raise ApiError(
+                ErrorCode.OFFSET_METADATA_TOO_LARGE,
+                f"offset metadata has {len(metadata)} characters, but offset.metadata.max.bytes is {limit}",
+            )
+
+    async def commit(self, group_id: str, committer: Committer, offsets: Offsets, missing: ErrorCode) -> None:
+        """Commits all offsets or none. Raises `ApiError`."""
+        written = self.begin_commit(group_id, committer, offsets, missing)
+        await self._led.shard_of(group_id).in_time(written.wait())
+
+    def begin_commit(self, group_id: str, committer: Committer, offsets: Offsets, missing: ErrorCode) -> Commit:
+        """Begins to commit all offsets or none, and returns their commit. The caller should wait no longer than
+        `commit_timeout_ms`. Raises `ApiError`. Accepts an empty group id, as Kafka does."""
+        _check_storable(group_id)
+        check_offsets_may_change(group_id)
+        return self._led.shard_of(group_id).commit(group_id, committer, offsets, missing)
+
+    def moved_from_outside(self, group_id: str, offsets: Offsets, *, by_tool: bool) -> list[str]:
+        """Describes the offsets that a commit without a member moves. `by_tool`: the client is no consumer. Raises
+        `ApiError`.
+
+        Consumers that choose their partitions themselves commit like this, too. Only their moves back count.
+        """
+        shard = self._led.shard_of(group_id)
+        group = shard.groups.get(group_id)
+        any_way = by_tool or (group is not None and group.protocol_type in SUBSCRIBING)
+        moved = []
+        for at, committed in offsets.items():
+            before = shard.committed(group_id, at)
+            if before is not None and (committed.offset < before or (any_way and committed.offset > before)):
+                moved.append(f"{at.topic}-{at.partition} from offset {before} to {committed.offset}")
+        return moved
+
+    def before_seek(self, group_id: str) -> Mapping[SavedPlace, CommittedOffset]:
+        """Returns the offsets that the last move from outside replaced. Raises `ApiError`."""
+        return self._led.shard_of(group_id).before_seek(group_id)
+
+    @property
+    def commit_timeout_ms(self) -> int:
+        return self._settings.commit_timeout_ms
+
+    async def commit_in_transaction(
+        self, group_id: str, committer: Committer, offsets: Offsets, transaction: OffsetTransaction, missing: ErrorCode
+    ) -> None:
+        """Adds offsets to a producer's transaction: all or none. Raises `ApiError`."""
+        _check_group_id(group_id)
+        _check_storable(group_id)
+        await self._led.shard_of(group_id).commit_in_transaction(group_id, committer, offsets, transaction, missing)
+
+    def end_transaction(self, partition: int, end: TransactionEnd) -> Commit:
+        """Writes a transaction marker to a partition of `__consumer_offsets`. Raises `ApiError` as its leader would.
+
+        Every marker for that topic must come this way, because it commits or drops pending offsets.
+        """
+        try:
+            return self._led.shard(partition).end_transaction(end)
+        except ApiError as refusal:
+            raise leader_error(refusal) from None
+
+    def pending_offsets(self, group_id: str) -> Set[TopicNamePartition]:
+        """Returns the partitions whose offsets were committed in a transaction that is still open. Raises
+        `ApiError`."""
+        return self._led.shard_of(group_id).pending_offsets(group_id)
+
+    async def offsets(self, group_id: str, *, stable: bool, reader: OffsetReader | None = None) -> GroupOffsets:
+        """Returns no offsets if the group does not exist. Raises `ApiError`."""
+        return await self._led.shard_of(group_id).offsets(group_id, stable=stable, reader=reader)
+
+    async def delete_offsets(
+        self, group_id: str, asked: Collection[TopicNamePartition]
+    ) -> dict[TopicNamePartition, ErrorCode]:
+        """Returns the result for each partition. Raises `ApiError` if the whole request fails."""
+        _check_group_id(group_id)
+        check_offsets_may_change(group_id)
+        return await self._led.shard_of(group_id).delete_offsets(group_id, asked)
+
+    async def forget_topics(self, topics: Mapping[str, UUID]) -> None:
+        """Deletes the offsets committed for deleted topics."""
+        # Partitions that are still loading are left out: their offsets carry the deleted topic's id, so a new topic of
+        # the same name never gets them.
+        for led, shard in self._led.loaded():
+            try:
+                await shard.forget_topics(topics)
+            except ApiError as refusal:
+                log.warning("%s: offsets of deleted topics not removed: %s", led.name, refusal.message)
+
+    # Administration
+
+    def classic_group(self, group_id: str) -> ClassicGroup:
+        """Returns a group that the caller must not change. Raises `ApiError`."""
+        return self._led.shard_of(group_id).find(ClassicGroup, group_id)
+
+    def shard_of(self, group_id: str) -> GroupCoordinatorShard:
+        """Raises `ApiError`."""
+        return self._led.shard_of(group_id)
+
+    def any_group(self, group_id: str) -> AnyGroup:
+        """Returns a group that the caller must not change. Raises `ApiError`."""
+        group = self._led.shard_of(group_id).groups.get(group_id)
+        if group is None:
+            raise ApiError(ErrorCode.GROUP_ID_NOT_FOUND, f"Group {group_id} not found.")
+        return group
+
+    def subscribed_topics(self, group_id: str) -> frozenset[str]:
+        """Returns the topics that the members of a group subscribe to; none if they do not tell. Raises `ApiError`."""
+        group = self._led.shard_of(group_id).groups.get(group_id)
+        return frozenset() if group is None else topics_of(group)
+
+    def listing_of(self, group_id: str) -> GroupListing | None:
+        """Returns None if the group does not exist. Raises `ApiError`."""
+        group = self._led.shard_of(group_id).groups.get(group_id)
+        return None if group is None else _listing(group_id, group)
+
+    def list_groups(self) -> tuple[list[GroupListing], ErrorCode]:
+        """Returns what `each_group` does, at once."""
+        groups, error = self.each_group()
+        return list(groups), error
+
+    def each_group(self) -> tuple[Iterator[GroupListing], ErrorCode]:
+        """Lists the groups coordinated by this node. Other tasks may run between two groups. While shards are loading,
+        lists the loaded ones and returns an error code."""
+        shards = [led.shard for led in self._led.all_led()]
+        error = ErrorCode.COORDINATOR_LOAD_IN_PROGRESS if None in shards else ErrorCode.NONE
+        return chain.from_iterable(_listed(shard) for shard in shards if shard is not None), error
+
+    async def rebalance(self, group_id: str, member_id: str | None) -> None:
+        """Raises `ApiError`."""
+        await self._led.shard_of(group_id).rebalance(group_id, member_id)
+
+    async def delete_group(self, group_id: str) -> None:
+        """Raises `ApiError`."""
+        check_offsets_may_change(group_id)
+        await self._led.shard_of(group_id).delete_group(group_id)
+
+
+def _listed(shard: GroupCoordinatorShard) -> Iterator[GroupListing]:
+    """Leaves out the progress of delay topics: records that are not due yet are no lag."""
+    for group_id, group in tuple(shard.groups.items()):
+        if not group_id.startswith(PROGRESS_GROUP):
+            yield _listing(group_id, group)
+
+
+def _listing(group_id: str, group: AnyGroup) -> GroupListing:
+    return GroupListing(group_id, group.protocol_type or "", group.status, len(group.members), group.group_type)
+
+
+def _check_group_id(group_id: str) -> None:
+    if not group_id:
+        raise ApiError(ErrorCode.INVALID_GROUP_ID, "the group id must not be empty")
+
+
+def _check_storable(*texts: str | None) -> None:
+    """Raises `ApiError` if a text is too long for Kafka's record formats."""
+    for text in texts:
+        if text is not None and len(text) > MAX_TEXT_BYTES // 4 and len(text.encode()) > MAX_TEXT_BYTES:
+            raise ApiError(
+                ErrorCode.INVALID_REQUEST,
+                f"text of {len(text)} characters ({text[:20]!r}...) is too long: the limit is {MAX_TEXT_BYTES} bytes",
+            )

@@ -1,0 +1,699 @@
+"""The groups of one `__consumer_offsets` partition led by this node: their state, waiting requests and timers.
+
+This is the asyncio shell around the pure classes. It reads the clock, arms one timer per group, and keeps a future per
+ticket. Callers await the answers, which come once the log holds the records that they depend on. When this node loses
+the leadership, every waiting request gets an error.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections import deque
+from collections.abc import Awaitable, Callable, Collection, Iterable, Iterator, Mapping, Sequence, Set
+from dataclasses import dataclass, replace
+from functools import partial
+from itertools import islice
+from typing import Final, TypeVar
+from uuid import UUID
+
+from sprawl.base.contract.fields import with_fields
+from sprawl.base.runtime import Runtime
+from sprawl.base.runtime.turns import in_turns
+from sprawl.broker.coordinators.journal import CoordinatorJournal
+from sprawl.broker.groups.classic.classic import ClassicGroup
+from sprawl.broker.groups.consumer.group import ConsumerGroup
+from sprawl.broker.groups.coordinator.added_partitions import RecentAdditions, StartPositions
+from sprawl.broker.groups.coordinator.consumer_shell import ConsumerGroupShell
+from sprawl.broker.groups.coordinator.group_tasks import GroupTimers
+from sprawl.broker.groups.coordinator.pause_shell import STARTS_PER_WRITE, GroupPauseShell
+from sprawl.broker.groups.coordinator.pauses import check_late_commit
+from sprawl.broker.groups.coordinator.shard import EPOCH_RECORDS, AnyGroup, G, Shard
+from sprawl.broker.groups.coordinator.share_shell import ShareCoordinators, ShareGroupShell
+from sprawl.broker.groups.coordinator.streams_shell import StreamsGroupShell
+from sprawl.broker.groups.history import GroupHistory, HistoryRecord
+from sprawl.broker.groups.migration import ClassicSuccessor, GroupMigration
+from sprawl.broker.groups.modern_group import ModernGroup
+from sprawl.broker.groups.offsets import CommittedOffset, GroupOffsets, TopicNamePartition
+from sprawl.broker.groups.records import GroupRecord, GroupsRecord, OffsetRecord, PauseRecord, encode
+from sprawl.broker.groups.requests import (
+    NO_MEMBER,
+    Answer,
+    Decisions,
+    Instant,
+    JoinAnswer,
+    JoinRequest,
+    LeaveAnswer,
+    Leaving,
+    SyncAnswer,
+    SyncRequest,
+    Ticket,
+    WriteId,
+)
+from sprawl.broker.groups.saved_offsets import NO_OFFSET, SavedOffsetRecord, SavedPlace, SaveReason
+from sprawl.broker.groups.settings import GroupSettings
+from sprawl.broker.groups.share.group import ShareGroup
+from sprawl.broker.groups.streams.group import StreamsGroup
+from sprawl.broker.groups.subscription import NO_PARTITIONS
+from sprawl.broker.internal_topics.keyed_log import KeyedRecord, KeyValue, TransactionalProducer, TransactionEnd
+from sprawl.broker.partitions.transaction_verification import TransactionSupport
+from sprawl.broker.partitions.waiting import Commit
+from sprawl.cluster.metadata.deleted_topics import find_kept
+from sprawl.cluster.metadata.image import MetadataImage, TopicIdPartition
+from sprawl_protocol.errors import ApiError, ErrorCode
+from sprawl_protocol.records import NO_PRODUCER_ID
+
+log: Final = logging.getLogger("sprawl.groups.coordinator_shard")
+A = TypeVar("A", bound=Answer)
+
+_EXPECTED_REFUSALS: Final = frozenset({ErrorCode.NONE, ErrorCode.MEMBER_ID_REQUIRED, ErrorCode.REBALANCE_IN_PROGRESS})
+
+_STEP_GROUPS: Final = 50
+"""Groups that are created at once when a partition is loaded. This takes a few milliseconds."""
+_STEP_OFFSETS: Final = 500
+"""Offsets that are looked through or deleted at once. This takes a few milliseconds."""
+
+
+@dataclass(frozen=True, slots=True)
+class Committer:
+    """The sender of an offset commit. A consumer without a group has no member id and generation -1."""
+
+    member_id: str = NO_MEMBER
+    instance_id: str | None = None
+    generation: int = -1
+    """The generation of a classic member, or the epoch of a member of the consumer protocol."""
+    knows_epochs: bool = True
+    """False for requests that are older than the consumer protocol."""
+    seeks: bool = False
+    """True if the commit moves the group from outside. The former offsets are saved then."""
+
+
+@dataclass(frozen=True, slots=True)
+class OffsetReader:
+    """The member that fetches offsets. Without a member id, the reader is not in the group."""
+
+    member_id: str | None = None
+    epoch: int = -1
+
+
+@dataclass(frozen=True, slots=True)
+class OffsetTransaction:
+    """The transaction that offsets are committed in."""
+
+    transactional_id: str
+    producer: TransactionalProducer
+    support: TransactionSupport
+
+
+Offsets = Mapping[TopicNamePartition, CommittedOffset]
+
+
+class GroupCoordinatorShard:
+    """Implements `CoordinatorShard`."""
+
+    def __init__(
+        self,
+        runtime: Runtime,
+        settings: GroupSettings,
+        journal: CoordinatorJournal,
+        image: Callable[[], MetadataImage],
+        share_states: ShareCoordinators,
+        additions: RecentAdditions | None = None,
+    ) -> None:
+        self._runtime = runtime
+        self._settings = settings
+        self._journal = journal
+        self._image = image
+        self._shard = Shard(settings)
+        self._starts = StartPositions(self._shard, additions or RecentAdditions())
+        self._in_line: set[str] = set()
+        """Groups whose offsets were found in line with the deleted topics at the notes' version `_in_line_at`."""
+        self._in_line_at = -1
+        self.pauses: Final = GroupPauseShell(
+            runtime.clock,
+            self._shard,
+            image,
+            settings.offsets_retention_ms,
+            self._write_found,
+            lambda group_id, reason: self.rebalance(group_id, None, reason),
+        )
+        migration = GroupMigration(settings.migration_policy, settings.consumers.max_size, settings.limits.max_size)
+        self.consumers: Final = ConsumerGroupShell(
+            runtime, self._shard, journal, image, self.give_way, self.succeed, migration
+        )
+        """Serves the groups of the consumer protocol (KIP-848)."""
+        self.shares: Final = ShareGroupShell(
+            runtime, self._shard, journal, image, self.give_way, share_states, self.pauses.is_created_in_pause
+        )
+        """Serves the share groups (KIP-932)."""
+        self.streams: Final = StreamsGroupShell(runtime, self._shard, journal, image, self.give_way)
+        """Serves the streams groups (KIP-1071)."""
+        self._ended = False
+        self._tickets: dict[Ticket, tuple[ClassicGroup, asyncio.Future[Answer]]] = {}
+        self._last_ticket = 0
+        self._timers = GroupTimers(lambda: self._now().monotonic_ms, self._wake)
+
+    @property
+    def groups(self) -> Mapping[str, AnyGroup]:
+        return self._shard.groups
+
+    def find(self, kind: type[G], group_id: str) -> G:
+        """Returns a group of this kind. Raises `ApiError` if there is none."""
+        group = self._shard.find(kind, group_id)
+        if group is None:
+            present = self._shard.groups.get(group_id)
+            problem = "not found."  # Kafka's tools print these words
+            if present is not None:
+                problem = f"is not a {kind.group_type} group. It is a {present.group_type} group."
+            raise ApiError(ErrorCode.GROUP_ID_NOT_FOUND, f"Group {group_id} {problem}")
+        return group
+
+    # Lifecycle
+
+    def replay(self, record: KeyedRecord) -> bool:
+        if record.producer is None:
+            return self._shard.replay(record.key, record.value)
+        if record.marker is not None:
+            self._shard.end_transaction(record.producer.producer_id, commit=record.marker.commit)
+            return True
+        return self._shard.replay(record.key, record.value, record.producer.producer_id)
+
+    async def loaded(self) -> None:
+        async for group in in_turns(self._shard.loaded(self._now()), _STEP_GROUPS):
+            match group:
+                case ClassicGroup():
+                    self._carry_out(group, group.rebalance_if_unfit(self._now()))
+                case ConsumerGroup():
+                    self.consumers.restored(group)
+                case ShareGroup():
+                    self.shares.restored(group)
+                case StreamsGroup():
+                    self.streams.restored(group)
+        self.pauses.loaded()
+
+    def snapshot(self) -> Iterator[Sequence[KeyValue]]:
+        return self._shard.snapshot()
+
+    def restorable_state(self) -> tuple[object, ...]:
+        return self._shard.restorable_state()
+
+    def end(self, error: ApiError) -> None:
+        """Leaves groups as they are where no request waits, because there may be thousands."""
+        self._ended = True
+        self._timers.stop()
+        for group in dict.fromkeys(group for group, _ in self._tickets.values()):
+            self._carry_out(group, group.end(error.code, error.message, self._now()))
+        self._journal.close(error)
+        self.consumers.end()
+        self.shares.end()
+        self.streams.end()
+        self.pauses.end()
+        assert not self._tickets, "a request was left without an answer"
+
+    # Members
+
+    async def join(self, group_id: str, request: JoinRequest) -> JoinAnswer:
+        """Raises `ApiError`."""
+        while isinstance(present := self._shard.that_commits(group_id), ModernGroup):
+            if present.is_empty:
+                await self._write_found(lambda: self._shard.dissolution_of(group_id))  # a member may come meanwhile
+            elif isinstance(present, StreamsGroup):
+                self._shard.refuse(StreamsGroup, group_id, ErrorCode.INCONSISTENT_GROUP_PROTOCOL)
+            elif (answer := await self.consumers.join(group_id, request)) is not None:
+                return answer
+        if request.member_id != NO_MEMBER and self._shard.find(ClassicGroup, group_id) is None:
+            message = f"group {group_id!r} does not exist: join without a member id"
+            return JoinAnswer(ErrorCode.UNKNOWN_MEMBER_ID, message, request.member_id)
+        self._shard.refuse(ShareGroup, group_id, ErrorCode.INCONSISTENT_GROUP_PROTOCOL)
+        group = self._shard.group_or_new(group_id, self._now())
+        return await self._submit(JoinAnswer, group, lambda ticket: group.join(ticket, request, self._now()))
+
+    async def sync(self, group_id: str, request: SyncRequest) -> SyncAnswer:
+        """Raises `ApiError`."""
+        consumers = self._shard.find(ConsumerGroup, group_id)
+        if consumers is not None:
+            return self.consumers.sync(consumers, request)
+        group = self._group(group_id)
+        if self.pauses.of(group_id) is not None and request.member_id == group.leader:
+            request = replace(request, assignments=tuple((member.member_id, NO_PARTITIONS) for member in group.members))
+        return await self._submit(SyncAnswer, group, lambda ticket: group.sync(ticket, request, self._now()))
+
+    async def leave(self, group_id: str, leaving: tuple[Leaving, ...]) -> LeaveAnswer:
+        """Raises `ApiError`."""
+        while self._shard.find(ConsumerGroup, group_id) is not None:
+            if (answer := await self.consumers.leave(group_id, leaving)) is not None:
+                return answer
+        group = self._group(group_id)
+        return await self._submit(LeaveAnswer, group, lambda ticket: group.leave(ticket, leaving, self._now()))
+
+    def heartbeat(self, group_id: str, member_id: str, instance_id: str | None, generation: int) -> None:
+        """Raises `ApiError`."""
+        consumers = self._shard.find(ConsumerGroup, group_id)
+        if consumers is not None:
+            return self.consumers.classic_heartbeat(consumers, member_id, instance_id, generation)
+        group = self._group(group_id)
+        try:
+            group.heartbeat(member_id, instance_id, generation, self._now())
+        finally:
+            self._arm(group)
+
+    # Offsets
+
+    def commit(self, group_id: str, committer: Committer, offsets: Offsets, missing: ErrorCode) -> Commit:
+        """Begins to commit all offsets or none. `missing` is the error for a member of a group that does not exist.
+
+        The result is settled once they are written. Raises `ApiError`."""
+        records: list[GroupsRecord] = []
+
+        def build() -> list[KeyValue]:
+            self._check_commit(group_id, committer, offsets, missing, transactional=False)
+            records.extend(self._shard.displaced_by(group_id, offsets, self._image()))
+            if committer.seeks:
+                records.extend(self._shard.before_seek(group_id, offsets))
+            # A deletion also drops a pending offset. Without it, an open transaction would later undo this commit.
+            pending = self.pending_offsets(group_id) & offsets.keys()
+            records.extend(OffsetRecord(group_id, at.topic, at.partition, None) for at in pending)
+            records.extend(_records_of(group_id, offsets))
+            return [encode(record) for record in records]
+
+        return self._put_offsets(group_id, build, records)
+
+    async def commit_in_transaction(
+        self, group_id: str, committer: Committer, offsets: Offsets, transaction: OffsetTransaction, missing: ErrorCode
+    ) -> None:
+        """Adds offsets to a producer's transaction: all or none. Raises `ApiError`."""
+        await self._journal.verify(transaction.transactional_id, transaction.producer, transaction.support)
+        records: list[GroupsRecord] = []
+
+        def build() -> list[KeyValue]:
+            self._check_commit(group_id, committer, offsets, missing, transactional=True)
+            records.extend(self._shard.displaced_by(group_id, offsets, self._image()))  # takes effect at once
+            records.extend(_records_of(group_id, offsets))
+            return [encode(record) for record in records]
+
+        await self.in_time(self._put_offsets(group_id, build, records, transaction.producer).wait())
+
+    def _put_offsets(
+        self,
+        group_id: str,
+        build: Callable[[], list[KeyValue]],
+        records: Sequence[GroupsRecord],
+        producer: TransactionalProducer | None = None,
+    ) -> Commit:
+        """Raises `ApiError`."""
+        apply = partial(self._apply, records, producer)
+        if self.consumers.is_changing(group_id) or self.streams.is_changing(group_id) or group_id in self._shard.pauses:
+            # A change may fence this member, and give its partitions to one that then reads the offsets. In a pause,
+            # the offsets may be about to move.
+            return self._journal.put_built(build, apply, producer)
+        return self._journal.put(build(), apply, producer)
+
+    def _check_commit(
+        self, group_id: str, committer: Committer, offsets: Offsets, missing: ErrorCode, *, transactional: bool
+    ) -> None:
+        self._shard.refuse(ShareGroup, group_id, ErrorCode.GROUP_ID_NOT_FOUND)
+        member_id, instance_id, epoch = committer.member_id, committer.instance_id, committer.generation
+        knows_epochs = committer.knows_epochs
+        group = self._shard.groups.get(group_id)
+        if isinstance(group, ConsumerGroup):
+            ids = [(committed.topic_id, at.partition) for at, committed in offsets.items()]
+            group.check_commit(
+                member_id, instance_id, epoch, ids, transactional=transactional, knows_epochs=knows_epochs
+            )
+        elif isinstance(group, StreamsGroup):
+            group.check_commit(
+                member_id, instance_id, epoch, offsets, transactional=transactional, knows_epochs=knows_epochs
+            )
+        elif isinstance(group, ClassicGroup):
+            group.check_commit(member_id, instance_id, epoch, self._now(), transactional=transactional)
+            self._arm(group)
+        elif epoch >= 0:
+            raise ApiError(missing, f"group {group_id!r} does not exist: join first")
+        if group is not None and group_id in self._shard.pauses:
+            check_late_commit(group, self._shard.pauses[group_id], member_id, transactional=transactional)
+
+    async def move_paused(self, group_id: str, offsets: Offsets) -> None:
+        """Sets the offsets of a paused group, all or none. `NO_OFFSET` deletes one. Raises `ApiError`."""
+
+        def find() -> Iterator[GroupsRecord]:
+            self.pauses.check_still(group_id)
+            stored = self._shard.pauses[group_id]
+            wanted = {at: None if new.offset == NO_OFFSET else new for at, new in offsets.items()}
+            is_there = all(self.committed(group_id, at) == (new and new.offset) for at, new in wanted.items())
+            yield PauseRecord(group_id, with_fields(stored, has_moved=True))
+            yield from self._shard.displaced_by(group_id, offsets, self._image())
+            if not is_there:  # a repeated move must keep the offsets for an undo
+                yield from self._shard.before_seek(group_id, offsets)
+            yield from (OffsetRecord(group_id, at.topic, at.partition, new) for at, new in wanted.items())
+
+        await self._write_found(find)
+
+    def end_transaction(self, end: TransactionEnd) -> Commit:
+        """Writes a transaction marker, which commits or drops the pending offsets of a producer."""
+        written = Commit(-1)
+
+        def done(error: ApiError | None) -> None:
+            if error is None:
+                self._shard.end_transaction(end.producer.producer_id, commit=end.commit)
+            written.settle(None if error is None else leader_error(error))
+
+        self._journal.end_transaction(end, done)
+        return written
+
+    def pending_offsets(self, group_id: str) -> Set[TopicNamePartition]:
+        """Returns the partitions whose offsets were committed in a transaction that is still open."""
+        return self._shard.pending_offsets(group_id)
+
+    def committed(self, group_id: str, at: TopicNamePartition) -> int | None:
+        commit = self._shard.offsets(group_id).get(at.topic, at.partition)
+        return None if commit is None else commit.offset
+
+    def expiries(self, group_id: str) -> Iterator[tuple[TopicNamePartition, int]]:
+        return self._shard.expiries(group_id, self._settings.offsets_retention_ms, self._image())
+
+    def before_seek(self, group_id: str) -> Mapping[SavedPlace, CommittedOffset]:
+        return self._shard.saved(group_id, SaveReason.SEEK)
+
+    async def offsets(self, group_id: str, *, stable: bool, reader: OffsetReader | None = None) -> GroupOffsets:
+        """With `stable`, waits for all commits that arrived earlier. Raises `ApiError`."""
+        group = self._shard.groups.get(group_id)
+        if isinstance(group, ConsumerGroup | StreamsGroup) and reader is not None:
+            group.check_fetch(reader.member_id, reader.epoch)
+        if stable:
+            await self.in_time(self._journal.commit((), partial(self._apply, ())))
+        await self._bring_in_line(group_id)
+        if reader is None:
+            return self._shard.offsets(group_id)
+        await self._store_starts(group_id)
+        offsets = self._shard.offsets(group_id)
+        unstored = self._starts.unstored(group_id, self._image(), self._now())
+        if unstored:
+            offsets = offsets.copy()
+            for start in unstored:
+                assert start.committed is not None, "a start position is no tombstone"
+                offsets.put(start.topic, start.partition, start.committed)
+        return offsets
+
+    def save_member_starts(self, group_id: str, ends: Mapping[TopicIdPartition, int]) -> None:
+        """Begins to write the log ends at which members start. No request waits for them. Raises `ApiError`."""
+
+        def build(batch: Mapping[TopicIdPartition, int], records: list[GroupsRecord]) -> list[KeyValue]:
+            records.extend(self.pauses.starts(group_id).member_starts(batch, self._now().wall_ms))
+            return [encode(record) for record in records]
+
+        remaining = iter(ends.items())
+        while batch := dict(islice(remaining, STARTS_PER_WRITE)):
+            records: list[GroupsRecord] = []
+            self._journal.put_built(partial(build, batch, records), partial(self._apply, records))
+
+    async def start_added_partitions(self) -> None:
+        """Writes the positions of all groups in partitions that were added lately. Raises `ApiError`."""
+        async for group_id in in_turns(self._starts.groups(self._image(), self._now()), _STEP_GROUPS):
+            await self._store_starts(group_id)
+
+    async def _store_starts(self, group_id: str) -> None:
+        """Raises `ApiError`."""
+
+        def find() -> list[OffsetRecord]:
+            missing = self._starts.missing(group_id, self._image(), self._now())
+            return list(islice(filter(self._starts.is_worth_storing, missing), _STEP_OFFSETS))
+
+        while find():
+            await self._write_found(find)
+
+    async def _bring_in_line(self, group_id: str) -> None:
+        """Lets no consumer of an undeleted topic find itself without offsets. Raises `ApiError`."""
+        if self._in_line_at != self._image().notes_version:
+            self._in_line_at = self._image().notes_version
+            self._in_line.clear()
+        if group_id in self._in_line:
+            return
+        while self._moves_of(group_id):
+            await self._write_found(partial(self._moves_of, group_id))
+        saved = self._shard.saved(group_id, SaveReason.TOPIC_DELETED)
+        held = self._shard.held_by_transactions(group_id, self._image())
+        for topic_id in {place.topic_id for place in saved} | held:
+            deleted = find_kept(self._image(), topic_id)
+            if deleted is not None and deleted.returning:  # other nodes may serve the topic already
+                raise ApiError(ErrorCode.COORDINATOR_LOAD_IN_PROGRESS, f"topic {deleted.name} is being undeleted")
+        if held & self._image().topics_by_id.keys():
+            raise ApiError(ErrorCode.COORDINATOR_LOAD_IN_PROGRESS, "an open transaction has offsets of a renamed topic")
+        if not held and group_id in self._shard.groups and self._in_line_at == self._image().notes_version:
+            self._in_line.add(group_id)
+
+    def _moves_of(self, group_id: str) -> list[GroupsRecord]:
+        return self._shard.moves_of(group_id, self._image(), self._now(), _STEP_OFFSETS)
+
+    async def delete_offsets(
+        self, group_id: str, asked: Collection[TopicNamePartition]
+    ) -> dict[TopicNamePartition, ErrorCode]:
+        """Raises `ApiError` if no offset may be deleted."""
+        results: dict[TopicNamePartition, ErrorCode] = {}
+
+        def find() -> Iterator[GroupsRecord]:
+            group = self._shard.that_commits(group_id)
+            if group is None:
+                raise ApiError(ErrorCode.GROUP_ID_NOT_FOUND, f"Group {group_id} not found.")
+            if isinstance(group, ClassicGroup):
+                group.check_offset_deletion()
+            offsets = self._shard.offsets(group_id)
+            for at in asked:
+                subscribed = group.is_subscribed_to(at.topic)
+                results[at] = ErrorCode.GROUP_SUBSCRIBED_TO_TOPIC if subscribed else ErrorCode.NONE
+                known = offsets.get(at.topic, at.partition) is not None or at in self.pending_offsets(group_id)
+                if known and not subscribed:
+                    yield OffsetRecord(group_id, at.topic, at.partition, None)
+
+        await self._write_found(find)
+        return results
+
+    # Histories for verdicts
+
+    def history(self, group_id: str) -> GroupHistory | None:
+        return self._shard.verdict_histories.get(group_id)
+
+    def store_histories(self, histories: Sequence[HistoryRecord]) -> None:
+        """Begins to write the histories of groups that still exist. `history` shows the success. Raises `ApiError`."""
+        records: list[GroupsRecord] = []
+
+        def build() -> list[KeyValue]:
+            records.extend(record for record in histories if record.group_id in self._shard.groups)
+            return [encode(record) for record in records]
+
+        self._journal.put_built(build, partial(self._apply, records))
+
+    # Administration
+
+    async def delete_group(self, group_id: str) -> None:
+        """Raises `ApiError`."""
+        shares = self._shard.find(ShareGroup, group_id)
+        if shares is not None:
+            await self.shares.delete_states(shares)
+        await self._write_found(lambda: self._shard.deletion_of(group_id))
+        log.info("group %s: deleted", group_id)
+
+    async def rebalance(self, group_id: str, member_id: str | None, reason: str = "an operator asked for it") -> None:
+        """Lets the members get their partitions anew. A named member is removed, and must join again. Raises
+        `ApiError`."""
+        group = self._shard.groups.get(group_id)
+        if group is None:
+            raise ApiError(ErrorCode.GROUP_ID_NOT_FOUND, f"Group {group_id} not found.")
+        if not isinstance(group, ClassicGroup):
+            shell = next(
+                shell for shell in (self.consumers, self.streams, self.shares) if isinstance(group, shell.kind)
+            )
+            await shell.rebalance(group_id, member_id)
+        elif member_id is None:
+            self._carry_out(group, group.rebalance(reason, self._now()))
+        else:
+            answer = await self.leave(group_id, (Leaving(member_id, None, "removed by an operator"),))
+            if answer.error is not ErrorCode.NONE:
+                raise ApiError(answer.error, answer.message)
+            if answer.members[0].error is not ErrorCode.NONE:
+                raise ApiError(answer.members[0].error, answer.members[0].message)
+
+    async def expire(self) -> None:
+        """Deletes offsets older than `offsets.retention.minutes`. Raises `ApiError`."""
+
+        def find(group_id: str) -> list[GroupsRecord]:
+            now = self._now()
+            retention_ms = self._settings.offsets_retention_ms
+            expired = self._shard.expiry_of(group_id, now, retention_ms, _STEP_OFFSETS, self._image())
+            if expired:
+                log.info("group %s: %d records expired", group_id, len(expired))
+            expired += self.pauses.starts(group_id).expiry(_STEP_OFFSETS)
+            return expired + self._shard.expiry_of_seek(group_id, now, retention_ms, _STEP_OFFSETS)
+
+        # The first and the last step find topics that were deleted while this partition was loading.
+        self._in_line.clear()
+        await self._write_in_steps(self._moves_of)
+        await self._write_in_steps(find)
+        await self.in_time(self.shares.forget_deleted_topics())
+
+    async def forget_topics(self, topics: Mapping[str, UUID]) -> None:
+        """Deletes the offsets committed for deleted topics, and the share groups' states. Saves the offsets of topics
+        that are kept, and restores those of undeleted ones. Raises `ApiError`."""
+
+        def find(group_id: str) -> list[GroupsRecord]:
+            image = self._image()
+            offsets = self._shard.offsets(group_id).topics()
+            names = {*offsets, *(at.topic for at in self.pending_offsets(group_id))} & topics.keys()
+            held = self._shard.held_by_transactions(group_id, image)
+            gone = {
+                name: topics[name]
+                for name in names
+                if topics[name] not in image.topics_by_id and topics[name] not in held
+            }
+            kept = {name: topic_id for name, topic_id in gone.items() if find_kept(image, topic_id) is not None}
+            tombstones = self._shard.offsets_of_topics(group_id, gone, _STEP_OFFSETS)
+            return self._shard.saving_of(group_id, tombstones, kept) + tombstones
+
+        await self._write_in_steps(find)
+        await self._write_in_steps(self._moves_of)
+        await self.in_time(self.shares.forget_deleted_topics())
+
+    # Requests and decisions of groups
+
+    async def _submit(self, kind: type[A], group: ClassicGroup, ask: Callable[[Ticket], Decisions]) -> A:
+        self._last_ticket += 1
+        ticket = Ticket(self._last_ticket)
+        future: asyncio.Future[Answer] = asyncio.get_running_loop().create_future()
+        self._tickets[ticket] = group, future
+        self._carry_out(group, ask(ticket))
+        answer = await future
+        assert isinstance(answer, kind), f"the answer is no {kind.__name__}"
+        if answer.error not in _EXPECTED_REFUSALS:
+            log.info("group %s: %s: %s", group.group_id, answer.error.name, answer.message)
+        return answer
+
+    def _carry_out(self, group: ClassicGroup, decisions: Decisions) -> None:
+        for ticket, answer in decisions.answers:
+            _, future = self._tickets.pop(ticket)
+            if not future.done():  # the request may have been cancelled
+                future.set_result(answer)
+        for write in decisions.writes:
+            record = GroupRecord(group.group_id, write.group)
+            self._journal.write_encoded(partial(encode, record), partial(self._group_written, group, write.id))
+        self._arm(group)
+        self._shard.forget_if_blank(group.group_id)
+
+    def _group_written(self, group: ClassicGroup, write_id: WriteId, error: ApiError | None) -> None:
+        if self._ended:
+            return  # all waiting requests were answered
+        code = None if error is None else error.code
+        self._carry_out(group, group.written(write_id, code, self._now()))
+
+    def _arm(self, group: ClassicGroup) -> None:
+        self._timers.arm(group.group_id, group.wake_at_ms)
+
+    def _wake(self, group_id: str) -> None:
+        group = self._shard.find(ClassicGroup, group_id)
+        if group is not None:
+            self._carry_out(group, group.tick(self._now()))
+
+    # Writes of offsets and deletions
+
+    async def _write_in_steps(self, find: Callable[[str], Sequence[GroupsRecord]]) -> None:
+        """Writes the records that `find` returns for each group, `_STEP_OFFSETS` at most. Raises `ApiError`.
+
+        Other requests have their turns between two steps.
+        """
+        await self.in_time(self._journal.commit((), partial(self._apply, ())))  # earlier commits may create groups
+        waiting = deque(self._shard.group_ids())
+
+        def step() -> Iterator[GroupsRecord]:
+            seen = 0
+            while waiting and seen < _STEP_OFFSETS:
+                group_id = waiting.popleft()
+                existing = find(group_id)
+                seen += 1 + len(self._shard.offsets(group_id))
+                yield from existing
+                if len(existing) >= _STEP_OFFSETS:
+                    waiting.appendleft(group_id)  # it may have more
+                    return
+
+        while waiting:
+            await self._write_found(step)
+
+    async def _write_found(self, find: Callable[[], Iterable[GroupsRecord]]) -> None:
+        """Writes the records that `find` returns once all earlier ones are applied. Raises `ApiError`."""
+        records: list[GroupsRecord] = []
+
+        def build() -> list[KeyValue]:
+            records.extend(find())
+            return [encode(record) for record in records]
+
+        await self.in_time(self._journal.commit_built(build, partial(self._apply, records)))
+
+    def _apply(self, records: Sequence[GroupsRecord], producer: TransactionalProducer | None = None) -> None:
+        now, producer_id = self._now(), NO_PRODUCER_ID if producer is None else producer.producer_id
+        for record in records:
+            if isinstance(record, OffsetRecord):
+                self._shard.apply(record, now, producer_id)
+            elif isinstance(record, SavedOffsetRecord):
+                self._shard.apply_saved(record)
+            elif isinstance(record, HistoryRecord):
+                self._shard.apply_history(record)
+            elif isinstance(record, PauseRecord):
+                self.pauses.apply(record)
+            elif isinstance(record, GroupRecord) and record.stored is None:
+                self._end_deleted(record.group_id, now)
+            elif isinstance(record, EPOCH_RECORDS) and record.value is None:
+                self._shard.dissolved(record.group_id, now)
+
+    def _end_deleted(self, group_id: str, now: Instant) -> None:
+        ended = self._shard.deleted(group_id, now)
+        if ended is not None:
+            message = f"group {group_id!r} was deleted"
+            self._carry_out(ended, ended.end(ErrorCode.COORDINATOR_NOT_AVAILABLE, message, now))
+
+    # Changes of the protocol
+
+    def give_way(self, group_id: str) -> None:
+        """Ends a classic group if there is one. Its waiting members join the group that takes its place."""
+        group = self._shard.forget_classic(group_id)
+        if group is not None:
+            message = f"group {group_id!r} uses another protocol now"
+            self._carry_out(group, group.end(ErrorCode.REBALANCE_IN_PROGRESS, message, self._now()))
+
+    def succeed(self, group_id: str, successor: ClassicSuccessor) -> None:
+        """Begins the classic group that a consumer group has become. Its members join again."""
+        group = self._shard.succeed(group_id, successor, self._now())
+        self._carry_out(group, group.rebalance_if_unfit(self._now()))
+
+    async def in_time(self, written: Awaitable[None]) -> None:
+        """Waits for a write as long as clients wait. Raises `ApiError`."""
+        timeout_ms = self._settings.commit_timeout_ms
+        try:
+            async with asyncio.timeout(timeout_ms / 1000):
+                await written
+        except TimeoutError:
+            raise ApiError(
+                ErrorCode.COORDINATOR_NOT_AVAILABLE,
+                f"offsets not committed within offsets.commit.timeout.ms ({timeout_ms}), but may still be: try again",
+            ) from None
+
+    # Clock, ids, lookups
+
+    def fresh_id(self, prefix: str) -> str:
+        return f"{prefix}-{UUID(bytes=self._runtime.token_bytes(16), version=4)}"
+
+    def _now(self) -> Instant:
+        clock = self._runtime.clock
+        return Instant(clock.monotonic() * 1000, clock.agreed_ms())
+
+    def _group(self, group_id: str) -> ClassicGroup:
+        group = self._shard.find(ClassicGroup, group_id)
+        if group is None:
+            raise ApiError(ErrorCode.UNKNOWN_MEMBER_ID, f"group {group_id!r} does not exist: join first")
+        return group
+
+
+def leader_error(error: ApiError) -> ApiError:
+    """Translates an error for a transaction coordinator, which sends its markers to partition leaders."""
+    not_ready = (ErrorCode.COORDINATOR_NOT_AVAILABLE, ErrorCode.COORDINATOR_LOAD_IN_PROGRESS, ErrorCode.NOT_COORDINATOR)
+    return ApiError(ErrorCode.NOT_LEADER_OR_FOLLOWER, error.message) if error.code in not_ready else error
+
+
+def _records_of(group_id: str, offsets: Offsets) -> list[OffsetRecord]:
+    return [OffsetRecord(group_id, at.topic, at.partition, committed) for at, committed in offsets.items()]

@@ -1,0 +1,115 @@
+"""Lets retention wait for the groups that a topic names in `sprawl.retention.wait.groups`.
+
+Each node asks the coordinators of these groups for their offsets, and tells its replicas the first unread one. An
+offset that is not known yet counts as 0. While the node's disk is nearly full, retention waits for no group.
+"""
+
+from __future__ import annotations
+
+import logging
+from asyncio.tasks import sleep
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from typing import Final
+from uuid import UUID
+
+from sprawl.base.client.topic_client import check
+from sprawl.base.config.topics import WAIT_FREE_PART, WAIT_GROUPS
+from sprawl.base.runtime.turns import in_turns
+from sprawl.base.wire.client import ClientError
+from sprawl.broker.events.event_log import STOPS_WAITING
+from sprawl.broker.internal_topics.common_topic import NodeLane
+from sprawl.broker.partitions.partition import Partition
+from sprawl.cluster.metadata.image import MetadataImage
+from sprawl.cluster.metadata.own_settings import topic_settings, topics_that_set
+from sprawl_protocol.errors import ApiError
+from sprawl_protocol.messages import OffsetFetchRequest, OffsetFetchRequestGroup, OffsetFetchResponse
+
+log: Final = logging.getLogger("sprawl.groups.retention_waits")
+
+_LOOK_SECONDS: Final = 10.0
+_NAMED_MOST: Final = 10
+_FILLING: Final = WAIT_FREE_PART
+_RELIEVED: Final = 0.15
+"""Free parts of the disk at which retention stops waiting, and at which it waits again."""
+
+GroupPositions = Mapping[tuple[UUID, int], int]
+
+
+def is_awaited(image: MetadataImage, topic: str, group: str) -> bool:
+    return group in topic_settings(image, topic).awaited_groups
+
+
+class RetentionWaits:
+    def __init__(
+        self,
+        cluster: NodeLane,
+        coordinator_of: Callable[[str], int | None],
+        find: Callable[[str, int], Partition | None],
+        free_part: Callable[[], float],
+        note: Callable[[str, str, str], None],
+    ) -> None:
+        """`free_part` returns the free part of the disk, or raises `OSError`. `note` writes an event."""
+        self._cluster = cluster
+        self._coordinator_of = coordinator_of
+        self._find = find
+        self._free_part = free_part
+        self._note = note
+        self._positions: dict[str, GroupPositions] = {}
+        self._waiting: Sequence[Partition] = ()
+        self._is_filling = False
+
+    async def run(self) -> None:
+        while True:
+            await self.look()
+            await sleep(_LOOK_SECONDS)
+
+    async def look(self) -> None:
+        former, self._waiting = self._waiting, [partition async for partition in in_turns(self._named_partitions())]
+        for partition in set(former).difference(self._waiting):
+            partition.log.waits_from = 0  # for the next setting, which may name other groups
+        groups = {group for partition in self._waiting for group in partition.config.sprawl_retention_wait_groups}
+        self._look_at_disk()
+        self._positions = {group: await self._positions_of(group) for group in sorted(groups)}
+        async for partition in in_turns(self._waiting):
+            place, config = (partition.topic_id, partition.index), partition.config
+            offsets = [self._positions.get(group, {}).get(place, 0) for group in config.sprawl_retention_wait_groups]
+            gives_way = self._is_filling and not config.remote_storage_enable
+            partition.log.waits_from = None if gives_way else min(offsets, default=0)
+
+    def _named_partitions(self) -> Iterator[Partition]:
+        image: MetadataImage = self._cluster.image
+        for topic, own in topics_that_set(image, WAIT_GROUPS):
+            if own.awaited_groups:
+                yield from filter(None, (self._find(topic.name, part.index) for part in topic.partitions))
+
+    def _look_at_disk(self) -> None:
+        """Topics in the cloud tier go on waiting, because their records leave the disk anyway."""
+        topics = sorted({partition.topic for partition in self._waiting if not partition.config.remote_storage_enable})
+        try:
+            free = self._free_part() if topics else 1.0
+        except OSError as problem:
+            log.warning("free disk space unknown, so retention waits as before: %s", problem)
+            return
+        was_filling, self._is_filling = self._is_filling, free < (_RELIEVED if self._is_filling else _FILLING)
+        if self._is_filling and not was_filling:
+            names = ", ".join(topics[:_NAMED_MOST]) + (" and others" if len(topics) > _NAMED_MOST else "")
+            reason = f"{free:.0%} of the disk is free, so retention no longer waits for the groups of {names}"
+            self._note(STOPS_WAITING, f"node {self._cluster.node_id}", f"{reason}: free or add disk space")
+
+    async def _positions_of(self, group: str) -> GroupPositions:
+        """Returns the former offsets if the coordinator does not answer."""
+        node, former = self._coordinator_of(group), self._positions.get(group, {})
+        if node is None or node < 0:
+            return former
+        request = OffsetFetchRequest(groups=[OffsetFetchRequestGroup(group_id=group, topics=None)])
+        try:
+            (answer,) = (await self._cluster.ask(request, OffsetFetchResponse, node)).groups
+            check(answer.error_code, f"group {group}")
+        except (ApiError, ClientError) as problem:
+            log.debug("group %s: offsets unknown, retention waits at the former ones: %s", group, problem)
+            return former
+        return {
+            (topic.topic_id, partition.partition_index): max(partition.committed_offset, 0)
+            for topic in answer.topics
+            for partition in topic.partitions
+        }

@@ -1,0 +1,578 @@
+"""The state of one `__consumer_offsets` partition: the groups that hash to it, and their offsets.
+
+`replay` reads the log on loading; `apply` takes each offset record once it is written, and `end_transaction` each
+transaction marker. The shard also returns the records that delete or expire a group, and all of its state as records
+(`snapshot`). It has no I/O and no clock.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections import defaultdict
+from collections.abc import Iterable, Iterator, Mapping, Sequence, Set
+from dataclasses import replace
+from itertools import chain, islice
+from typing import Any, Final, TypeVar
+from uuid import UUID
+
+from sprawl.base.config.delays import PROGRESS_GROUP
+from sprawl.broker.coordinators.shard import in_chunks
+from sprawl.broker.groups.classic.classic import ClassicGroup
+from sprawl.broker.groups.classic.rebalance import GroupState
+from sprawl.broker.groups.consumer.group import ConsumerGroup
+from sprawl.broker.groups.consumer.records import GroupEpochRecord
+from sprawl.broker.groups.consumer.state import ConsumerGroupState
+from sprawl.broker.groups.coordinator.retention_waits import is_awaited
+from sprawl.broker.groups.history import GroupHistory, HistoryRecord
+from sprawl.broker.groups.migration import ClassicSuccessor
+from sprawl.broker.groups.modern_group import ModernGroup
+from sprawl.broker.groups.offsets import CommittedOffset, GroupOffsets, TopicNamePartition, TransactionalOffsets
+from sprawl.broker.groups.rebalance_history import RebalanceHistory
+from sprawl.broker.groups.records import (
+    GroupRecord,
+    GroupsRecord,
+    OffsetRecord,
+    PauseRecord,
+    StateRecord,
+    StoredPause,
+    decode,
+    encode,
+)
+from sprawl.broker.groups.requests import Instant, StoredGroup
+from sprawl.broker.groups.saved_offsets import NO_OFFSET, SavedOffsetRecord, SavedPlace, SaveReason
+from sprawl.broker.groups.settings import GroupSettings
+from sprawl.broker.groups.share.group import ShareGroup
+from sprawl.broker.groups.share.records import ShareEpochRecord, ShareGroupRecord
+from sprawl.broker.groups.state_records import put_or_delete
+from sprawl.broker.groups.streams.group import StreamsGroup
+from sprawl.broker.groups.streams.records import StreamsEpochRecord, StreamsGroupRecord
+from sprawl.broker.internal_topics.keyed_log import KeyValue
+from sprawl.cluster.metadata.deleted_topics import find_kept, is_live_or_kept
+from sprawl.cluster.metadata.image import MetadataImage
+from sprawl_protocol.errors import ApiError, ErrorCode, ProtocolError
+from sprawl_protocol.records import NO_PRODUCER_ID
+
+log: Final = logging.getLogger("sprawl.groups.shard")
+
+AnyGroup = ClassicGroup | ModernGroup[Any, Any]
+G = TypeVar("G", bound=AnyGroup)
+M = TypeVar("M", bound=ModernGroup[Any, Any])
+
+EPOCH_RECORDS: Final = (GroupEpochRecord, ShareEpochRecord, StreamsEpochRecord)
+"""Each group of a newer protocol begins and ends with one."""
+
+
+def topics_of(group: AnyGroup) -> frozenset[str]:
+    """Returns the topics that the members subscribe to; none if they do not tell."""
+    topics = group.subscribed_topics if isinstance(group, ClassicGroup) else group.state.subscribed_topics()
+    return topics or frozenset()
+
+
+class Shard:
+    def __init__(self, settings: GroupSettings) -> None:
+        self.groups: dict[str, AnyGroup] = {}
+        self._limits = settings.limits
+        self._settings: dict[type[ModernGroup[Any, Any]], Any] = {
+            ConsumerGroup: settings.consumers,
+            ShareGroup: settings.shares,
+            StreamsGroup: settings.streams,
+        }
+        self._offsets: dict[str, GroupOffsets] = {}
+        self._saved: dict[str, dict[SavedPlace, CommittedOffset]] = {}
+        self.verdict_histories: dict[str, GroupHistory] = {}
+        self.pauses: dict[str, StoredPause] = {}
+        self._transactional = TransactionalOffsets()
+        self._tentative: set[str] = set()
+        """Groups that were created for a JoinGroup and are not in the log yet."""
+        self._replayed: dict[str, StoredGroup] = {}
+        self._replayed_modern: dict[str, ModernGroup[Any, Any]] = {}
+        """Kept apart from classic groups: in a compacted log, a classic group's record may follow its successor's."""
+        self._histories: defaultdict[str, RebalanceHistory] = defaultdict(RebalanceHistory)
+        """Rebalance histories of the replayed groups."""
+
+    # Loading
+
+    def replay(self, key: bytes, value: bytes | None, producer_id: int = NO_PRODUCER_ID) -> bool:
+        """Replays one record of the log. Returns False if its kind is unknown or it is damaged.
+
+        With a producer id, the record belongs to a transaction of that producer.
+        """
+        try:
+            record = decode(key, value)
+        except ProtocolError as error:
+            log.error("group log: skipped a damaged record (key %r): %s", key, error)
+            return False
+        if isinstance(record, GroupRecord):
+            self._replay_classic(record)
+        elif isinstance(record, OffsetRecord):
+            self._apply_offset(record, producer_id)
+        elif isinstance(record, SavedOffsetRecord):
+            self.apply_saved(record)
+        elif isinstance(record, HistoryRecord):
+            self.apply_history(record)
+        elif isinstance(record, PauseRecord):
+            self.apply_pause(record)
+        elif record is not None:
+            self._replay_modern(record)
+        return record is not None
+
+    def _replay_classic(self, record: GroupRecord) -> None:
+        successor = self._replayed_modern.get(record.group_id)
+        if successor is not None and successor.state.exists:
+            return  # the classic group had ended when its last generation was written
+        if record.stored is not None:
+            self._replayed[record.group_id] = record.stored
+            self._histories[record.group_id].logged(record.stored)
+        else:
+            self._replayed.pop(record.group_id, None)
+            self._histories.pop(record.group_id, None)
+
+    def _replay_modern(self, record: StateRecord) -> None:
+        kind: type[ModernGroup[Any, Any]] = ConsumerGroup
+        if isinstance(record, ShareGroupRecord | StreamsGroupRecord):
+            kind = ShareGroup if isinstance(record, ShareGroupRecord) else StreamsGroup
+        group = self._replayed_modern.get(record.group_id)
+        if isinstance(record, EPOCH_RECORDS):
+            self._replayed.pop(record.group_id, None)
+        if not isinstance(group, kind):
+            if record.value is None:
+                return  # the rest of a group that another one has replaced
+            group = self._replayed_modern[record.group_id] = self.new(kind, record.group_id)
+        group.state.apply(record)
+        if isinstance(record, EPOCH_RECORDS) and record.value is None:
+            del self._replayed_modern[record.group_id]
+
+    def loaded(self, now: Instant) -> Iterator[AnyGroup]:
+        """Creates and yields the groups, once the whole log has been replayed. Other tasks may run between two groups,
+        because there may be thousands."""
+        for group_id, group in self._replayed_modern.items():
+            if group.state.exists:
+                self.groups[group_id] = group
+                yield group
+        for group_id, stored in self._replayed.items():
+            past = self._histories[group_id]
+            self.groups[group_id] = ClassicGroup.restore(group_id, self._limits, stored, now, past)
+            yield self.groups[group_id]
+        for group_id in (*self._offsets, *self._transactional.groups()):
+            if group_id not in self.groups:
+                self.groups[group_id] = ClassicGroup(group_id, self._limits, now)
+                yield self.groups[group_id]
+        for group_id in self.verdict_histories.keys() - self.groups.keys():  # an earlier version has deleted the group
+            del self.verdict_histories[group_id]
+        self._replayed.clear()
+        self._replayed_modern.clear()
+        self._histories.clear()
+
+    # Groups
+
+    def find(self, kind: type[G], group_id: str) -> G | None:
+        """Returns the group if it is of this kind."""
+        group = self.groups.get(group_id)
+        return group if isinstance(group, kind) else None
+
+    def new(self, kind: type[M], group_id: str) -> M:
+        """Returns a group of a newer protocol that has no records yet."""
+        return kind.of(kind.state_type(group_id), self._settings[kind])
+
+    def refuse(self, kind: type[AnyGroup], group_id: str, code: ErrorCode) -> None:
+        """Raises `ApiError` if the group is of this kind, because all kinds of groups share their names."""
+        group = self.groups.get(group_id)
+        if isinstance(group, kind):
+            raise ApiError(
+                code,
+                f"group {group_id!r} is a {group.group_type} group: choose another group.id, or stop its members and"
+                " delete it",
+            )
+
+    def group_or_new(self, group_id: str, now: Instant) -> ClassicGroup:
+        """Call it if no group of another kind has the id."""
+        group = self.find(ClassicGroup, group_id)
+        if group is None:
+            group = self.groups[group_id] = ClassicGroup(group_id, self._limits, now)
+            self._tentative.add(group_id)
+        return group
+
+    def offsets(self, group_id: str) -> GroupOffsets:
+        """Returns the group's offsets, or an empty object if it has none. The caller must not change them."""
+        return self._offsets.get(group_id) or GroupOffsets()
+
+    def saved(self, group_id: str, reason: SaveReason) -> dict[SavedPlace, CommittedOffset]:
+        return {place: offset for place, offset in self._saved.get(group_id, {}).items() if place.reason is reason}
+
+    def saved_at(self, group_id: str, place: SavedPlace) -> CommittedOffset | None:
+        return self._saved.get(group_id, {}).get(place)
+
+    def saved_partitions(self, group_id: str, reason: SaveReason) -> list[tuple[UUID, int]]:
+        return [(place.topic_id, place.partition) for place in self._saved.get(group_id, ()) if place.reason is reason]
+
+    def groups_with_saved(self, reason: SaveReason) -> list[str]:
+        return [group_id for group_id in self._saved if self.saved_partitions(group_id, reason)]
+
+    def is_paused(self, group_id: str) -> bool:
+        return group_id in self.pauses and self.pauses[group_id].is_paused
+
+    def pending_offsets(self, group_id: str) -> Set[TopicNamePartition]:
+        """Returns the partitions whose offsets were committed in a transaction that is still open."""
+        return self._transactional.partitions(group_id)
+
+    def forget_if_blank(self, group_id: str) -> None:
+        """Drops a group that was only looked up, or whose first member never returned with its id."""
+        group = self.find(ClassicGroup, group_id)
+        if group_id in self._tentative and group is not None and group.is_blank:
+            self._forget(group_id)
+
+    # Written records
+
+    def apply(self, record: OffsetRecord, now: Instant, producer_id: int = NO_PRODUCER_ID) -> None:
+        """Applies an offset that is now in the log. The first commit of a consumer without a group creates the group.
+
+        With a producer id, the offset is pending until the transaction of that producer ends.
+        """
+        self._apply_offset(record, producer_id)
+        if record.committed is not None:
+            self._keep_offsets(record.group_id, now)
+
+    def apply_saved(self, record: SavedOffsetRecord) -> None:
+        saved = self._saved.setdefault(record.group_id, {})
+        if record.committed is None:
+            saved.pop(record.place, None)
+        else:
+            saved[record.place] = record.committed
+        if not saved:
+            del self._saved[record.group_id]
+
+    def apply_history(self, record: HistoryRecord) -> None:
+        if record.history is None:
+            self.verdict_histories.pop(record.group_id, None)
+        else:
+            self.verdict_histories[record.group_id] = record.history
+
+    def apply_pause(self, record: PauseRecord) -> None:
+        put_or_delete(self.pauses, record.group_id, record.stored)
+
+    def _keep_offsets(self, group_id: str, now: Instant) -> None:
+        """Creates a classic group for offsets that belong to no group."""
+        if not isinstance(self.groups.get(group_id), ModernGroup):
+            self.group_or_new(group_id, now)
+            self._tentative.discard(group_id)
+
+    def dissolved(self, group_id: str, now: Instant) -> None:
+        """Handles the written tombstones of a group of a newer protocol. The group may leave its offsets."""
+        if isinstance(self.groups.get(group_id), ModernGroup):
+            del self.groups[group_id]
+        if group_id in self._offsets or self.pending_offsets(group_id):
+            self._keep_offsets(group_id, now)
+
+    def end_transaction(self, producer_id: int, *, commit: bool) -> None:
+        """Applies a transaction marker that is now in the log."""
+        for (group_id, at), committed in self._transactional.end(producer_id, commit=commit).items():
+            if commit:
+                self._apply_offset(OffsetRecord(group_id, at.topic, at.partition, committed), NO_PRODUCER_ID)
+
+    def deleted(self, group_id: str, now: Instant) -> ClassicGroup | None:
+        """Handles the written tombstones of a group. Returns the group if it has to be ended.
+
+        Members may have joined during the write. The group then lives on, and its next generation is written again.
+        """
+        self._offsets.pop(group_id, None)
+        for at in tuple(self.pending_offsets(group_id)):
+            self._transactional.forget(group_id, at)
+        group = self.find(ClassicGroup, group_id)
+        if group is None:
+            return None
+        group.tombstone_written()
+        if group.state is not GroupState.EMPTY:
+            return None
+        self._forget(group_id)
+        return group
+
+    def forget_classic(self, group_id: str) -> ClassicGroup | None:
+        group = self.find(ClassicGroup, group_id)
+        if group is not None:
+            self._forget(group_id)
+        return group
+
+    def _forget(self, group_id: str) -> None:
+        del self.groups[group_id]
+        self._tentative.discard(group_id)
+
+    def _apply_offset(self, record: OffsetRecord, producer_id: int) -> None:
+        group_id, committed = record.group_id, record.committed
+        if committed is None:
+            self._forget_offset(group_id, TopicNamePartition(record.topic, record.partition))
+        elif producer_id != NO_PRODUCER_ID:
+            self._transactional.put(
+                producer_id, group_id, TopicNamePartition(record.topic, record.partition), committed
+            )
+        else:
+            offsets = self._offsets.get(group_id)
+            if offsets is None:
+                offsets = self._offsets[group_id] = GroupOffsets()
+            offsets.put(record.topic, record.partition, committed)
+
+    def _forget_offset(self, group_id: str, at: TopicNamePartition) -> None:
+        self._transactional.forget(group_id, at)
+        offsets = self._offsets.get(group_id)
+        if offsets is not None:
+            offsets.remove(at.topic, at.partition)
+            if not len(offsets):
+                del self._offsets[group_id]
+
+    def that_commits(self, group_id: str) -> AnyGroup | None:
+        """Returns the group if it is of a kind that commits offsets."""
+        group = self.groups.get(group_id)
+        return None if isinstance(group, ShareGroup) else group
+
+    # Changes of the protocol
+
+    def dissolution_of(self, group_id: str) -> list[GroupsRecord]:
+        """Returns records that delete a group but keep its offsets, unless it has members or is a classic one."""
+        group = self.groups.get(group_id)
+        return list(group.state.tombstones()) if isinstance(group, ModernGroup) and group.is_empty else []
+
+    def succeed(self, group_id: str, successor: ClassicSuccessor, now: Instant) -> ClassicGroup:
+        """Returns the classic group that a consumer group has become."""
+        group = ClassicGroup.restore(group_id, self._limits, successor.stored, now, roster=successor.roster)
+        self.groups[group_id] = group
+        return group
+
+    # Records for a seek
+
+    def before_seek(self, group_id: str, offsets: Mapping[TopicNamePartition, CommittedOffset]) -> list[GroupsRecord]:
+        """Returns records that save the offsets which a seek replaces, in place of those of the seek before."""
+        saved: dict[SavedPlace, CommittedOffset | None] = dict.fromkeys(self.saved(group_id, SaveReason.SEEK))
+        for at, new in offsets.items():
+            present = self.offsets(group_id).get(at.topic, at.partition, new.topic_id)
+            former = present or CommittedOffset(NO_OFFSET, -1, "", new.committed_ms)
+            place = SavedPlace(SaveReason.SEEK, new.topic_id, at.partition)
+            saved[place] = replace(former, committed_ms=new.committed_ms, expires_ms=None)
+        return [SavedOffsetRecord(group_id, place, offset) for place, offset in saved.items()]
+
+    def expiry_of_seek(self, group_id: str, now: Instant, retention_ms: int, most: int) -> list[GroupsRecord]:
+        """Returns tombstones for at most `most` offsets that were saved for a seek long ago, or whose group is gone."""
+        expired = (
+            place
+            for place, offset in self.saved(group_id, SaveReason.SEEK).items()
+            if group_id not in self.groups or now.wall_ms >= offset.committed_ms + retention_ms
+        )
+        return [SavedOffsetRecord(group_id, place, None) for place in islice(expired, most)]
+
+    # Records for deletion and expiry
+
+    def deletion_of(self, group_id: str) -> list[GroupsRecord]:
+        """Raises `ApiError` if the group does not exist or has members."""
+        group = self.groups.get(group_id)
+        if group is None or group.status is GroupState.DEAD:
+            raise ApiError(ErrorCode.GROUP_ID_NOT_FOUND, f"Group {group_id} not found.")
+        if not group.is_empty:
+            members = len(group.members)
+            raise ApiError(ErrorCode.NON_EMPTY_GROUP, f"group {group_id!r} has {members} members: stop them first")
+        unsaved = (SavedOffsetRecord(group_id, place, None) for place in self._saved.get(group_id, ()))
+        unpaused = [PauseRecord(group_id, None)] if group_id in self.pauses else []
+        return [
+            *unsaved,
+            *unpaused,
+            *self._without_offsets(group_id),
+            *self._without_history(group_id),
+            *_tombstones(group),
+        ]
+
+    def _without_history(self, group_id: str) -> list[GroupsRecord]:
+        return [HistoryRecord(group_id, None)] if group_id in self.verdict_histories else []
+
+    def _without_offsets(self, group_id: str) -> list[GroupsRecord]:
+        """Returns records that delete a group's offsets. A share group may get offsets while it is created."""
+        known = dict.fromkeys([*(at for at, _ in self.offsets(group_id)), *self.pending_offsets(group_id)])
+        return [OffsetRecord(group_id, at.topic, at.partition, None) for at in known]
+
+    def group_ids(self) -> Iterator[str]:
+        """Returns the groups that may have offsets. They may change meanwhile."""
+        committing = (group_id for group_id, group in self.groups.items() if not isinstance(group, ShareGroup))
+        return iter(dict.fromkeys(chain(committing, self._saved)))
+
+    def expiries(
+        self, group_id: str, retention_ms: int, image: MetadataImage
+    ) -> Iterator[tuple[TopicNamePartition, int]]:
+        """Yields the partitions whose offsets expire, each with its time.
+
+        An offset does not expire while an open transaction has another one for its partition, while its topic waits
+        for the group, or in a pause. The progress of a delay topic never does, because its records may wait for years.
+        """
+        group, offsets = self.that_commits(group_id), self.offsets(group_id)
+        if group is None or group_id.startswith(PROGRESS_GROUP) or group_id in self.pauses:
+            return iter(())
+        if isinstance(group, ClassicGroup):
+            times = offsets.expiries(group, retention_ms)
+        else:
+            times = offsets.expiries_since(None, group.state.subscribed_topics().__contains__, retention_ms)
+        pending = self.pending_offsets(group_id)
+        waiting = {topic for topic in offsets.topics() if is_awaited(image, topic, group_id)}
+        return ((at, at_ms) for at, at_ms in times if at not in pending and at.topic not in waiting)
+
+    def expiry_of(
+        self, group_id: str, now: Instant, retention_ms: int, most: int, image: MetadataImage
+    ) -> list[GroupsRecord]:
+        """Returns tombstones for at most `most` expired offsets, and for a group that is empty and keeps no offsets."""
+        offsets, pending = self.offsets(group_id), self.pending_offsets(group_id)
+        group = self.that_commits(group_id)
+        if group is None or group_id in self.pauses:
+            return []
+        times = self.expiries(group_id, retention_ms, image)
+        expired = islice((at for at, at_ms in times if at_ms <= now.wall_ms), most)
+        records: list[GroupsRecord] = [OffsetRecord(group_id, at.topic, at.partition, None) for at in expired]
+        if len(records) == len(offsets) and not pending and group.is_empty and not group.pending_members:
+            records += [*self._without_history(group_id), *_tombstones(group)]
+        return records
+
+    def offsets_of_topics(self, group_id: str, topics: Mapping[str, UUID], most: int) -> list[GroupsRecord]:
+        """Returns tombstones for at most `most` offsets committed for deleted topics, also in open transactions.
+
+        A tombstone deletes all offsets of a partition. So the latest one decides whether they belong to a deleted topic
+        or to a new one of the same name.
+        """
+        offsets = self.offsets(group_id)
+        committed = (
+            TopicNamePartition(topic, partition)
+            for topic in offsets.topics()
+            if topic in topics
+            for partition in offsets.partitions(topic)
+        )
+        pending = (
+            at
+            for at in self.pending_offsets(group_id)
+            if at.topic in topics and offsets.get(at.topic, at.partition) is None
+        )
+        partitions = (at for at in chain(committed, pending) if self._is_of(group_id, at, topics[at.topic]))
+        return [OffsetRecord(group_id, at.topic, at.partition, None) for at in islice(partitions, most)]
+
+    def _is_of(self, group_id: str, at: TopicNamePartition, topic_id: UUID) -> bool:
+        """Returns whether the latest offset of a partition was committed for this topic."""
+        latest = self._transactional.latest(group_id, at) or self.offsets(group_id).get(at.topic, at.partition)
+        return latest is not None and latest.is_of(topic_id)
+
+    # Records for deleted topics that can come back
+
+    def saving_of(
+        self, group_id: str, tombstones: Iterable[GroupsRecord], kept: Mapping[str, UUID]
+    ) -> list[GroupsRecord]:
+        """Returns records that save the offsets which `tombstones` delete, as far as their topics are `kept`."""
+        records: list[GroupsRecord] = []
+        for tombstone in tombstones:
+            if isinstance(tombstone, OffsetRecord) and (topic_id := kept.get(tombstone.topic)) is not None:
+                committed = self.offsets(group_id).get(tombstone.topic, tombstone.partition, topic_id)
+                if committed is not None:
+                    place = SavedPlace(SaveReason.TOPIC_DELETED, topic_id, tombstone.partition)
+                    records.append(SavedOffsetRecord(group_id, place, committed))
+        return records
+
+    def displaced_by(
+        self, group_id: str, offsets: Mapping[TopicNamePartition, CommittedOffset], image: MetadataImage
+    ) -> Iterator[GroupsRecord]:
+        """Yields records that save offsets of a former topic, before a commit for its successor replaces them."""
+        present = self.offsets(group_id)
+        for at, new in offsets.items():
+            former = present.get(at.topic, at.partition)
+            if former is not None and former.topic_id != new.topic_id and is_live_or_kept(image, former.topic_id):
+                place = SavedPlace(SaveReason.TOPIC_DELETED, former.topic_id, at.partition)
+                yield SavedOffsetRecord(group_id, place, former)
+
+    def moves_of(self, group_id: str, image: MetadataImage, now: Instant, most: int) -> list[GroupsRecord]:
+        """Returns records that bring about `most` offsets in line with deleted, undeleted and purged topics.
+
+        They follow from the state alone, so a coordinator that has missed a change makes up for it. Repeat the call
+        until it returns nothing.
+        """
+        moves = list(islice(self._to_save(group_id, image), most))
+        moves = moves or list(islice(self._to_restore(group_id, image, now), most))
+        return list(chain.from_iterable(moves))
+
+    def _to_save(self, group_id: str, image: MetadataImage) -> Iterator[Sequence[GroupsRecord]]:
+        """Finds misplaced offsets. Leaves partitions with a pending offset alone, because a tombstone would drop it."""
+        for at, committed in self.offsets(group_id):
+            if _is_misplaced(image, at, committed) and at not in self.pending_offsets(group_id):
+                place = SavedPlace(SaveReason.TOPIC_DELETED, committed.topic_id, at.partition)
+                tombstone = OffsetRecord(group_id, at.topic, at.partition, None)
+                yield SavedOffsetRecord(group_id, place, committed), tombstone
+
+    def held_by_transactions(self, group_id: str, image: MetadataImage) -> set[UUID]:
+        """Returns the kept and renamed topics whose offsets cannot move yet, because an open transaction has some."""
+        pending = ((at, self._transactional.latest(group_id, at)) for at in self.pending_offsets(group_id))
+        return {offset.topic_id for at, offset in pending if offset is not None and _is_misplaced(image, at, offset)}
+
+    def _to_restore(self, group_id: str, image: MetadataImage, now: Instant) -> Iterator[Sequence[GroupsRecord]]:
+        """Finds saved offsets whose topics are back, or gone for good."""
+        commits = not isinstance(self.groups.get(group_id), ShareGroup)
+        for place, saved in self.saved(group_id, SaveReason.TOPIC_DELETED).items():
+            live = image.topics_by_id.get(place.topic_id)
+            tombstone = SavedOffsetRecord(group_id, place, None)
+            if live is not None and commits and self.offsets(group_id).get(live.name, place.partition, live.id) is None:
+                restored = replace(saved, topic_id=live.id, committed_ms=now.wall_ms, expires_ms=None)
+                yield OffsetRecord(group_id, live.name, place.partition, restored), tombstone
+            elif find_kept(image, place.topic_id) is None:
+                yield (tombstone,)
+
+    # Snapshots
+
+    def snapshot(self) -> Iterator[Sequence[KeyValue]]:
+        """Yields all live state as records, in chunks. The shard may change between two chunks.
+
+        Each record holds the state at the time of its chunk. Write every chunk before you apply later records.
+        Replaying the snapshot and all records written after its first chunk then gives the final state.
+        """
+        return in_chunks(self._parts())
+
+    def restorable_state(self) -> tuple[object, ...]:
+        """Returns the same objects while a restore would give the same groups. It sets the times of commits anew."""
+        classic = (group.stored if isinstance(group, ClassicGroup) else None for group in self.groups.values())
+        return *classic, *(offsets.last_move for offsets in self._offsets.values())
+
+    def _parts(self) -> Iterator[Sequence[KeyValue]]:
+        for group_id in tuple({**self.groups, **self._offsets, **self._saved, **self.pauses}):
+            group = self.groups.get(group_id)
+            if isinstance(group, ConsumerGroup):
+                yield from self._consumer_parts(group.state)
+            elif isinstance(group, ModernGroup):
+                yield [encode(record) for record in group.state.records()]
+            for record in self._live(group_id):
+                yield [encode(record)]
+
+    def _consumer_parts(self, state: ConsumerGroupState) -> Iterator[Sequence[KeyValue]]:
+        """Yields the state of a consumer group, which may have thousands of members.
+
+        Leaves out what has changed since the first part, because the log has it behind that.
+        """
+        yield [encode(record) for record in state.records_of_group()]
+        for record in state.records_of_members():
+            live = self.find(ConsumerGroup, state.group_id)
+            if live is None:
+                return
+            if live.state is state or live.state.has(record):
+                yield [encode(record)]
+
+    def _live(self, group_id: str) -> Iterator[GroupsRecord]:
+        group = self.find(ClassicGroup, group_id)
+        if group is not None and group.stored is not None:
+            yield GroupRecord(group_id, group.stored)
+        for topic in self.offsets(group_id).topics():
+            for partition in self.offsets(group_id).partitions(topic):
+                committed = self.offsets(group_id).get(topic, partition)
+                if committed is not None:
+                    yield OffsetRecord(group_id, topic, partition, committed)
+        if group_id in self.verdict_histories:
+            yield HistoryRecord(group_id, self.verdict_histories[group_id])
+        if group_id in self.pauses:
+            yield PauseRecord(group_id, self.pauses[group_id])
+        for place in tuple(self._saved.get(group_id, ())):
+            committed = self._saved.get(group_id, {}).get(place)
+            if committed is not None:
+                yield SavedOffsetRecord(group_id, place, committed)
+
+
+def _is_misplaced(image: MetadataImage, at: TopicNamePartition, offset: CommittedOffset) -> bool:
+    """Returns whether an offset has the name of a kept topic, or the former name of an undeleted one."""
+    live = image.topics_by_id.get(offset.topic_id)
+    return find_kept(image, offset.topic_id) is not None if live is None else live.name != at.topic
+
+
+def _tombstones(group: AnyGroup) -> Iterable[GroupsRecord]:
+    return (GroupRecord(group.group_id, None),) if isinstance(group, ClassicGroup) else group.state.tombstones()

@@ -1,0 +1,176 @@
+"""The asyncio shell of the share groups in one `__consumer_offsets` partition (KIP-932).
+
+Most heartbeats change nothing and are answered at once. The others wait for their turn in the journal
+(`HeartbeatGroups`). Partitions that are new to a group need a state at the share coordinator before members get them. A
+joining member waits for that, so that its first answer has partitions.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Callable, Iterable, Mapping
+from dataclasses import replace
+from functools import partial
+from typing import Final, Protocol
+from uuid import UUID
+
+from sprawl.base.runtime import Runtime
+from sprawl.broker.coordinators.journal import CoordinatorJournal
+from sprawl.broker.groups.consumer.members import JOINING
+from sprawl.broker.groups.coordinator.group_tasks import GroupTasks
+from sprawl.broker.groups.coordinator.heartbeat_groups import HeartbeatGroups
+from sprawl.broker.groups.coordinator.shard import Shard
+from sprawl.broker.groups.records import GroupsRecord
+from sprawl.broker.groups.share.group import ShareGroup
+from sprawl.broker.groups.share.members import ShareHeartbeat, ShareHeartbeatAnswer
+from sprawl.cluster.metadata.deleted_topics import is_live_or_kept
+from sprawl.cluster.metadata.image import MetadataImage, TopicIdPartition
+from sprawl_protocol.errors import ApiError, ErrorCode
+
+log: Final = logging.getLogger("sprawl.groups.share_shell")
+
+
+class ShareCoordinators(Protocol):
+    """The share coordinators, as a group coordinator asks them (`sprawl.broker.share.state_client`)."""
+
+    async def initialize(
+        self, group_id: str, state_epoch: int, start_offsets: Mapping[TopicIdPartition, int]
+    ) -> Mapping[TopicIdPartition, ApiError | None]: ...
+
+    async def delete(
+        self, group_id: str, partitions: Iterable[TopicIdPartition]
+    ) -> Mapping[TopicIdPartition, ApiError | None]: ...
+
+
+class ShareGroupShell(HeartbeatGroups[ShareGroup]):
+    kind = ShareGroup
+
+    def __init__(
+        self,
+        runtime: Runtime,
+        shard: Shard,
+        journal: CoordinatorJournal,
+        image: Callable[[], MetadataImage],
+        give_way: Callable[[str], None],
+        states: ShareCoordinators,
+        is_created_in_pause: Callable[[str, UUID], bool],
+    ) -> None:
+        super().__init__(runtime, shard, journal, image, give_way)
+        self._states = states
+        self._is_created_in_pause = is_created_in_pause
+        self._initializing = GroupTasks("states of its share partitions")
+
+    def end(self) -> None:
+        self._initializing.end()
+        super().end()
+
+    # Heartbeats
+
+    async def heartbeat(self, group_id: str, beat: ShareHeartbeat) -> ShareHeartbeatAnswer:
+        """Raises `ApiError`."""
+        group = self._find(group_id)
+        quiet = None if group is None else group.quiet_answer(beat, self._now(), self._image())
+        if quiet is not None and group is not None and not group.state.states.initializing:
+            return quiet
+        answer: ShareHeartbeatAnswer = quiet or await self._submit(group_id, partial(self._decide, beat))
+        initializing = self._initialize(group_id)
+        if initializing is not None and beat.epoch == JOINING:
+            await asyncio.wait({initializing})
+            if (others := self._initialize(group_id)) is not None:  # the first task may have been for another member
+                await asyncio.wait({others})
+            answer = await self._submit(group_id, partial(self._decide, replace(beat, epoch=answer.epoch)))
+        return answer
+
+    # States of share partitions
+
+    def _initialize(self, group_id: str) -> asyncio.Task[None] | None:
+        """Begins to ask for the states that the group needs. Returns None if it has them all."""
+        group = self._find(group_id)
+        running = self._initializing.running(group_id)
+        if group is None or running is not None:
+            return running
+        wanted = {
+            (topic_id, index): 0 if self._is_created_in_pause(group_id, topic_id) else offset
+            for (topic_id, index), offset in group.wanted_states(self._now(), self._image()).items()
+        }
+        return self._initializing.begin(group_id, self._ask_for_states(group_id, wanted)) if wanted else None
+
+    async def _ask_for_states(self, group_id: str, wanted: Mapping[TopicIdPartition, int]) -> None:
+        """Raises `ApiError`."""
+
+        def begin(draft: ShareGroup) -> int:
+            draft.initializing(wanted, self._now(), self._image())
+            return draft.state.epoch
+
+        epoch = await self._submit(group_id, begin)
+        await self._store_offsets(group_id, epoch, wanted)
+
+    async def _store_offsets(
+        self, group_id: str, epoch: int, offsets: Mapping[TopicIdPartition, int]
+    ) -> Mapping[TopicIdPartition, ApiError | None]:
+        """Returns the result for each partition. Raises `ApiError`."""
+        results = await self._states.initialize(group_id, epoch, offsets)
+        done = frozenset(partition for partition, refusal in results.items() if refusal is None)
+        failed = {partition: refusal for partition, refusal in results.items() if refusal is not None}
+        if failed:
+            reason = next(iter(failed.values())).message
+            log.warning("share group %s: %d partitions not initialized: %s", group_id, len(failed), reason)
+
+        def finish(draft: ShareGroup) -> None:
+            draft.not_initialized(failed)
+            if done:
+                draft.initialized(done, self._image())
+
+        await self._submit(group_id, finish)
+        return results
+
+    # Administration
+
+    async def reset_offsets(
+        self,
+        group_id: str,
+        offsets: Mapping[TopicIdPartition, int],
+        check: Callable[[ShareGroup], None] = ShareGroup.must_be_empty,
+    ) -> Mapping[TopicIdPartition, ApiError | None]:
+        """Sets start offsets, also of a group that does not exist yet. `check` raises `ApiError` if members read."""
+
+        def decide(draft: ShareGroup) -> int:
+            check(draft)
+            return draft.reset_offsets(offsets, self._now(), self._image())
+
+        return await self._store_offsets(group_id, await self._submit(group_id, decide), offsets)
+
+    async def delete_offsets(self, group_id: str, topic_ids: frozenset[UUID]) -> Mapping[UUID, ApiError | None]:
+        """Deletes the states of topics. Returns the result for each topic that had one. Raises `ApiError`."""
+        gone = await self._submit(group_id, lambda draft: draft.deleting(topic_ids, self._image()))
+        results: dict[UUID, ApiError | None] = {}
+        for (topic_id, _), refusal in (await self._states.delete(group_id, gone)).items():
+            results[topic_id] = results.get(topic_id) or refusal
+        deleted = frozenset(topic_id for topic_id, refusal in results.items() if refusal is None)
+        await self._submit(group_id, lambda draft: draft.deleted(deleted, self._image()))
+        return results
+
+    async def delete_states(self, group: ShareGroup) -> None:
+        """Deletes all states of a group that is about to be deleted. Raises `ApiError`."""
+        topic_ids = group.state.topics_with_states()
+        for refusal in (await self.delete_offsets(group.state.group_id, topic_ids)).values():
+            if refusal is not None:
+                raise refusal
+
+    async def forget_deleted_topics(self) -> None:
+        """Forgets the states of topics that were deleted, in all groups. Raises `ApiError`."""
+        image = self._image()
+        for group_id, group in tuple(self._shard.groups.items()):
+            topic_ids = group.state.topics_with_states() if isinstance(group, ShareGroup) else frozenset()
+            if not all(is_live_or_kept(image, topic_id) for topic_id in topic_ids):
+                await self._submit(group_id, lambda draft: draft.forget_deleted_topics(image))
+
+    def _new_group(self, group_id: str) -> tuple[ShareGroup, Iterable[GroupsRecord]]:
+        """Raises `ApiError` if the group is of another kind."""
+        if group_id in self._shard.groups:
+            raise ApiError(
+                ErrorCode.GROUP_ID_NOT_FOUND,
+                f"group {group_id!r} is no share group: choose another group.id, or delete it",
+            )
+        return self._shard.new(ShareGroup, group_id), ()

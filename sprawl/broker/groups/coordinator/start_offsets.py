@@ -1,0 +1,171 @@
+"""Decides where a paused group resumes in partitions without a committed offset (decision 68). No I/O.
+
+A member's position in such a partition exists only in its client, which discards it on revocation. The coordinator
+therefore saves the log end at which the member started, as a saved offset of one of two kinds:
+
+    kind            written when                                     replaced when
+    MEMBER_START    a member's OffsetFetch finds no commit           a later generation fetches, or a pause begins
+    PAUSED_START    the group is paused, for each such partition     the group commits, or its members have reset
+
+Only a `PAUSED_START` has an effect: it limits `latest` for the members (`sprawl/node/wiring/pause_starts.py`). It is
+never committed, because consumers with `auto.offset.reset=earliest` would skip their backlog.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Mapping
+from dataclasses import replace
+from itertools import islice
+from typing import Final
+
+from sprawl.base.contract.pauses import StartOffset
+from sprawl.broker.groups.classic.classic import ClassicGroup
+from sprawl.broker.groups.coordinator.pauses import has_resumed, why_no_pause
+from sprawl.broker.groups.coordinator.shard import Shard, topics_of
+from sprawl.broker.groups.offsets import CommittedOffset
+from sprawl.broker.groups.saved_offsets import NO_OFFSET, SavedOffsetRecord, SavedPlace, SaveReason
+from sprawl.cluster.metadata.deleted_topics import find_kept, is_live_or_kept
+from sprawl.cluster.metadata.image import MetadataImage, TopicIdPartition
+
+RESET_SECONDS: Final = 300.0
+"""Time that members get to reset their positions after a pause. Some clients do that only in `poll()`, so this is the
+default of `max.poll.interval.ms`."""
+
+
+class GroupStartOffsets:
+    """A view of one group's start offsets. `metadata` stores the generation of a `MEMBER_START`."""
+
+    def __init__(self, shard: Shard, group_id: str, image: MetadataImage) -> None:
+        self._shard = shard
+        self._group_id = group_id
+        self._image = image
+        self._group = shard.that_commits(group_id)
+        self._offsets = shard.offsets(group_id)
+
+    # While the group runs
+
+    def needs_log_end(self, partition: TopicIdPartition) -> bool:
+        """Returns True unless a start is already saved for the current generation, or for a pause."""
+        if self._group is None or why_no_pause(self._group) or self._group_id in self._shard.pauses:
+            return False
+        start = self._saved(SaveReason.MEMBER_START, partition)
+        is_current = start is not None and start.metadata == self._generation()
+        return not is_current and self._saved(SaveReason.PAUSED_START, partition) is None
+
+    def has_member_start(self, partition: TopicIdPartition) -> bool:
+        return self._saved(SaveReason.MEMBER_START, partition) is not None
+
+    def member_starts(self, ends: Mapping[TopicIdPartition, int], now_ms: int) -> Iterator[SavedOffsetRecord]:
+        for partition, end in ends.items():
+            if self.needs_log_end(partition):
+                start = CommittedOffset(end, -1, self._generation(), now_ms)
+                yield self._record(SaveReason.MEMBER_START, partition, start)
+
+    # During a pause
+
+    def partitions_to_hold(self) -> Iterator[TopicIdPartition]:
+        """Yields the subscribed partitions, and those of members that have left."""
+        for name in () if self._group is None else sorted(topics_of(self._group)):
+            if (topic := self._image.topics.get(name)) is not None:
+                yield from ((topic.id, partition.index) for partition in topic.partitions)
+        yield from self.partitions(SaveReason.MEMBER_START)
+
+    def needs_hold(self, partition: TopicIdPartition) -> bool:
+        return (
+            self._group_id in self._shard.pauses
+            and self._group is not None
+            and self._is_uncommitted(partition)
+            and self._saved(SaveReason.PAUSED_START, partition) is None
+        )
+
+    def holds(
+        self, partitions: Iterable[TopicIdPartition], image_at_pause: MetadataImage
+    ) -> Iterator[SavedOffsetRecord]:
+        """Without a saved log end, the start is 0 in a new partition, and otherwise the time of the pause."""
+        for partition in filter(self.needs_hold, partitions):
+            start = self._saved(SaveReason.MEMBER_START, partition)
+            if start is None:
+                offset = 0 if _is_new(partition, image_at_pause) else NO_OFFSET
+                start = CommittedOffset(offset, -1, "", self._shard.pauses[self._group_id].pause.since)
+            yield self._record(SaveReason.PAUSED_START, partition, start)
+
+    def held(self, partition: TopicIdPartition) -> StartOffset | None:
+        """Returns the limit of `latest` for the group's members, if there is one."""
+        start = self._saved(SaveReason.PAUSED_START, partition)
+        if start is None or not self._is_uncommitted(partition):
+            return None
+        return StartOffset(*partition, None if start.offset == NO_OFFSET else start.offset, start.committed_ms)
+
+    # After a pause
+
+    def is_obsolete(self, partition: TopicIdPartition) -> bool:
+        """A commit counts only after the pause, because the operator may still undo a seek."""
+        if self._group_id in self._shard.pauses:
+            return False
+        is_kept = find_kept(self._image, partition[0]) is not None
+        return self._group is None or not (is_kept or self._is_uncommitted(partition))
+
+    def can_reset(self, partition: TopicIdPartition) -> bool:
+        """Returns True if a member should have the partition, and can ask its leader."""
+        topic = self._image.topics_by_id.get(partition[0])
+        return (
+            self._group_id not in self._shard.pauses
+            and self._group is not None
+            and has_resumed(self._group)
+            and topic is not None
+            and topic.partitions[partition[1]].leader >= 0
+        )
+
+    def releases(self, partitions: Iterable[TopicIdPartition]) -> Iterator[SavedOffsetRecord]:
+        """Without a commit, the start remains the member's position, which the next pause needs."""
+        for partition in partitions:
+            start = self._saved(SaveReason.PAUSED_START, partition)
+            if start is not None and self._group_id not in self._shard.pauses:
+                position = None if self.is_obsolete(partition) else replace(start, metadata=self._generation())
+                yield self._record(SaveReason.MEMBER_START, partition, position)
+                yield self._record(SaveReason.PAUSED_START, partition, None)
+
+    def expiry(self, limit: int) -> list[SavedOffsetRecord]:
+        """Returns tombstones for at most `limit` starts that no member has as its position."""
+        is_empty = self._group is not None and self._group.is_empty and self._group_id not in self._shard.pauses
+        unused = (at for at in self.partitions(SaveReason.MEMBER_START) if is_empty or self.is_obsolete(at))
+        return [self._record(SaveReason.MEMBER_START, partition, None) for partition in islice(unused, limit)]
+
+    # Lookups
+
+    def partitions(self, kind: SaveReason) -> list[TopicIdPartition]:
+        return self._shard.saved_partitions(self._group_id, kind)
+
+    def _is_uncommitted(self, partition: TopicIdPartition) -> bool:
+        """Returns False if the topic does not exist."""
+        topic = self._image.topics_by_id.get(partition[0])
+        return topic is not None and self._offsets.get(topic.name, partition[1], topic.id) is None
+
+    def _generation(self) -> str:
+        assert self._group is not None, "only existing groups get start offsets"
+        return str(self._group.generation if isinstance(self._group, ClassicGroup) else self._group.state.epoch)
+
+    def _saved(self, kind: SaveReason, partition: TopicIdPartition) -> CommittedOffset | None:
+        return self._shard.saved_at(self._group_id, SavedPlace(kind, *partition))
+
+    def _record(self, kind: SaveReason, at: TopicIdPartition, start: CommittedOffset | None) -> SavedOffsetRecord:
+        return SavedOffsetRecord(self._group_id, SavedPlace(kind, *at), start)
+
+
+def _is_new(partition: TopicIdPartition, image_at_pause: MetadataImage) -> bool:
+    topic_id, index = partition
+    topic = image_at_pause.topics_by_id.get(topic_id)
+    return not is_live_or_kept(image_at_pause, topic_id) if topic is None else index >= len(topic.partitions)
+
+
+class ResetTimers:
+    """Measures for how long the members of one group have been able to reset each partition, without interruption."""
+
+    def __init__(self) -> None:
+        self._since: dict[TopicIdPartition, float] = {}
+
+    def has_expired(self, partition: TopicIdPartition, now: float, *, can_reset: bool) -> bool:
+        if not can_reset:
+            self._since.pop(partition, None)
+            return False
+        return now - self._since.setdefault(partition, now) >= RESET_SECONDS

@@ -1,0 +1,44 @@
+"""The asyncio shell of the streams groups in one `__consumer_offsets` partition (KIP-1071).
+
+Most heartbeats change nothing and are answered at once. The others wait for their turn in the journal
+(`HeartbeatGroups`). A classic group without members becomes a streams group when the first one joins, and keeps its
+offsets. So an application changes its protocol while it is stopped.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from functools import partial
+
+from sprawl.broker.groups.classic.classic import ClassicGroup
+from sprawl.broker.groups.coordinator.heartbeat_groups import HeartbeatGroups
+from sprawl.broker.groups.records import GroupRecord, GroupsRecord
+from sprawl.broker.groups.streams.group import StreamsGroup
+from sprawl.broker.groups.streams.members import StreamsHeartbeat, StreamsHeartbeatAnswer
+from sprawl_protocol.errors import ApiError, ErrorCode
+
+
+class StreamsGroupShell(HeartbeatGroups[StreamsGroup]):
+    kind = StreamsGroup
+
+    async def heartbeat(self, group_id: str, beat: StreamsHeartbeat) -> StreamsHeartbeatAnswer:
+        """Raises `ApiError`."""
+        group = self._find(group_id)
+        answer = None if group is None else group.quiet_answer(beat, self._now(), self._image())
+        if answer is None:
+            answer = await self._submit(group_id, partial(self._decide, beat))
+        self._assign(group_id)
+        return answer
+
+    def _new_group(self, group_id: str) -> tuple[StreamsGroup, Iterable[GroupsRecord]]:
+        """Raises `ApiError` if there is another group, and it is not an empty classic one."""
+        present = self._shard.groups.get(group_id)
+        if present is None:
+            return self._shard.new(StreamsGroup, group_id), ()
+        if not isinstance(present, ClassicGroup) or not present.is_empty or present.pending_members:
+            raise ApiError(
+                ErrorCode.GROUP_ID_NOT_FOUND,
+                f"group {group_id!r} is no streams group: stop its members first, or choose another application.id",
+            )
+        replaced = () if present.stored is None else (GroupRecord(group_id, None),)
+        return self._shard.new(StreamsGroup, group_id), replaced

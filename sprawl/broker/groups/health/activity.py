@@ -1,0 +1,136 @@
+"""Collects the joins and leaves of members between two looks, and describes the present members of a group."""
+
+from __future__ import annotations
+
+from collections import defaultdict, deque
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from typing import Final
+
+from sprawl.base.contract.client_facts import ClientName
+from sprawl.base.reporting.client_journal import ClientJournal
+from sprawl.broker.groups.classic.classic import ClassicGroup
+from sprawl.broker.groups.consumer.group import ConsumerGroup
+from sprawl.broker.groups.consumer.members import JOINING, ConsumerHeartbeat
+from sprawl.broker.groups.coordinator.shard import AnyGroup
+from sprawl.broker.groups.deadlines import session_of
+from sprawl.broker.groups.health.facts import GroupEvent, MemberFacts, MemberJoined, MemberLeft, OffsetsFetched
+from sprawl.broker.groups.share.group import ShareGroup
+from sprawl.broker.groups.share.members import ShareHeartbeat
+from sprawl.broker.groups.streams.group import StreamsGroup
+from sprawl.broker.groups.streams.members import StreamsHeartbeat
+from sprawl.broker.groups.subscription import assigned_partitions, topics_of
+from sprawl.cluster.metadata.image import MetadataImage, TopicIdPartition
+
+_MOST_EVENTS: Final = 10_000
+_LONGEST_TEXT: Final = 250
+_SILENT_MS: Final = 60_000
+
+
+class GroupActivity:
+    """Keeps the latest events of all groups of a node. It keeps none until `watch` is called."""
+
+    def __init__(self) -> None:
+        self._events: deque[tuple[str, GroupEvent]] = deque(maxlen=0)
+        self._now: Callable[[], float] = float
+        self._committers: dict[tuple[str, str, str], None] = {}
+        self.journal = ClientJournal(self._now)
+        """Takes the refusals of members and commits."""
+
+    def watch(self, now: Callable[[], float], journal: ClientJournal) -> None:
+        self.journal = journal
+        self._events = deque(maxlen=_MOST_EVENTS)
+        self._now = now
+
+    def joined(self, group_id: str, connection: int, member_id: str, client: str, host: str, timeout_ms: int) -> None:
+        member = MemberFacts(member_id, client[:_LONGEST_TEXT], host, timeout_ms / 1000)
+        self._events.append((group_id, MemberJoined(self._now(), connection, member)))
+
+    def left(self, group_id: str, connection: int, member_id: str, reason: str = "") -> None:
+        self._events.append((group_id, MemberLeft(self._now(), connection, member_id, reason[:_LONGEST_TEXT])))
+
+    def heartbeat(
+        self,
+        group_id: str,
+        connection: int,
+        member_id: str,
+        beat: ConsumerHeartbeat | StreamsHeartbeat | ShareHeartbeat,
+    ) -> None:
+        """Notes an accepted heartbeat by which a member joins or leaves."""
+        if beat.epoch == JOINING:
+            timeout_ms = 0 if isinstance(beat, ShareHeartbeat) else beat.rebalance_timeout_ms or 0
+            self.joined(group_id, connection, member_id, beat.client_id, beat.client_host, timeout_ms)
+        elif beat.epoch < JOINING:
+            self.left(group_id, connection, member_id)
+
+    def fetched_offsets(self, group_id: str, connection: int) -> None:
+        self._events.append((group_id, OffsetsFetched(self._now(), connection)))
+
+    def committed_without_member(self, group_id: str, client: str, host: str) -> None:
+        if len(self._committers) < (self._events.maxlen or 0):
+            self._committers[group_id, client[:_LONGEST_TEXT], host] = None
+
+    def take_committers(self) -> Mapping[str, Sequence[ClientName]]:
+        """Returns the consumers with `assign()` that have committed since the last call, by group."""
+        by_group: defaultdict[str, list[ClientName]] = defaultdict(list)
+        for group_id, client, host in self._committers:
+            by_group[group_id].append(ClientName.of(client, host))
+        self._committers.clear()
+        return by_group
+
+    def take(self) -> Mapping[str, Sequence[GroupEvent]]:
+        """Returns the events since the last call, by group."""
+        by_group: defaultdict[str, list[GroupEvent]] = defaultdict(list)
+        for group_id, event in self._events:
+            by_group[group_id].append(event)
+        self._events.clear()
+        return by_group
+
+
+def member_facts(group: AnyGroup, image: MetadataImage, now_ms: float, *, with_partitions: bool) -> list[MemberFacts]:
+    """`now_ms` is monotonic."""
+
+    def is_silent(member_id: str, session_timeout_ms: int) -> bool:
+        expires_ms = group.deadlines.time_of(session_of(member_id))
+        return expires_ms is not None and now_ms - (expires_ms - session_timeout_ms) > _SILENT_MS
+
+    if isinstance(group, ClassicGroup):
+        return [
+            MemberFacts(
+                member.member_id,
+                member.client_id,
+                member.client_host,
+                member.rebalance_timeout_ms / 1000,
+                is_silent(member.member_id, member.session_timeout_ms),
+                assigned_partitions(member.assignment) if with_partitions else {},
+                topics_of(member.strategies[0].metadata) if with_partitions and member.strategies else None,
+            )
+            for member in group.members
+        ]
+    return [
+        MemberFacts(
+            member_id,
+            details.client_id,
+            details.client_host,
+            0.0 if isinstance(group, ShareGroup) else details.rebalance_timeout_ms / 1000,
+            is_silent(member_id, group.membership.session_timeout_ms(member_id)),
+            _assigned(group, member_id, image) if with_partitions else {},
+        )
+        for member_id, details in group.members.items()
+    ]
+
+
+def _assigned(group: AnyGroup, member_id: str, image: MetadataImage) -> dict[str, list[int]]:
+    assigned: defaultdict[str, list[int]] = defaultdict(list)
+    partitions: Iterable[TopicIdPartition] = ()
+    if isinstance(group, ConsumerGroup):
+        partitions = group.state.current_of(member_id).assigned
+    elif isinstance(group, ShareGroup):
+        partitions = group.state.current_of(member_id).partitions
+    elif isinstance(group, StreamsGroup):
+        tasks = group.state.current_of(member_id).active
+        for topic, subtopology in group.state.topology.subtopology_by_input.items():
+            assigned[topic] = [index for name, index in tasks if name == subtopology]
+    for topic_id, index in partitions:
+        if topic_id in image.topics_by_id:
+            assigned[image.topics_by_id[topic_id].name].append(index)
+    return dict(assigned)

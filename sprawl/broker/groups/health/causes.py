@@ -1,0 +1,624 @@
+"""Builds the verdict on one topic, with every cause that applies. The facts of `known_causes.py` come first.
+
+    cause               evidence
+    open transaction    the group stands right before a transaction that has been open for minutes
+    slow poll           members leave after `max.poll.interval.ms`, and return
+    session expired     the coordinator removes members whose processes live on
+    crash loop          members come and go, and the offsets stay
+    retrying            a consumer goes back to one offset again and again, or its commits do
+    stalled partition   one partition stands still, while its member or the others keep up elsewhere;
+                        or the members have given it to no subscriber of its topic
+    stopped, paused     nothing moves: without members, with members
+    growing lag         a hot key, a hot partition, a slow member, too few consumers, or slow ones
+
+No cause decides the level: a delay beyond its limit is a warning, and a cause within the limit is advice.
+"""
+
+from __future__ import annotations
+
+import shlex
+from collections import Counter
+from collections.abc import Sequence
+from typing import Final
+
+from sprawl.base.config.groups import MAX_DELAY
+from sprawl.base.contract.cures import Cure, CureKind
+from sprawl.base.contract.diagnosis import Level, Subject, some_names
+from sprawl.base.contract.fields import with_fields
+from sprawl.base.contract.verdicts import MemberChangeKind, SuspectOffsets, Verdict, VerdictCause, VerdictKind
+from sprawl.base.runtime.durations import duration_text
+from sprawl.broker.groups.health.departures import failed_at, has_generated_id, is_console_tool
+from sprawl.broker.groups.health.facts import BEHIND_SECONDS, NEAR_OFFSETS, GroupFacts, MemberFacts, PartitionLag
+from sprawl.broker.groups.health.known_causes import KnownCauses
+from sprawl.broker.groups.health.member_stays import MemberStays, slow_window
+from sprawl.broker.groups.health.progress import STILL_SECONDS, PartitionProgress, ReadingRates, TopicProgress
+from sprawl.broker.groups.health.symptom import FAULTS, TopicSymptom
+
+_LOOK_SECONDS: Final = 15.0
+"""Time by which a look may notice a commit later than it happened."""
+REPEATED: Final = 3
+RESTART_SECONDS: Final = 600.0
+"""Longest pause between two starts of a crash loop. Kubernetes waits up to five minutes."""
+_START_SECONDS: Final = 200.0
+"""Time that a member may take until its first commit."""
+_RESTORE_SECONDS: Final = 1800.0
+"""Time that a task of Kafka Streams may take to restore its state."""
+_FAR_SECONDS: Final = 60.0
+_CATCHES_UP: Final = 1.05
+"""Times the arriving records that a group must read, so that its lag counts as shrinking."""
+_HOT_KEY_SHARE: Final = 0.5
+_SUSPECT_RECORDS: Final = 500
+"""Records that a consumer handles between two commits, if it commits after each poll of Java's default size."""
+_MOST_SUSPECTS: Final = 20
+_FAULT_KINDS: Final = frozenset(
+    {VerdictKind.DENIED, VerdictKind.FENCED, VerdictKind.SLOW_POLL, VerdictKind.SESSION_EXPIRED, VerdictKind.CRASH_LOOP}
+)
+_DEPARTURES: Final = {
+    MemberChangeKind.LEFT: "closed cleanly",
+    MemberChangeKind.TIMED_OUT: "stopped sending heartbeats",
+    MemberChangeKind.STOPPED_POLLING: "left after max.poll.interval.ms without progress",
+}
+
+
+class TopicCase:
+    """Finds the causes for one topic at one look."""
+
+    def __init__(
+        self,
+        group: str,
+        topic: str,
+        facts: GroupFacts,
+        progress: TopicProgress,
+        stays: MemberStays,
+        symptom: TopicSymptom,
+    ) -> None:
+        self.group = group
+        self.topic = topic
+        self.facts = facts
+        self.now = facts.now
+        self._progress = progress
+        self._stays = stays
+        self._symptom = symptom
+        self._causes: tuple[VerdictCause, ...] = ()
+        self._cures: tuple[Cure, ...] = ()
+        self._key: str | None = None
+        self._transactional_id: str | None = None
+        self.wanted_keys: list[tuple[str, int]] = []
+        """Partitions that stand out. The next look should have a sample of their keys."""
+        self.partitions = [progress.partitions[lag.partition] for lag in facts.partitions.get(topic, ())]
+        self.behind = sorted(filter(self._is_behind, self.partitions), key=lambda part: -(part.lag.seconds or 0.0))
+        """The partition with the oldest unread record comes first."""
+        self.members = facts.members if topic in facts.subscribed else ()
+        may_read = bool(self.members) or facts.chooses_partitions or self.now - stays.changed_at < BEHIND_SECONDS
+        self.is_moving = may_read and any(part.is_moving(self.now) for part in self.partitions)
+        self.rates = progress.rates() if self.behind and self.is_moving else None
+        self._records = sum(part.lag.records for part in self.partitions)
+        self.age = (self.behind[0].lag.seconds or 0.0) if self.behind else 0.0
+        self._known = KnownCauses(group, topic, facts, self._still_seconds()) if facts.journal else None
+        self._refusals: list[VerdictCause] = []
+        # After a move, a refusal of the whole group concerns only its present topics.
+        if self._known and self.behind and (not symptom.history.has_moved or self._known.is_topic_denied):
+            self._refusals = list(self._known.refusals())
+        self.has_moved = symptom.history.has_moved and not self._refusals
+        self.is_retired = symptom.is_retired(facts) and not self._refusals
+        """True if no consumer is expected. A consumer that is refused often closes cleanly, too."""
+        self._limit = None if self.is_retired else symptom.limit(facts)
+
+    def _is_behind(self, part: PartitionProgress) -> bool:
+        """One offset alone may be a marker, or a record whose own offset the consumer has committed, as many do."""
+        lag = part.lag
+        if not lag.records or (lag.seconds or 0.0) < BEHIND_SECONDS or _has_only_aborted(lag):
+            return False
+        position = self.facts.positions.get((self.topic, lag.partition))
+        is_fetched = position is not None and position.offset >= lag.end and position.idle_seconds < _FAR_SECONDS
+        return lag.records > 1 or (lag.unread is not None and not is_fetched)
+
+    def _still_seconds(self) -> float:
+        """Returns the longest time without progress in a partition, also before this coordinator's first look."""
+        since_move = max((self.now - part.moves[-1] for part in self.behind), default=0.0)
+        return min(since_move, self.age + RESTART_SECONDS)
+
+    def says(
+        self, kind: VerdictKind, level: Level, cause: str, step: str | None = None, command: str | None = None
+    ) -> Verdict:
+        """Builds a verdict. `cause` begins with its verb, and the judge puts the group before it."""
+        return Verdict(
+            kind=kind,
+            level=level,
+            subjects=(Subject.group(self.group, self.topic),),
+            cause=cause,
+            step=step,
+            command=command,
+            group=self.group,
+            topic=self.topic,
+            key=self._key,
+            transactional_id=self._transactional_id,
+            behind_seconds=self.age,
+            causes=self._causes,
+            cures=self._cures,
+            delay_seconds=self._symptom.delay,
+            limit_seconds=self._limit,
+            by_fetches=not self._symptom.history.commits and any(part.lag.is_fetched for part in self.partitions),
+            last_departure=self._symptom.history.departure,
+        )
+
+    def command(self, verb: str, *more: str) -> str:
+        return shlex.join(["sprawl-admin", "share" if self.facts.is_share else "group", verb, self.group, *more])
+
+    def verdict(self) -> Verdict:
+        if self.facts.pause is not None:
+            cause = f"is {self.facts.pause}" + (f": {self._backlog()}" if self.behind else "")
+            step = "resume the group when its consumers may go on"
+            return self.says(VerdictKind.PAUSED_BY_OPERATOR, Level.ADVICE, cause, step, self.command("resume"))
+        is_late = self._limit is not None and self._symptom.delay > self._limit
+        causes = self._all_causes(is_late) if self.behind else self._causes_without_commits()
+        is_loss = False
+        if self._known is not None and (given_up := self._known.given_up()):
+            causes.insert(0, given_up[0])
+            is_loss = given_up[1] and self.facts.limit_seconds is not None
+        if causes:
+            self._causes = tuple(causes)
+            self._symptom.had_fault |= any(cause.kind in _FAULT_KINDS for cause in causes)
+            verdict = self._explained(Level.WARNING if is_loss else Level.ADVICE)
+        else:
+            verdict = self._unexplained(is_late)
+        if is_late:
+            limit = duration_text(self._limit or 0.0)
+            origin = MAX_DELAY if self._limit == self.facts.limit_seconds else "raised by its recurring delays"
+            step = (
+                verdict.step or f"read the consumers' logs, or raise {MAX_DELAY} of the group if the delay is intended"
+            )
+            return with_fields(
+                verdict, level=Level.WARNING, cause=f"{verdict.cause}. Its limit is {limit} ({origin})", step=step
+            )
+        unanswered = self.facts.unanswered.get(self.topic)
+        if unanswered and verdict.level is not Level.WARNING:
+            cause = f"has an unknown lag in {unanswered} partitions of {self.topic}: their leaders do not answer"
+            return self.says(VerdictKind.UNKNOWN, Level.UNKNOWN, cause, "check the brokers")
+        return verdict
+
+    def _explained(self, level: Level) -> Verdict:
+        """Joins the causes. The step with the command comes last, because the command is printed behind it."""
+        causes = self._causes
+        text = ". It also ".join(cause.cause for cause in causes) + (f". {self._backlog()}" if self.behind else "")
+        leading = next((cause for cause in causes if cause.command), causes[-1])
+        steps = [*(cause.step for cause in causes if cause is not leading), leading.step]
+        return self.says(causes[0].kind, level, text, ". Also ".join(filter(None, steps)), leading.command)
+
+    def _unexplained(self, is_late: bool) -> Verdict:
+        if not self.behind and not self.is_retired and self._symptom.history.waits_since_ms is not None:
+            return self.says(
+                VerdictKind.UNKNOWN, Level.OK, f"was behind in {self.topic}, and its delay is not known yet"
+            )
+        if not self.members and not self.is_moving and not is_late:
+            return self._idle()
+        is_absent = not self.members and not self.facts.chooses_partitions
+        kept_up = f"kept up with {self.topic} at its latest commit"
+        if is_absent:
+            kept_up += ", but has no consumer there now"
+        if not self.behind:
+            if self._has_no_position():
+                cause = f"has committed no offset in {self.topic}, and no fetch was seen: its progress is unknown"
+                return self.says(VerdictKind.UNKNOWN, Level.OK, cause)
+            return self.says(VerdictKind.WELL, Level.OK, kept_up if is_absent else f"keeps up with {self.topic}")
+        if not is_late and self.is_moving and all(self._waits_for_commit(part) for part in self.behind):
+            return self.says(VerdictKind.WELL, Level.OK, kept_up)
+        if self.rates is not None and self._is_catching_up():
+            seconds = self._records / (self.rates.total_read - self.rates.total_arrived)
+            cause = f"catches up with {self.topic}, and is done in about {duration_text(seconds)}: {self._backlog()}"
+            return with_fields(self.says(VerdictKind.CATCHING_UP, Level.OK, cause), done_in_seconds=seconds)
+        return self.says(
+            VerdictKind.UNKNOWN, Level.OK, f"is behind in {self.topic}, for no known cause: {self._backlog()}"
+        )
+
+    def _idle(self) -> Verdict:
+        cause = f"has moved from {self.topic} to other topics" if self.has_moved else f"does not read {self.topic} now"
+        if not self.behind:
+            return self.says(VerdictKind.IDLE, Level.OK, cause)
+        cause += f": {self._backlog()}"
+        limit = self._symptom.limit(self.facts)
+        if limit is None or self._symptom.delay <= limit or is_console_tool(self.group, self._symptom.history):
+            return self.says(VerdictKind.IDLE, Level.OK, cause)
+        cause += f". They are unread beyond the limit of {duration_text(limit)}. This is no warning, because "
+        if self.has_moved:
+            cause += "the group reads other topics"
+        else:
+            cause += f"the group ran only briefly or never, and has no {MAX_DELAY} of its own"
+        if not any(part.lag.arrivals is not None and part.lag.arrivals.rates[0] for part in self.behind):
+            return self.says(VerdictKind.IDLE, Level.OK, cause)
+        step = f"records still arrive: start a consumer of {self.topic}, or delete the group if it is not used"
+        level = Level.OK if self.has_moved or has_generated_id(self.group) else Level.ADVICE
+        return self.says(VerdictKind.IDLE, level, cause, step)
+
+    def _has_no_position(self) -> bool:
+        return bool(self.members and self._records) and all(part.done is None for part in self.partitions)
+
+    def _causes_without_commits(self) -> list[VerdictCause]:
+        if not self._has_no_position():
+            return []
+        for part in self.partitions:
+            unread = part.lag.unread
+            if unread and unread.transaction and unread.transaction.age_seconds >= STILL_SECONDS:
+                return [self._behind_transaction(part)]
+        starts = self._stays.restarts(self.now - REPEATED * RESTART_SECONDS)
+        waiting = [part for part in self.partitions if part.lag.records]
+        return [self._restarts(len(starts), waiting)] if len(starts) >= REPEATED else []
+
+    def _all_causes(self, is_late: bool) -> list[VerdictCause]:
+        """Leaves out a guess where a fact explains the same partitions."""
+        if self.has_moved:
+            return []
+        slowdowns = list(self._known.slowdowns()) if self._known else []
+        faults = [*filter(None, (self._slow_poll(), self._lost_sessions())), *self._refusals]
+        held = [part for part in self.behind if self._waits_for_transaction(part)]
+        retried = [part for part in self.behind if self._repeated_offset(part) is not None]
+        misassigned = self._without_subscriber()
+        stuck = {part.lag.partition for part in (*held, *retried, *misassigned)}
+        rest = [part for part in self.behind if part.lag.partition not in stuck]
+        if not faults and (loop := self._crash_loop(rest) or self._rewinding(rest)):
+            faults.append(loop)
+        stalled = [] if faults or slowdowns else self._stalled(rest)
+        causes = [*faults, *slowdowns]
+        if held:
+            causes.append(self._behind_transaction(held[0]))
+        if retried and not faults:
+            causes.append(self._retrying(retried))
+        if misassigned:
+            causes.append(self._misassigned(misassigned))
+        if stalled:
+            causes.append(self._stalled_at(stalled))
+        stuck.update(part.lag.partition for part in stalled)
+        if not faults and (growth := self._growth(stuck, is_slowed=bool(slowdowns))):
+            causes.append(growth)
+        has_gone = not self.members and self.now - self._stays.changed_at > RESTART_SECONDS / 2
+        if (not causes or (has_gone and not self.facts.chooses_partitions)) and (
+            standstill := self._standstill(is_late)
+        ):
+            causes.append(standstill)
+        if (brokers := self.facts.overloaded.get(self.topic)) and self.is_moving:
+            cause = f"reads {self.topic} from an overloaded broker: {some_names([str(broker) for broker in brokers])}"
+            step = "lower the load of the broker"
+            causes.append(
+                VerdictCause(VerdictKind.BROKER_OVERLOADED, cause, step, "sprawl-admin broker load --clients")
+            )
+        return causes
+
+    def _waits_for_commit(self, part: PartitionProgress) -> bool:
+        return part.age_at_move < BEHIND_SECONDS and part.is_moving(self.now)
+
+    def _backlog(self) -> str:
+        return f"{self._records:,} records wait, the oldest for {duration_text(self.age)}"
+
+    def _name(self, part: PartitionProgress) -> str:
+        return f"{self.topic}-{part.lag.partition}"
+
+    def _owners(self) -> dict[int, MemberFacts]:
+        return {index: member for member in self.members for index in member.assigned.get(self.topic, ())}
+
+    # Groups that are stuck
+
+    def _standstill(self, is_late: bool) -> VerdictCause | None:
+        if self.is_moving or self.is_retired:
+            return None
+        if not self.members:
+            return self._stopped(is_late) if self.now - self._stays.changed_at >= BEHIND_SECONDS else None
+        has_just_begun = self.now - self._stays.changed_at < _FAR_SECONDS
+        if has_just_begun or not any(part.is_still(self.now) for part in self.behind):
+            return None
+        suspects = self._suspects(VerdictKind.PAUSED, self.behind)
+        cause = f"has members, but makes no progress in {self.topic}. A guess: they are paused, wait for another "
+        cause += f"system, no longer commit, or hang at a record among {self._ranges(suspects)}"
+        step = f"read the consumers' logs, or raise {MAX_DELAY} of the group if the pause is intended"
+        return VerdictCause(VerdictKind.PAUSED, cause, step, self.command("describe", "--members"), True, suspects)
+
+    def _stopped(self, is_late: bool) -> VerdictCause | None:
+        """Returns None for a group that has closed cleanly, and may return in time."""
+        departure = self._symptom.history.departure
+        if not is_late and (departure is None or departure.kind not in FAULTS):
+            return None
+        cause = f"has no consumer that makes progress in {self.topic}"
+        if departure is not None and departure.kind in _DEPARTURES:
+            ago = duration_text(max(self.facts.wall_ms - departure.at, 0) / 1000)
+            cause = f"has no consumer of {self.topic}: the last one, client {departure.client} on {departure.host}, "
+            cause += f"{_DEPARTURES[departure.kind]} {ago} ago"
+        step = f"restart its consumers. If the stop is intended, raise {MAX_DELAY} of the group, or delete the group"
+        lag = failed_at(self.group, self._symptom.history, [part.lag for part in self.partitions])
+        if lag is None:
+            return VerdictCause(VerdictKind.STOPPED, cause, step)
+        cause += f". A guess: it has failed, because it left without committing offset {lag.next_offset} of "
+        cause += f"{self.topic}-{lag.partition}, which had arrived before"
+        return VerdictCause(VerdictKind.STOPPED, cause, f"read that consumer's log, and {step}", is_guess=True)
+
+    def _suspects(self, kind: VerdictKind, parts: Sequence[PartitionProgress]) -> tuple[SuspectOffsets, ...]:
+        """Returns the records behind the commits. A broker cannot see which of them the consumer has handled."""
+        suspects = []
+        for part in parts[:_MOST_SUSPECTS]:
+            first = self._repeated_offset(part) or part.lag.next_offset
+            last = max(min(first + _SUSPECT_RECORDS, part.end_at_failure(kind, first)) - 1, first)
+            suspects.append(SuspectOffsets(part.lag.partition, first, last))
+        return tuple(sorted(suspects, key=lambda offsets: offsets.partition))
+
+    def _ranges(self, suspects: Sequence[SuspectOffsets]) -> str:
+        return "offsets " + some_names(
+            [f"{span.first} to {span.last} of {self.topic}-{span.partition}" for span in suspects]
+        )
+
+    def _guess_at_records(self, kind: VerdictKind, evidence: str, parts: Sequence[PartitionProgress]) -> VerdictCause:
+        suspects = self._suspects(kind, parts)
+        stuck_at = self.now - min(part.still_for(self.now) for part in parts)
+        works = any(part.is_moving(self.now) and part.moves[-1] > stuck_at + _LOOK_SECONDS for part in self.partitions)
+        cause = f"{evidence}. A guess: "
+        cause += "as other partitions move, " if works else "a system that its consumer needs is down, or "
+        cause += f"the consumer fails at a record among {self._ranges(suspects)}"
+        step = "read the error in the consumer's log"
+        if len(suspects) > 1:
+            return VerdictCause(kind, cause, step, None, True, suspects)
+        (span,) = suspects
+        words = ["--partition", span.partition, "--from", span.first, "--count", span.last + 1 - span.first]
+        command = shlex.join(["sprawl-admin", "topic", "consume", self.topic, *map(str, words)])
+        return VerdictCause(kind, cause, f"{step}. This shows the records", command, True, suspects)
+
+    def _repeated_offset(self, part: PartitionProgress) -> int | None:
+        position = self.facts.positions.get((self.topic, part.lag.partition))
+        if position is None or not position.is_repeated or part.still_for(self.now) < BEHIND_SECONDS:
+            return None
+        return position.offset
+
+    def _retrying(self, parts: Sequence[PartitionProgress]) -> VerdictCause:
+        places = some_names([f"offset {self._repeated_offset(part)} of {self._name(part)}" for part in parts])
+        return self._guess_at_records(VerdictKind.RETRYING, f"fetches {places} again and again", parts)
+
+    def _rewinding(self, parts: Sequence[PartitionProgress]) -> VerdictCause | None:
+        for part in parts:
+            rewinds = part.rewinds
+            if rewinds is None or rewinds.count < REPEATED or self.now - rewinds.at > RESTART_SECONDS:
+                continue
+            if self._is_catching_up() and part.lag.next_offset > rewinds.reached:
+                continue
+            cause = f"repeats records: its commit in {self._name(part)} has gone back {rewinds.count} times, "
+            cause += f"to before offset {rewinds.reached}"
+            step = "look for a seek() after each restart, or for another application that commits with this group.id"
+            return VerdictCause(VerdictKind.RETRYING, cause, step)
+        return None
+
+    def _waits_for_transaction(self, part: PartitionProgress) -> bool:
+        unread, offset = part.lag.unread, part.lag.next_offset
+        if unread is None or unread.open_producer is None or not 0 <= unread.stable - offset <= NEAR_OFFSETS:
+            return False
+        if not self.members and not (self.facts.chooses_partitions and self.idle_seconds() < 3600):
+            return False
+        has_readable = unread.next_record is not None and unread.next_record.offset < unread.stable
+        return not has_readable and part.still_for(self.now) >= BEHIND_SECONDS
+
+    def _behind_transaction(self, part: PartitionProgress) -> VerdictCause:
+        assert part.lag.unread is not None
+        kind, transaction = VerdictKind.OPEN_TRANSACTION, part.lag.unread.transaction
+        place = f"cannot read committed records of {self._name(part)} from offset {part.lag.unread.stable} on"
+        if transaction is None:
+            cause = f"{place}: producer {part.lag.unread.open_producer} has a transaction open there"
+            return VerdictCause(kind, cause, "abort the transaction if it hangs", "sprawl-admin txn hanging")
+        client = f" of client {transaction.client}" if transaction.client else ""
+        left = duration_text(max(transaction.timeout_seconds - transaction.age_seconds, 0.0))
+        cause = f"{place}: a transaction{client} has been open for {duration_text(transaction.age_seconds)}, "
+        cause += f"and times out in {left}"
+        step = "if its producer hangs, restart it, which aborts the transaction"
+        command = shlex.join(["sprawl-admin", "txn", "describe", transaction.transactional_id])
+        self._transactional_id = transaction.transactional_id
+        return VerdictCause(kind, cause, step, command)
+
+    def _lost_sessions(self) -> VerdictCause | None:
+        stays = self._stays.lost_sessions(self.now - RESTART_SECONDS)
+        if len(stays) < 2 or (self._is_catching_up() and self.now - stays[-1].ended > _FAR_SECONDS):
+            return None
+        cause = f"has lost {len(stays)} sessions in {duration_text(RESTART_SECONDS)}: {stays[-1].member} "
+        cause += "missed its heartbeats or a rebalance, although its process lived on"
+        step = "look for blocking calls and pauses in the consumer, or raise session.timeout.ms"
+        return VerdictCause(VerdictKind.SESSION_EXPIRED, cause, step)
+
+    def _slow_poll(self) -> VerdictCause | None:
+        stays = self._stays.slow(self.now)
+        if not stays or self.facts.is_share:
+            return None
+        latest = stays[-1]
+        limit = latest.member.poll_seconds
+        if self._is_catching_up() and self.now - latest.ended > 2 * limit:
+            return None
+        by_process = Counter(stay.connection for stay in stays if stay.is_surely_slow)
+        repeats = len(stays) >= REPEATED and max(by_process.values(), default=0) > 1
+        is_evident = len(stays) > 1 or (latest.is_surely_slow and latest.has_left)
+        stands = any(part.still_for(self.now) >= max(STILL_SECONDS, 0.9 * limit) for part in self.behind)
+        if not repeats and not (is_evident and stands):
+            return None
+        count = "1 rebalance" if len(stays) == 1 else f"{len(stays)} rebalances"
+        cause = (
+            f"had {count} in {duration_text(slow_window(latest))} because members exceed max.poll.interval.ms: "
+            f"{latest.member} left after {duration_text(limit)} without a poll"
+        )
+        step = "restart the consumer if it hangs. Otherwise lower max.poll.records, or raise max.poll.interval.ms"
+        return VerdictCause(VerdictKind.SLOW_POLL, cause, step, self.command("describe", "--members"))
+
+    def _crash_loop(self, parts: Sequence[PartitionProgress]) -> VerdictCause | None:
+        if self.facts.is_share or self._is_catching_up():
+            return None
+        counts = {}
+        for part in parts:
+            starts = self._starts_at(part) if part.still_for(self.now) >= _FAR_SECONDS and _has_record(part.lag) else []
+            is_repeated = len(starts) >= REPEATED and self.now - starts[-REPEATED] <= REPEATED * RESTART_SECONDS
+            if is_repeated and self.now - starts[-1] <= RESTART_SECONDS:
+                counts[part] = len(starts)
+        return self._restarts(max(counts.values()), list(counts)) if counts else None
+
+    def _restarts(self, count: int, parts: Sequence[PartitionProgress]) -> VerdictCause:
+        place = self.topic if len(parts) == len(self.partitions) else some_names([self._name(part) for part in parts])
+        evidence = f"has started {count} times without progress in {place}"
+        return self._guess_at_records(VerdictKind.CRASH_LOOP, evidence, parts)
+
+    def _starts_at(self, part: PartitionProgress) -> list[float]:
+        """Returns the times at which consumers have come and gone without progress in a partition.
+
+        Monitoring tools ask for offsets as `assign()` does. They do not fetch, so the leader must have seen it too."""
+        since = self.now - part.still_for(self.now) - _LOOK_SECONDS
+        if not self.facts.chooses_partitions:
+            return [stay.ended for stay in self._stays.restarts(since)]
+        fetches = 0 if part.lag.unread is None else part.lag.unread.starts
+        return self._stays.outsiders(since) if fetches >= REPEATED else []
+
+    def _stalled(self, parts: Sequence[PartitionProgress]) -> list[PartitionProgress]:
+        still = [part for part in parts if part.is_still(self.now) and _has_record(part.lag)]
+        if not still or not self.is_moving or not (self.members or self.facts.chooses_partitions):
+            return []
+        owners = self._owners()
+        third_last_move = max(part.moves[0] for part in self.partitions)
+        # A member with a backlog reads one partition after the other, each for minutes.
+        working = [part for part in self.behind if part.is_moving(self.now) and not self._waits_for_commit(part)]
+        busy = {getattr(owners.get(part.lag.partition), "id", None) for part in working}
+        return [
+            part
+            for part in still
+            if third_last_move > self.now - part.still_for(self.now)
+            and getattr(owners.get(part.lag.partition), "id", None) not in busy
+        ]
+
+    def _without_subscriber(self) -> list[PartitionProgress]:
+        """Returns the partitions that no subscriber has. Some clients assign as if all members had the same topics."""
+        others = {
+            member.id
+            for member in self.members
+            if member.subscribed is not None and self.topic not in member.subscribed
+        }
+        if not others or self.now - self._stays.changed_at < _FAR_SECONDS:
+            return []
+        served = {index for index, owner in self._owners().items() if owner.id not in others}
+        return [part for part in self.behind if part.lag.partition not in served and part.is_still(self.now)]
+
+    def _misassigned(self, parts: Sequence[PartitionProgress]) -> VerdictCause:
+        cause = f"has given {some_names([self._name(part) for part in parts])} to no member that subscribes to "
+        cause += f"{self.topic}: its members subscribe to different topics"
+        step = "give each application its own group.id, or all members the same topics"
+        return VerdictCause(VerdictKind.STALLED_PARTITION, cause, step, self.command("describe", "--members"))
+
+    def _is_starting(self, part: PartitionProgress) -> bool:
+        """Returns True if a member may have got the partition lately, and prepares to read it."""
+        allowed = _RESTORE_SECONDS if self.facts.is_streams else _START_SECONDS
+        changed_at = self._stays.changed_at
+        return changed_at >= part.moved_at - _LOOK_SECONDS and self.now - changed_at < allowed
+
+    def _stalled_at(self, parts: Sequence[PartitionProgress]) -> VerdictCause:
+        lag, kind = parts[0].lag, VerdictKind.STALLED_PARTITION
+        owner = self._owners().get(lag.partition)
+        cause = (
+            f"makes no progress in {some_names([self._name(part) for part in parts])}, but does elsewhere: "
+            f"offset {lag.next_offset} has waited for {duration_text(lag.seconds or 0.0)}"
+        )
+        if not self.members:
+            step = "restart the consumer of this partition. If it has none, add it to assign(), "
+            step += "which does not follow new partitions"
+            return VerdictCause(kind, cause, step)
+        if owner is None:
+            rebalance = None if self.facts.is_share else self._offer_rejoin(lag.partition)
+            return VerdictCause(kind, f"{cause}, and no member has it", "assign the partitions anew", rebalance)
+        if owner.is_silent:
+            step = "start this member, or wait until its session.timeout.ms has passed"
+            return VerdictCause(kind, f"{cause} at {owner}, which sends no heartbeats", step)
+        cause += f" at {owner}" + (", which may still be starting" if self._is_starting(parts[0]) else "")
+        step = "look for a pause(), a retry or a stuck thread in this member, then restart it"
+        if self.facts.is_share:
+            return VerdictCause(kind, cause, step)
+        return VerdictCause(kind, cause, f"{step} or make it join anew", self._offer_rejoin(lag.partition))
+
+    def _offer_rejoin(self, partition: int) -> str:
+        self._cures = (Cure(CureKind.REJOIN, self.topic, partition),)
+        return self._cures[0].command(self.group)
+
+    # Groups that read
+
+    def _is_catching_up(self) -> bool:
+        return self.rates is not None and _CATCHES_UP * self.rates.total_arrived < self.rates.total_read
+
+    def _growth(self, stuck: set[int], *, is_slowed: bool) -> VerdictCause | None:
+        """Explains growing lag in the partitions that are not `stuck`. Blames no consumers if the group `is_slowed`."""
+        behind = [part for part in self.behind if part.lag.partition not in stuck]
+        if self.rates is None or len(self.rates.arrived) < len(self.partitions):
+            return None  # the rates lack the partitions of a leader that has not answered
+        if not any(part.is_moving(self.now) and not self._waits_for_commit(part) for part in behind):
+            return None
+        rates = ReadingRates(
+            {index: rate for index, rate in self.rates.read.items() if index not in stuck},
+            {index: rate for index, rate in self.rates.arrived.items() if index not in stuck},
+        )
+        if rates.total_read >= rates.total_arrived:
+            return None
+        hottest = max(behind, key=lambda part: rates.arrived.get(part.lag.partition, 0.0))
+        arrived, total = rates.arrived.get(hottest.lag.partition, 0.0), self.rates.total_arrived
+        stands_out = (
+            not self.facts.is_share and arrived > 0 and arrived * (len(self.partitions) - 1) >= 2 * (total - arrived)
+        )
+        if stands_out:
+            self.wanted_keys.append((self.topic, hottest.lag.partition))
+        if self._progress.growing_since is None or is_slowed:
+            return None
+        evidence = (
+            f"falls behind in {self.topic}: it reads {_rate_text(rates.total_read)} of "
+            f"{_rate_text(rates.total_arrived)} records per second"
+        )
+        hot = self._hot(hottest, arrived / total, evidence) if stands_out else None
+        return hot or self._too_slow(behind, rates, evidence)
+
+    def _hot(self, part: PartitionProgress, share: float, evidence: str) -> VerdictCause | None:
+        keys = None if part.lag.unread is None else part.lag.unread.keys
+        if keys is not None and keys.key is not None and keys.share >= _HOT_KEY_SHARE:
+            cause = f"{evidence}. {keys.share * share:.0%} of the records have one key, in {self._name(part)}"
+            step = "split this key in the producers, or handle its records faster. "
+            step += "More consumers or partitions will not help"
+            self._key = keys.key
+            return VerdictCause(VerdictKind.HOT_KEY, cause, step)
+        if len(self.partitions) == 1:
+            return None
+        cause = f"{evidence}. {self._name(part)} gets {share:.0%} of the records"
+        step = "spread the records evenly in the producers, because only one consumer can read a partition"
+        return VerdictCause(VerdictKind.HOT_PARTITION, cause, step)
+
+    def _too_slow(self, behind: Sequence[PartitionProgress], rates: ReadingRates, evidence: str) -> VerdictCause:
+        owners, count = self._owners(), len(self.partitions)
+        busy = {owner.id: owner for part in behind if (owner := owners.get(part.lag.partition))}
+        if not self.facts.is_share and busy and busy.keys() < {owner.id for owner in owners.values()}:
+            slow = next(iter(busy.values()))
+            others = f" and {len(busy) - 1} more" if len(busy) > 1 else ""
+            cause = f"{evidence}. The lag is at {slow}{others}, with {len(slow.assigned[self.topic])} of {count} "
+            cause += "partitions, while the other members keep up"
+            step = "look at the machine of this member, and give all members the same number of partitions"
+            return VerdictCause(VerdictKind.SLOW_MEMBER, cause, step, self.command("describe", "--members"))
+        if self.members and self.facts.is_share:
+            return VerdictCause(VerdictKind.TOO_FEW_CONSUMERS, evidence, "add consumers")
+        if self.members and len(self.members) < min(count, len(behind)):
+            cause = f"{evidence}. All members are busy: {len(self.members)} for {count} partitions"
+            step, most = f"add consumers, up to {count}", rates.total_read / len(self.members) * count
+            # The pace in one topic is too low an estimate for members that read several.
+            if most < rates.total_arrived and len(self.facts.subscribed) == 1:
+                step += f", and handle records faster: even {count} read only {_rate_text(most)} records per second"
+            return VerdictCause(VerdictKind.TOO_FEW_CONSUMERS, cause, step)
+        step = "handle records faster. More partitions and consumers help only with new records, "
+        step += "and break the order of keys while older records wait"
+        return VerdictCause(VerdictKind.TOO_SLOW, evidence, step)
+
+    def idle_seconds(self) -> float:
+        """Returns the time since the latest commit, or since the first look for a share group, which has none."""
+        times = [part.lag.committed_ms for part in self.partitions if part.lag.committed_ms is not None]
+        if times:
+            return (self.facts.wall_ms - max(times)) / 1000
+        return self.now - max((part.moved_at for part in self.partitions), default=self.now)
+
+
+def _has_record(lag: PartitionLag) -> bool:
+    """Returns True if the leader has found a record to read, and not only markers or aborted ones."""
+    record = None if lag.unread is None else lag.unread.next_record
+    return lag.is_fetched or (record is not None and record.time_ms is not None)
+
+
+def _has_only_aborted(lag: PartitionLag) -> bool:
+    record = None if lag.unread is None else lag.unread.next_record
+    return record is not None and record.offset >= lag.end
+
+
+def _rate_text(rate: float) -> str:
+    return f"{rate:,.0f}" if rate >= 10 else f"{rate:.2g}"

@@ -1,0 +1,306 @@
+"""Measures consumer lag: offsets of the groups coordinated by this node, and the log ends of their partitions.
+
+A share group has no committed offsets. Its offset is that of the oldest record that is not finished.
+
+A group also reads partitions for which it has committed nothing yet. Their lag counts from where the group would begin:
+for a share group, where `share.auto.offset.reset` says. Other groups do not tell brokers their `auto.offset.reset`, so
+their lag counts from the oldest record.
+
+Log ends come from the partition leaders, by ListOffsets where another node leads. The log end of a partition is unknown
+if its leader does not answer. Each group is reported by its coordinator only.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from collections import defaultdict
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence, Set
+from dataclasses import dataclass, field, replace
+from typing import Final, Protocol
+from uuid import UUID
+
+from msgspec import Struct
+
+from sprawl.base.client.topic_client import EARLIEST, LATEST, Leader, offsets_of
+from sprawl.base.contract.fields import with_fields
+from sprawl.base.runtime.turns import in_turns
+from sprawl.base.wire.client import ClientError
+from sprawl.broker.groups.coordinator.coordinator import GroupCoordinator, GroupListing
+from sprawl.broker.groups.health.resting import OFFSETS_PER_LOOK, RestingGroups, TopicEnds
+from sprawl.broker.groups.offsets import GroupOffsets
+from sprawl.broker.groups.share.group import ShareGroup
+from sprawl.broker.groups.subscription import SUBSCRIBING
+from sprawl.broker.internal_topics.common_topic import NodeLane, TopicDependencies
+from sprawl.broker.partitions.partition import Partition
+from sprawl.cluster.metadata.image import TopicIdPartition
+from sprawl_protocol.errors import ApiError
+
+_REQUEST_TIMEOUT_S: Final = 4.0
+"""Seconds that another node has for its answer."""
+_GROUPS_PER_TURN: Final = 50
+"""Groups read before the event loop runs other tasks."""
+_TOPICS_PER_TURN: Final = 16
+
+PartitionKey = tuple[str, int]
+
+
+class NextRead(Struct, frozen=True, gc=False):
+    """The place where a group reads on in a partition."""
+
+    group: str
+    topic: str
+    partition: int
+    offset: int
+    finished: int = 0
+    """Records after `offset` that a share group has finished already."""
+    begun: bool = True
+    """False if the group has committed nothing: it would begin at `offset`."""
+    committed_ms: int | None = None
+
+    @property
+    def key(self) -> PartitionKey:
+        return self.topic, self.partition
+
+    def lag(self, end: int, start: int = 0) -> int:
+        """Leaves out the records before `start`, which are deleted."""
+        return max(end - max(self.offset + self.finished, start), 0)
+
+
+@dataclass(frozen=True, slots=True)
+class LagMeasurement:
+    at: float
+    """Time of the measurement."""
+    members: Sequence[tuple[str, int]]
+    """Group id and number of members."""
+    reads: Sequence[NextRead]
+    """Partitions whose lag is known."""
+    ends: Mapping[PartitionKey, int]
+    """High watermarks of these partitions."""
+    unknown: Mapping[str, Set[PartitionKey]]
+    """Partitions whose leader did not answer, by group."""
+    starts: Mapping[PartitionKey, int] = field(default_factory=dict)
+    """Log starts of the partitions in which a group has lag."""
+    resting: Set[str] = frozenset()
+    """Groups that only `members` has: their last measurement still counts (`resting.py`)."""
+
+
+class FinishedRecords:
+    """Remembers up to which offset share groups have finished all records.
+
+    A stored start offset is one write behind, as in Kafka. So the records at it may be long finished, and their age is
+    not that of the oldest unfinished record.
+    """
+
+    def __init__(self) -> None:
+        self._until: dict[tuple[str, PartitionKey], int] = {}
+
+    async def skipped(self, reads: Sequence[NextRead], ends: Mapping[PartitionKey, int]) -> list[NextRead]:
+        """Returns the reads with their offsets behind the records that are known to be finished."""
+        until = {}
+        moved = list(reads)
+        async for place, read in in_turns(enumerate(reads)):
+            if not read.finished:
+                continue
+            counted = read.offset + read.finished
+            known = counted if counted >= ends[read.key] else self._until.get((read.group, read.key), 0)
+            if read.offset < known <= counted:  # above `counted`, an operator has moved the group back
+                until[read.group, read.key] = known
+                moved[place] = with_fields(read, offset=known, finished=counted - known)
+        self._until = until
+        return moved
+
+
+class ConsumerLag:
+    def __init__(
+        self,
+        coordinator: GroupCoordinator,
+        shares: ProgressSource,
+        begins_at: Callable[[str], int | None],
+        find: Callable[[str, int], Partition | None],
+        dependencies: TopicDependencies,
+        now: Callable[[], float],
+    ) -> None:
+        """`begins_at` returns `EARLIEST` or `LATEST` as a share group has it set, or None if it begins elsewhere."""
+        self._coordinator = coordinator
+        self._begins_at = begins_at
+        self._shares = shares
+        self._find = find
+        self._cluster = NodeLane(dependencies, "readers", _REQUEST_TIMEOUT_S)
+        self._now = now
+        self._latest: LagMeasurement | None = None
+        self._finished = FinishedRecords()
+        self._resting = RestingGroups()
+
+    async def measure_changes(self) -> LagMeasurement:
+        """Lets unused groups rest. For one caller, who keeps the earlier measurements."""
+        unused: dict[str, GroupOffsets] = {}
+        async for group in in_turns(self._coordinator.each_group()[0], _GROUPS_PER_TURN):
+            with contextlib.suppress(ApiError):  # moved away, or deleted, meanwhile
+                if not group.members and (offsets := await self._coordinator.offsets(group.group_id, stable=False)):
+                    unused[group.group_id] = offsets
+        if sum(map(len, unused.values())) <= OFFSETS_PER_LOOK:
+            self._resting = RestingGroups()
+            return await self.measure()
+        known = self._cluster.image.topics
+        names = {name: None for offsets in unused.values() for name in offsets.topics() if name in known}
+        keys = {name: [(name, index) for index in range(len(known[name].partitions))] for name in names}
+        ends = await self.ends(key for of_topic in keys.values() for key in of_topic)
+        topics = {name: TopicEnds(known[name].id, tuple(map(ends.get, keys[name]))) for name in names}
+        measured = await self.measure(self._resting.choose(unused, topics, self._now()))
+        behind = {read.group async for read in in_turns(measured.reads) if read.offset != measured.ends[read.key]}
+        self._resting.note_measured(behind.union(measured.unknown))
+        return replace(measured, ends={**ends, **measured.ends})
+
+    async def measure(self, resting: Set[str] = frozenset()) -> LagMeasurement:
+        """Reads all groups coordinated by this node, and the log ends of their partitions."""
+        members: list[tuple[str, int]] = []
+        share_groups: list[str] = []
+        reads: list[NextRead] = []
+        new: list[tuple[str, PartitionKey, int | None]] = []
+        async for group in in_turns(self._coordinator.each_group()[0], _GROUPS_PER_TURN):
+            with contextlib.suppress(ApiError):  # moved away, or deleted, meanwhile
+                members.append((group.group_id, group.members))
+                if group.group_id in resting:
+                    continue
+                if group.group_type == ShareGroup.group_type:
+                    share_groups.append(group.group_id)
+                    continue
+                offsets = await self._coordinator.offsets(group.group_id, stable=False)
+                async for topic in in_turns(offsets.topics(), _TOPICS_PER_TURN):
+                    for partition in offsets.partitions(topic):
+                        commit = offsets.get(topic, partition)
+                        assert commit is not None, "no other task has run since the partitions were listed"
+                        reads.append(
+                            NextRead(group.group_id, topic, partition, commit.offset, 0, True, commit.committed_ms)
+                        )
+                new += [(group.group_id, key, EARLIEST) async for key in in_turns(self._without_commit(group, offsets))]
+        progress = await asyncio.gather(*map(self._share_progress, share_groups))
+        for group_id, states in zip(share_groups, progress, strict=True):
+            for key, state in states:
+                if isinstance(state, ApiError):  # the share coordinator did not answer
+                    new.append((group_id, key, None))
+                elif state.start_offset >= 0:
+                    reads.append(NextRead(group_id, *key, state.start_offset, max(state.finished_records, 0)))
+                else:  # no member has read from the partition yet
+                    new.append((group_id, key, self._begins_at(group_id)))
+        ends = await self.ends(dict.fromkeys([*(read.key for read in reads), *(key for _, key, _ in new)]))
+        lagging = [read.key async for read in in_turns(reads) if read.offset < ends.get(read.key, 0)]
+        from_start = (key for _, key, begins in new if begins == EARLIEST and key in ends)
+        starts = await self._offsets(dict.fromkeys([*lagging, *from_start]), EARLIEST)
+        places: Mapping[int | None, Mapping[PartitionKey, int]] = {EARLIEST: starts, LATEST: ends}
+        unknown: defaultdict[str, set[PartitionKey]] = defaultdict(set)
+        async for group_id, (topic, partition), begins in in_turns(new):
+            offset = places.get(begins, {}).get((topic, partition))
+            if offset is None:
+                unknown[group_id].add((topic, partition))
+            else:
+                reads.append(NextRead(group_id, topic, partition, offset, begun=False))
+        known, topics = [], self._cluster.image.topics
+        async for read in in_turns(reads):
+            if read.key in ends:
+                known.append(read)
+            elif read.topic in topics:  # offsets of a deleted topic are about to be deleted, too
+                unknown[read.group].add(read.key)
+        known = await self._finished.skipped(known, ends)
+        self._latest = LagMeasurement(self._now(), members, known, ends, unknown, starts, resting)
+        return self._latest
+
+    async def _share_progress(self, group_id: str) -> list[tuple[PartitionKey, StoredProgress | ApiError]]:
+        try:
+            initialized = self._coordinator.share_group(group_id).state.states.initialized
+        except ApiError:  # moved away, or deleted, meanwhile
+            return []
+        topics = self._cluster.image.topics_by_id
+        states = await self._shares.summaries(
+            group_id, [partition for partition in initialized if partition[0] in topics]
+        )
+        return [((topics[topic_id].name, index), state) for (topic_id, index), state in sorted(states.items())]
+
+    async def uncommitted(self, group_id: str) -> list[PartitionKey]:
+        """Returns the partitions in which running members have a position that is not stored. Raises `ApiError`."""
+        group = self._coordinator.listing_of(group_id)
+        if group is None or not group.members or group.group_type == ShareGroup.group_type:
+            return []
+        offsets = await self._coordinator.offsets(group_id, stable=False)
+        return [key async for key in in_turns(self._without_commit(group, offsets))]
+
+    def _without_commit(self, group: GroupListing, offsets: GroupOffsets) -> Iterator[PartitionKey]:
+        """Returns the partitions that the group reads or will read, but has committed nothing for.
+
+        A group reads all partitions of the topics that its members subscribe to. A group without members has forgotten
+        its topics, so those with a commit count. A group that only commits, without subscribing, chooses its partitions
+        itself.
+        """
+        if group.members:
+            topics: Iterable[str] = sorted(self._coordinator.subscribed_topics(group.group_id))
+        else:
+            topics = offsets.topics() if group.protocol_type in SUBSCRIBING else ()
+        for name in topics:
+            topic = self._cluster.image.topics.get(name)
+            if topic is not None and len(offsets.partitions(name)) < len(topic.partitions):
+                yield from (
+                    (name, partition.index)
+                    for partition in topic.partitions
+                    if offsets.get(name, partition.index) is None
+                )
+
+    async def lags(self, age: float) -> dict[tuple[UUID, int], int]:
+        """Returns the largest lag of any group that has begun, by topic id and partition. Reuses a measurement younger
+        than `age` seconds. Leaves out resting groups."""
+        latest = self._latest
+        if latest is None or self._now() - latest.at >= age:
+            latest = await self.measure(self._resting.quiet)
+        topics = self._cluster.image.topics
+        lags: dict[tuple[UUID, int], int] = {}
+        async for read in in_turns(latest.reads):
+            topic = topics.get(read.topic)
+            if topic is not None and read.begun and read.group not in self._resting.quiet:
+                key = topic.id, read.partition
+                lags[key] = max(lags.get(key, 0), read.lag(latest.ends[read.key], latest.starts.get(read.key, 0)))
+        return lags
+
+    async def ends(self, keys: Iterable[PartitionKey]) -> dict[PartitionKey, int]:
+        """Returns high watermarks. Omits partitions whose leader did not answer."""
+        return await self._offsets(keys, LATEST)
+
+    async def stable_ends(self, keys: Iterable[PartitionKey]) -> dict[PartitionKey, int]:
+        """Returns last stable offsets. Omits partitions whose leader did not answer."""
+        return await self._offsets(keys, LATEST, stable=True)
+
+    async def _offsets(self, keys: Iterable[PartitionKey], at: int, *, stable: bool = False) -> dict[PartitionKey, int]:
+        """Returns log start or end offsets. Omits partitions whose leader did not answer."""
+        offsets: dict[PartitionKey, int] = {}
+        elsewhere: dict[PartitionKey, Leader] = {}
+        topics = self._cluster.image.topics
+        async for topic, index in in_turns(keys):
+            partition = self._find(topic, index)
+            known = topics.get(topic)
+            if partition is not None and partition.leading:
+                end = partition.last_stable_offset if stable else partition.high_watermark
+                offsets[(topic, index)] = partition.log.log_start_offset if at == EARLIEST else end
+            elif known is not None and 0 <= index < len(known.partitions):
+                elsewhere[topic, index] = Leader(known.partitions[index].leader)
+        answers = await offsets_of(self._cluster, elsewhere, at, committed=stable, unless=(ApiError, ClientError))
+        offsets.update(
+            (place, answer.offset) for place, answer in answers.items() if not answer.error_code and answer.offset >= 0
+        )
+        return offsets
+
+
+class StoredProgress(Protocol):
+    """Progress of one share partition, as its share coordinator stores it."""
+
+    @property
+    def start_offset(self) -> int: ...
+
+    @property
+    def finished_records(self) -> int: ...
+
+
+class ProgressSource(Protocol):
+    """The share coordinators (`sprawl.broker.share.state_client`)."""
+
+    async def summaries(
+        self, group_id: str, partitions: Collection[TopicIdPartition]
+    ) -> Mapping[TopicIdPartition, StoredProgress | ApiError]: ...

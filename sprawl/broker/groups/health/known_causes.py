@@ -1,0 +1,94 @@
+"""Finds the causes that brokers know for certain, because they have refused or slowed the consumers themselves."""
+
+from __future__ import annotations
+
+import shlex
+from collections.abc import Iterator
+from typing import Final
+
+from sprawl.base.contract.client_facts import ClientFactKind, CountedFact
+from sprawl.base.contract.verdicts import VerdictCause, VerdictKind
+from sprawl.base.runtime.durations import duration_text
+from sprawl.broker.groups.health.facts import GroupFacts
+
+_RECENT_SECONDS: Final = 120.0
+_DROPPED_SECONDS: Final = 600.0
+_REPEATED: Final = 3
+"""Fewer refusals or releases are part of any deployment."""
+MANY_DROPPED: Final = 10
+
+
+class KnownCauses:
+    """Reads the journals for one group and topic."""
+
+    def __init__(self, group: str, topic: str, facts: GroupFacts, still_seconds: float) -> None:
+        """A refusal counts if the group has not moved since, because many clients give up at the first one."""
+        self._group = group
+        self._topic = topic
+        self._journal = [entry for entry in facts.journal if entry.fact.topic in ("", topic)]
+        self._since_progress = still_seconds + _RECENT_SECONDS / 4
+
+    def _total(self, kind: ClientFactKind, seconds: float, least: int = 1) -> CountedFact | None:
+        """Returns the latest fact of a kind, with the count of all nodes and clients."""
+        entries = [entry for entry in self._journal if entry.fact.kind is kind and entry.last_seconds_ago <= seconds]
+        count = sum(entry.count for entry in entries)
+        if count < least:
+            return None
+        latest = min(entries, key=lambda entry: entry.last_seconds_ago)
+        return CountedFact(
+            latest.fact, count, max(entry.first_seconds_ago for entry in entries), latest.last_seconds_ago
+        )
+
+    @property
+    def is_topic_denied(self) -> bool:
+        return any(entry.fact.kind is ClientFactKind.DENIED and entry.fact.topic for entry in self._journal)
+
+    def refusals(self) -> Iterator[VerdictCause]:
+        """Yields causes that stop a consumer."""
+        if denied := self._total(ClientFactKind.DENIED, self._since_progress):
+            resource = f"topic {self._topic}" if denied.fact.topic else "the group"
+            cause = f"may not read {self._topic}: {denied.fact.client} was denied access to {resource} {_times(denied)}"
+            step = f"allow the client's user to read {resource} with an ACL"
+            yield VerdictCause(VerdictKind.DENIED, cause, step, "sprawl-admin acl list")
+        if fenced := self._total(ClientFactKind.FENCED, self._since_progress):
+            cause = f"had two consumers with one group.instance.id: {fenced.fact.client} was fenced {_times(fenced)}"
+            yield VerdictCause(VerdictKind.FENCED, cause, "give each consumer a group.instance.id of its own")
+        if refused := self._total(
+            ClientFactKind.COMMIT_REFUSED, min(self._since_progress, _DROPPED_SECONDS), _REPEATED
+        ):
+            cause = f"cannot store its progress: commits of {refused.fact.client} were refused {_times(refused)}, "
+            cause += f"last with {refused.fact.error}"
+            step = "look for this error in the consumer's log, because it may handle the same records again"
+            yield VerdictCause(VerdictKind.COMMITS_REFUSED, cause, step)
+
+    def slowdowns(self) -> Iterator[VerdictCause]:
+        """Yields causes that slow a group down, whatever the number of its consumers."""
+        if throttled := self._total(ClientFactKind.THROTTLED, _RECENT_SECONDS, _REPEATED):
+            cause = f"is held back by a quota: fetches of {throttled.fact.client} were throttled {_times(throttled)}"
+            step = "raise the quota. More consumers under the same quota will not help"
+            yield VerdictCause(VerdictKind.THROTTLED, cause, step, "sprawl-admin quota list")
+        released = self._total(ClientFactKind.RELEASED, _RECENT_SECONDS / 2, _REPEATED)
+        if released and released.first_seconds_ago > _RECENT_SECONDS / 2:
+            cause = f"has released records of {self._topic}, or let their locks expire, {_times(released)}"
+            step = "read the consumers' logs. If their work takes long, raise share.record.lock.duration.ms"
+            yield VerdictCause(VerdictKind.RETRYING, cause, step)
+
+    def given_up(self) -> tuple[VerdictCause, bool] | None:
+        """Returns the records that a share group has given up, and True if many of them have no dead letter."""
+        dropped = self._total(ClientFactKind.DROPPED, _DROPPED_SECONDS)
+        total = dropped or self._total(ClientFactKind.DEAD_LETTERED, _DROPPED_SECONDS, MANY_DROPPED)
+        if total is None:
+            return None
+        records = "1 record" if total.count == 1 else f"{total.count:,} records"
+        cause = f"has given up {records} of {self._topic} in {duration_text(total.first_seconds_ago)} "
+        cause += f"at share.delivery.count.limit, {'without' if dropped else 'with'} dead letters"
+        step = "fix the consumers, and "
+        step += "set errors.deadletterqueue.topic.name to keep such records" if dropped else "redrive the dead letters"
+        command = shlex.join(["sprawl-admin", "config", "describe", "group", self._group])
+        is_loss = dropped is not None and dropped.count >= MANY_DROPPED
+        return VerdictCause(VerdictKind.RECORDS_DROPPED, cause, step, command), is_loss
+
+
+def _times(entry: CountedFact) -> str:
+    span = duration_text(entry.first_seconds_ago)
+    return f"{span} ago" if entry.count == 1 else f"{entry.count:,} times in {span}"

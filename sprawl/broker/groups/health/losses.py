@@ -1,0 +1,301 @@
+"""Finds records of one topic that a group has lost, has skipped, or is about to lose. These come before any cause.
+
+Time takes records from a group in three ways: retention deletes them, compaction removes tombstones, or the group's
+offsets expire. The countdown is the earliest of these.
+"""
+
+from __future__ import annotations
+
+import dataclasses
+from collections.abc import Iterator
+from dataclasses import dataclass, field
+from math import inf
+from typing import Final
+
+from sprawl.base.contract.cures import Cure, CureKind, SkippedOffsets
+from sprawl.base.contract.diagnosis import Level
+from sprawl.base.contract.fields import with_fields
+from sprawl.base.contract.unread import TombstoneSpan
+from sprawl.base.contract.verdicts import Verdict, VerdictKind
+from sprawl.base.runtime.durations import duration_text
+from sprawl.broker.groups.health.causes import TopicCase
+from sprawl.broker.groups.health.countdown import OFFSETS_EXPIRY, TOMBSTONES_EXPIRY, Countdown, countdowns, notice_for
+from sprawl.broker.groups.health.facts import BEHIND_SECONDS, LossReason, UnreadLoss
+from sprawl.broker.groups.health.progress import STILL_SECONDS, PartitionProgress
+from sprawl.broker.groups.offsets import TopicNamePartition
+
+_DAY: Final = 86_400.0
+_ABANDONED_SECONDS: Final = 14 * _DAY
+_OUTLOOK_SECONDS: Final = 3 * _DAY
+"""Longest countdown that the text of a verdict tells. It covers a weekend."""
+_SKIPPED_SECONDS: Final = 1800.0
+"""Time for which a loss stays the verdict after the group has gone on."""
+_REPORT_SECONDS: Final = 600.0
+"""Least time between two reports of deleted records, because retention deletes more with each segment."""
+_THREATS: Final = {OFFSETS_EXPIRY: "deletes its offset in", TOMBSTONES_EXPIRY: "removes unread tombstones of"}
+
+
+@dataclass(slots=True)
+class LossMemory:
+    """The losses of one group and topic that were reported."""
+
+    passed: dict[int, tuple[float, UnreadLoss]] = field(default_factory=dict)
+    """Time and offsets of the latest loss that a consumer does not notice, by partition."""
+    rewound_at: dict[int, float] = field(default_factory=dict)
+    reported_at: float = -inf
+    reported_ends: dict[int, int] = field(default_factory=dict)
+    """The last offset that was reported as deleted, by partition."""
+
+
+class LossCase:
+    """Finds records of one topic that are lost, or about to be, at one look."""
+
+    def __init__(self, case: TopicCase, memory: LossMemory) -> None:
+        self._case = case
+        self._memory = memory
+        self.losses: list[UnreadLoss] = []
+        """Losses that were not reported before."""
+        self._now = case.now
+
+    def verdict(self, behind: Verdict) -> Verdict:
+        case = self._case
+        self._note_skips()
+        deleted = [part for part in case.partitions if part.deleted]
+        if not (deleted or case.behind or self._memory.passed):
+            return behind
+        if (deleted or case.behind) and self._is_abandoned(deleted):
+            cause = f"has not read {case.topic} for {duration_text(case.idle_seconds())}, and seems abandoned"
+            step = "if the group no longer needs the topic, delete its offsets there"
+            return case.says(VerdictKind.IDLE, Level.OK, cause, step, case.command("delete", "--topic", case.topic))
+        self._note_tombstones()
+        loss = self._lost(deleted) or self._passed() or self._foreseen(behind)
+        if loss is None:
+            return behind
+        if loss.kind is behind.kind or behind.step is None or behind.level is Level.OK:
+            return loss
+        return with_fields(
+            behind,
+            kind=loss.kind,
+            level=min(loss.level, behind.level, key=lambda level: level.rank),
+            cause=f"{loss.cause}. It {behind.cause}",
+            step=_joined_steps(loss, behind),
+            command=loss.command or behind.command,
+            cures=loss.cures,
+            loses_in_seconds=loss.loses_in_seconds,
+        )
+
+    def _says(self, kind: VerdictKind, cause: str, step: str, *cures: Cure) -> Verdict:
+        """Builds a warning; or advice, if the group is not expected to read the records."""
+        case = self._case
+        is_unconcerned = case.is_retired or (case.facts.has_own_limit and case.facts.limit_seconds is None)
+        verdict = case.says(
+            kind, Level.ADVICE if is_unconcerned and not self._is_awaited else Level.WARNING, cause, step
+        )
+        if not cures:
+            return verdict
+        command = cures[0].command(case.group)
+        if cures[0].kind == CureKind.KEEP:  # moves no offset
+            command += " --yes"
+        return with_fields(verdict, command=command, cures=(*cures, *verdict.cures))
+
+    def _keeping(self, part: PartitionProgress) -> tuple[Cure, ...]:
+        """Returns the cure `keep`, unless the topic waits for the group already, or cannot."""
+        case = self._case
+        has_no_effect = self._is_awaited or "," in case.group or case.facts.is_share or part.lag.is_fetched
+        return () if has_no_effect else (Cure(CureKind.KEEP, case.topic),)
+
+    @property
+    def _is_awaited(self) -> bool:
+        return self._case.topic in self._case.facts.awaited_in
+
+    def _loss(self, part: PartitionProgress, first: int, last: int, reason: LossReason) -> UnreadLoss:
+        return UnreadLoss(self._case.topic, part.lag.partition, first, last, reason)
+
+    def _is_abandoned(self, deleted: list[PartitionProgress]) -> bool:
+        """A loss is a warning for a day. One that began before the first look is as old as the oldest record."""
+        case = self._case
+        if case.members or case.is_moving or self._is_awaited or case.facts.has_own_limit or case.facts.pause:
+            return False
+        idle = case.idle_seconds()
+        return idle > _ABANDONED_SECONDS or any(
+            idle - (part.lag.seconds or 0.0) > _DAY if part.lost_at == part.seen_at else self._now - part.lost_at > _DAY
+            for part in deleted
+            if part.lost_at is not None
+        )
+
+    # Losses that have happened
+
+    def _note_skips(self) -> None:
+        """A leader does not know the group of a consumer. A reset counts if it fits the offsets and a client id."""
+        case, memory = self._case, self._memory
+        skips = [loss for loss in case.facts.jumps if loss.topic == case.topic]
+        for part in case.partitions:
+            done = part.done
+            if done is None:
+                continue
+            if done < part.done_before:
+                memory.rewound_at[part.lag.partition] = self._now
+                memory.passed.pop(part.lag.partition, None)
+            for reset in part.lag.unread.resets if part.lag.unread else ():
+                is_member = any(member.client == reset.client for member in case.members)
+                has_followed = not case.members and done >= reset.resumed
+                if reset.offset >= max(part.done_before, part.reported_until) and (is_member or has_followed):
+                    part.reported_until = reset.resumed
+                    skips.append(self._loss(part, reset.offset, reset.resumed - 1, LossReason.RESET))
+        for skip in skips:
+            memory.passed[skip.partition] = self._now, skip
+            self.losses.append(skip)
+
+    def _note_tombstones(self) -> None:
+        missed = [
+            self._loss(part, part.lag.next_offset, span.last_offset, LossReason.COMPACTED)
+            for part in self._case.behind
+            for span in self._needed_tombstones(part)
+            if span.is_removed
+        ]
+        self._memory.passed |= {loss.partition: (self._now, loss) for loss in missed}
+        self._report(missed)
+
+    def _needed_tombstones(self, part: PartitionProgress) -> list[TombstoneSpan]:
+        """Returns the unread tombstones of records that the group may have read."""
+        lag = part.lag
+        if lag.unread is None or lag.unread.tombstones is None or not part.done:
+            return []
+        reads_for = self._now - self._memory.rewound_at.get(lag.partition, part.seen_at)
+        began_ms = min(
+            self._case.facts.wall_ms - reads_for * 1000, inf if lag.committed_ms is None else lag.committed_ms
+        )
+        return [
+            span for span in lag.unread.tombstones.spans if span.dated_ms > began_ms and span.last_offset >= part.done
+        ]
+
+    def _report(self, losses: list[UnreadLoss]) -> None:
+        memory = self._memory
+        new = [loss for loss in losses if memory.reported_ends.get(loss.partition) != loss.last]
+        if new and self._now - memory.reported_at >= _REPORT_SECONDS:
+            memory.reported_at = self._now
+            memory.reported_ends |= {loss.partition: loss.last for loss in new}
+            self.losses += new
+
+    def _passed(self) -> Verdict | None:
+        case, memory = self._case, self._memory
+        memory.passed = {
+            index: past for index, past in memory.passed.items() if self._now - past[0] <= _SKIPPED_SECONDS
+        }
+        if not memory.passed:
+            return None
+        at, latest = max(memory.passed.values(), key=lambda past: past[0])
+        alike = [loss for _, loss in memory.passed.values() if loss.reason is latest.reason]
+        cause = latest.reason.sentence(alike)
+        if latest.reason is LossReason.COMPACTED:
+            step = (
+                f"a consumer that stores keys still has the deleted ones: clear its state, and read {case.topic} anew"
+            )
+            return self._says(VerdictKind.LOST, cause, step)
+        cause += f", {duration_text(self._now - at)} ago"
+        starts = {part.lag.partition: part.lag.start for part in case.partitions}
+        left = [loss for loss in alike if loss.last >= max(starts.get(loss.partition, 0), loss.first)]
+        if not left:
+            return self._says(VerdictKind.SKIPPED, cause, "keep records longer, or handle them faster")
+        skipped = tuple(SkippedOffsets(loss.partition, loss.first, loss.last) for loss in left)
+        step = "if it lacks these records, stop its consumers, and go back to the ones that still exist"
+        return self._says(VerdictKind.SKIPPED, cause, step, Cure(CureKind.REWIND, case.topic, skipped=skipped))
+
+    def _lost(self, deleted: list[PartitionProgress]) -> Verdict | None:
+        """A consumer that moves may have fetched the deleted records before."""
+        case = self._case
+        lost = [
+            self._loss(part, part.deleted.start, part.deleted[-1], LossReason.DELETED)
+            for part in deleted
+            if not self._may_have_fetched(part) and part.reported_until < part.lag.start
+        ]
+        if not lost:
+            return None
+        self._report(lost)
+        cause = LossReason.DELETED.sentence(lost)
+        if case.members or case.facts.is_share or case.has_moved:
+            return self._says(VerdictKind.LOST, cause, "keep records longer, if the group needs them")
+        keeping = self._keeping(deleted[0])
+        step = "stop further losses with the cure `keep`. Then, " if keeping else ""
+        step += "before you start its consumers, move it to the oldest record, so that auto.offset.reset skips no more"
+        return self._says(VerdictKind.LOST, cause, step, Cure(CureKind.RESUME, case.topic), *keeping)
+
+    def _may_have_fetched(self, part: PartitionProgress) -> bool:
+        case = self._case
+        if case.members:
+            return self._now - part.moved_at < STILL_SECONDS
+        return case.facts.chooses_partitions and case.idle_seconds() < BEHIND_SECONDS
+
+    # The countdown
+
+    def _foreseen(self, behind: Verdict) -> Verdict | None:
+        """Returns a warning if a loss is near. If all are far, returns the cause with the time."""
+        case = self._case
+        ends = [(end, part) for part in case.behind for end in self._countdowns(part)]
+        if not ends or case.has_moved:
+            return None
+        end, part = min(ends, key=lambda pair: pair[0].seconds)
+        if not end.is_near:  # a later loss may have a longer notice
+            near = (pair for pair in ends if pair[0].is_near)
+            end, part = min(near, key=lambda pair: pair[0].seconds, default=(end, part))
+        soonest = min(other.seconds for other, _ in ends)
+        when = f"in {duration_text(end.seconds)} at the soonest" if end.seconds >= 1 else "at any moment"
+        threat = f"{end.setting} {_THREATS.get(end.setting, 'deletes unread records of')} "
+        threat += f"{case.topic}-{part.lag.partition} {when}"
+        if not end.is_near:
+            outlook = f". At this pace, {threat}" if end.seconds < _OUTLOOK_SECONDS else ""
+            return with_fields(behind, cause=behind.cause + outlook, loses_in_seconds=soonest)
+        step = "handle records faster" if case.members or case.is_moving else "start its consumers"
+        step += f", or raise {end.setting}"
+        if keeping := self._keeping(part):
+            step += ", or let the topic wait for the group"
+        verdict = self._says(VerdictKind.ABOUT_TO_LOSE, f"is about to lose records: {threat}", step, *keeping)
+        return with_fields(verdict, loses_in_seconds=soonest)
+
+    def _countdowns(self, part: PartitionProgress) -> Iterator[Countdown]:
+        """Yields nothing if the group gains on the producers, or if its pace is not known yet."""
+        case, lag = self._case, part.lag
+        if part.done is None:
+            return
+        if not case.is_moving or not part.is_moving(self._now):
+            waits_for_turn = (case.members or case.is_moving) and not part.is_still(self._now)
+            if not waits_for_turn:
+                yield from (end for end, _ in self._deletions(part))
+                yield from self._expiry(part)
+            return
+        if case.rates is None:
+            return
+        read, arrived = case.rates.read.get(lag.partition, 0.0), case.rates.arrived.get(lag.partition, 0.0)
+        for end, until in self._deletions(part) if read < arrived else ():
+            is_overtaken = until - lag.next_offset > read * end.seconds
+            yield end if is_overtaken else dataclasses.replace(end, seconds=end.seconds / (1 - read / arrived))
+
+    def _deletions(self, part: PartitionProgress) -> Iterator[tuple[Countdown, int]]:
+        """Yields each countdown with the offset that the group must reach before its end."""
+        case, lag, unread = self._case, part.lag, part.lag.unread
+        if unread is not None and unread.retention is not None and lag.arrivals is not None:
+            for end in countdowns(unread.retention, case.facts.wall_ms, lag.arrivals, case.group):
+                yield end, unread.retention.segment_end
+        if unread is not None and unread.tombstones is not None and not unread.tombstones.are_kept and part.done:
+            kept_for = unread.tombstones.retention_ms / 1000
+            yield Countdown(kept_for, -inf, TOMBSTONES_EXPIRY), lag.end  # compaction has not seen the newest records
+            for span in self._needed_tombstones(part):
+                seconds = max(span.horizon_ms - case.facts.wall_ms, 0) / 1000
+                yield Countdown(seconds, notice_for(kept_for), TOMBSTONES_EXPIRY), span.last_offset + 1
+
+    def _expiry(self, part: PartitionProgress) -> Iterator[Countdown]:
+        facts, lag = self._case.facts, part.lag
+        at_ms = facts.expiries.get(TopicNamePartition(lag.topic, lag.partition))
+        if at_ms is not None and lag.committed_ms is not None and not lag.is_fetched:
+            notice = notice_for((at_ms - lag.committed_ms) / 1000)
+            yield Countdown(max(at_ms - facts.wall_ms, 0) / 1000, notice, OFFSETS_EXPIRY)
+
+
+def _joined_steps(loss: Verdict, behind: Verdict) -> str | None:
+    """Puts the step with the command last. A stopped group gets only its cure, which must precede a restart."""
+    if loss.command is None:
+        return f"{loss.step}. Also {behind.step}"
+    if any(cause.kind is VerdictKind.STOPPED for cause in behind.causes):
+        return loss.step
+    order = "Also" if loss.kind is VerdictKind.ABOUT_TO_LOSE else "But first,"
+    return f"{behind.step_with_command}. {order} {loss.step}"

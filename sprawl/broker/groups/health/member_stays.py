@@ -1,0 +1,170 @@
+"""Remembers how members of a group came and went. A stay is the time from a member's join to its removal.
+
+A process that exceeds `max.poll.interval.ms` leaves, and joins again over the same connection. A process that crashes
+comes back over a new one.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Iterable
+from dataclasses import dataclass
+from math import inf
+from typing import Final
+
+from sprawl.base.contract.verdicts import GroupMemberChange, MemberChangeKind
+from sprawl.broker.groups.health.facts import GroupFacts, MemberFacts, MemberJoined, MemberLeft
+
+_MOST_STAYS: Final = 100
+_KEPT_SECONDS: Final = 6 * 3600.0
+_SHORT_SECONDS: Final = 600.0
+_NOTICED_SECONDS: Final = 20.0
+_APART_SECONDS: Final = 5.0
+_POLL_REASON: Final = "poll timeout"
+"""Words in the reason that Java's consumer gives when it exceeds `max.poll.interval.ms`."""
+
+
+@dataclass(slots=True)
+class MemberStay:
+    member: MemberFacts
+    began: float
+    """-inf if this coordinator has not answered a join of the member."""
+    connection: int | None
+    ended: float = inf
+    has_left: bool = False
+    """True if the member left by a request, False if the coordinator removed it."""
+    blames_poll: bool = False
+    has_returned: bool = False
+    """True if the same process has joined again."""
+
+    @property
+    def is_surely_slow(self) -> bool:
+        has_rejoined = self.has_left and self.has_returned
+        return self.blames_poll or (has_rejoined and self.ended - self.began >= 0.9 * self.member.poll_seconds)
+
+    @property
+    def is_slow(self) -> bool:
+        """Returns True if the stay seems to have ended by `max.poll.interval.ms`."""
+        limit = self.member.poll_seconds
+        return self.is_surely_slow or (self.has_left and 0.9 * limit <= self.ended - self.began <= 1.5 * limit)
+
+    @property
+    def has_lost_session(self) -> bool:
+        """Returns True if the coordinator has removed a member whose process lived on."""
+        return self.has_returned and not self.has_left
+
+    def follows(self, earlier: MemberStay) -> bool:
+        """A process that crashes is often started again before its session ends."""
+        return self.began >= (earlier.ended if earlier.has_left else earlier.began + _APART_SECONDS)
+
+    def departure(self, now: float, wall_ms: int) -> GroupMemberChange:
+        kind = MemberChangeKind.LEFT if self.has_left else MemberChangeKind.TIMED_OUT
+        return self.change(MemberChangeKind.STOPPED_POLLING if self.is_surely_slow else kind, now, wall_ms)
+
+    def change(self, kind: MemberChangeKind, now: float, wall_ms: int) -> GroupMemberChange:
+        seconds_ago = now - (self.began if kind is MemberChangeKind.JOINED else self.ended)
+        return GroupMemberChange(
+            kind, wall_ms - int(seconds_ago * 1000), self.member.client, self.member.host.lstrip("/")
+        )
+
+
+class MemberStays:
+    def __init__(self) -> None:
+        self._present: dict[str, MemberStay] = {}
+        self._past: deque[MemberStay] = deque(maxlen=_MOST_STAYS)
+        self._outsiders: dict[int, float] = {}
+        """Time at which each connection first asked for the group's offsets, the oldest first."""
+        self.changed_at = -inf
+        """Time of the latest join or removal."""
+
+    def note(self, facts: GroupFacts) -> None:
+        for event in facts.events:
+            if isinstance(event, MemberJoined):
+                self._joined(event)
+            elif isinstance(event, MemberLeft):
+                self._left(event)
+            else:
+                self._outsiders.setdefault(event.connection, event.at)
+                if len(self._outsiders) > _MOST_STAYS:
+                    del self._outsiders[next(iter(self._outsiders))]
+        members = {member.id: member for member in facts.members}
+        for member_id in [member_id for member_id in self._present if member_id not in members]:
+            self._end(member_id, facts.now)
+        for member_id, member in members.items():
+            if member_id not in self._present:
+                self._present[member_id] = MemberStay(member, -inf, None)
+        while self._past and facts.now - self._past[0].ended > _KEPT_SECONDS:
+            self._past.popleft()
+
+    @property
+    def latest(self) -> MemberStay | None:
+        """Returns the stay that has ended last. Only a look notices a removal, so a successor may have left before."""
+        if not self._past:
+            return None
+        last = self._past[-1]
+        before = self._past[-2] if len(self._past) > 1 else last
+        is_succeeded = not last.has_left and before.began > max(last.began, last.ended - _NOTICED_SECONDS)
+        return before if is_succeeded else last
+
+    def changes(self, now: float, wall_ms: int) -> list[GroupMemberChange]:
+        """Returns the joins and departures that this coordinator has seen, the latest last."""
+        stays = (*self._past, *self._present.values())
+        joins = [stay.change(MemberChangeKind.JOINED, now, wall_ms) for stay in stays if stay.began > -inf]
+        departures = [stay.departure(now, wall_ms) for stay in self._past]
+        return sorted([*joins[-_MOST_STAYS:], *departures], key=lambda change: change.at)
+
+    def lost_sessions(self, since: float) -> list[MemberStay]:
+        return [stay for stay in self._past if stay.has_lost_session and stay.ended >= since]
+
+    def slow(self, now: float) -> list[MemberStay]:
+        """Returns the stays that have lately ended by `max.poll.interval.ms`, the latest last."""
+        return [stay for stay in self._past if stay.is_slow and now - stay.ended <= slow_window(stay)]
+
+    def restarts(self, since: float) -> list[MemberStay]:
+        """Returns short stays that followed one another since a time. Members that run side by side count once."""
+        chain: list[MemberStay] = []
+        for stay in self._past:
+            follows = stay.follows(chain[-1]) if chain else stay.began >= since
+            has_lived_on = stay.is_surely_slow or stay.has_lost_session
+            if follows and stay.ended - stay.began <= _SHORT_SECONDS and not has_lived_on:
+                chain.append(stay)
+        return chain
+
+    def outsiders(self, since: float) -> list[float]:
+        """Returns the times at which new connections asked for the group's offsets."""
+        return [at for at in self._outsiders.values() if at >= since]
+
+    def _joined(self, event: MemberJoined) -> None:
+        known = self._present.get(event.member.id)
+        if known is not None:
+            known.began = event.at if known.connection is None else known.began
+            known.connection = event.connection
+        else:
+            for stay in _of_connection(self._present.values(), event.connection):
+                self._end(stay.member.id, event.at)
+            self._present[event.member.id] = MemberStay(event.member, event.at, event.connection)
+        for stay in _of_connection(self._past, event.connection):
+            stay.has_returned = True
+        self.changed_at = event.at
+
+    def _left(self, event: MemberLeft) -> None:
+        stay = self._present.get(event.member_id)
+        if stay is not None:
+            stay.has_left = True
+            stay.blames_poll = _POLL_REASON in event.reason
+            stay.connection = event.connection if stay.connection is None else stay.connection
+            self._end(event.member_id, event.at)
+
+    def _end(self, member_id: str, at: float) -> None:
+        stay = self._present.pop(member_id)
+        stay.ended = self.changed_at = at
+        self._past.append(stay)
+
+
+def slow_window(stay: MemberStay) -> float:
+    """Returns the seconds for which a slow stay counts."""
+    return max(600.0, 3 * stay.member.poll_seconds)
+
+
+def _of_connection(stays: Iterable[MemberStay], connection: int) -> list[MemberStay]:
+    return [stay for stay in stays if stay.connection == connection]

@@ -1,0 +1,82 @@
+"""Chooses the offsets by which a group is judged in one topic: its commits, or else its fetch positions.
+
+Commits come first, because clients fetch far ahead of an application that is slow or hangs. So a group that is known to
+commit promptly is never judged by its fetches.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass, replace
+from typing import Final
+
+from sprawl.base.contract.fields import with_fields
+from sprawl.broker.groups.health.countdown import of_later_record
+from sprawl.broker.groups.health.facts import BEHIND_SECONDS, GroupFacts, PartitionLag
+
+_PROMPT_COMMITS: Final = 2
+_PROMPT_SECONDS: Final = 150.0
+
+
+@dataclass(slots=True)
+class _PartitionPosition:
+    lag: PartitionLag
+    first_end: int
+    """The log's end at the first look. A group without commits may have passed over earlier records."""
+    committed_at: float
+    prompt_commits: int = 0
+    fetched: int | None = None
+    """The latest known fetch position. Clients leave a partition out of their fetches while they have its records."""
+
+
+class ReadPositions:
+    """Follows a group until it is known to commit."""
+
+    def __init__(self, now: float) -> None:
+        self._partitions: dict[int, _PartitionPosition] = {}
+        self.committed_at = now
+        """Time of the latest look that found a new commit, or of the first look."""
+        self.commits_promptly = False
+        self.fetches_ahead = False
+
+    def note(self, lags: Sequence[PartitionLag], facts: GroupFacts) -> None:
+        for lag in lags:
+            known = self._partitions.get(lag.partition)
+            if known is None or lag.end < known.lag.end:  # a new topic of the same name
+                known = self._partitions[lag.partition] = _PartitionPosition(lag, lag.end, facts.now)
+            if lag.committed != known.lag.committed:
+                waited = min(facts.now - known.committed_at, known.lag.seconds or 0.0)
+                is_slow = (lag.seconds or 0.0) >= _PROMPT_SECONDS  # a checkpoint would be near the log's end
+                known.prompt_commits = known.prompt_commits + 1 if waited < _PROMPT_SECONDS or is_slow else 0
+                known.committed_at = self.committed_at = facts.now
+                known.fetched = None
+                self.commits_promptly |= known.prompt_commits >= _PROMPT_COMMITS
+            known.lag = lag
+            position = facts.positions.get((lag.topic, lag.partition))
+            if position is not None:
+                known.fetched = position.offset
+
+    def by_fetches(self, lag: PartitionLag, facts: GroupFacts) -> PartitionLag:
+        """Returns the lag as if the fetch position were committed. Returns it unchanged if there is none."""
+        fetched = self._partitions[lag.partition].fetched
+        if fetched is None or (lag.committed is not None and fetched <= lag.committed):
+            return lag
+        offset = max(fetched, lag.start)
+        seconds = facts.age_of(lag.topic, lag.partition, offset)
+        self.fetches_ahead |= seconds < BEHIND_SECONDS <= (lag.seconds or 0.0)
+        unread = lag.unread
+        if unread is not None:  # the leader was asked about the commit
+            arrived_ms = facts.wall_ms - int(seconds * 1000)
+            retention = unread.retention and of_later_record(unread.retention, offset, arrived_ms, lag.end)
+            unread = replace(unread, retention=retention, next_record=None)
+        records = max(lag.end - offset, 0)
+        return with_fields(lag, committed=fetched, records=records, seconds=seconds, unread=unread, is_fetched=True)
+
+    def without_fetches(self, lag: PartitionLag, facts: GroupFacts) -> PartitionLag:
+        """Returns the lag of a group that fails, whose fetches prove nothing. Records wait even without a commit."""
+        if lag.seconds is not None:
+            return lag
+        offset = min(self._partitions[lag.partition].first_end, lag.end - 1)
+        return with_fields(
+            lag, seconds=min(facts.age_of(lag.topic, lag.partition, offset), facts.now - self.committed_at)
+        )

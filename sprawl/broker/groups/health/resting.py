@@ -1,0 +1,78 @@
+"""Chooses the groups that a measurement of lag leaves out, on a node with very many unused offsets. Pure.
+
+A group without members or new commits rests while it has read everything and its topics get no records, because its
+lag cannot change. After an hour it rests also with lag. Resting groups take turns, so that each measurement has a few.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Container, Mapping, Set
+from dataclasses import dataclass
+from typing import Final, NamedTuple
+from uuid import UUID
+
+from sprawl.broker.groups.offsets import GroupOffsets
+
+OFFSETS_PER_LOOK: Final = 2000
+"""Offsets of resting groups in one measurement. They take less than a tenth of a second."""
+_ABANDONED_SECONDS: Final = 3600.0
+
+
+class TopicEnds(NamedTuple):
+    topic_id: UUID | None
+    ends: tuple[int | None, ...]
+    """None: the partition's leader has not answered."""
+
+
+@dataclass(slots=True)
+class _UnusedGroup:
+    last_commit: object
+    since: float
+    topics: list[TopicEnds] | None = None
+    """As they were before its last measurement; None without one."""
+    is_behind: bool = True
+
+    def may_rest(self, topics: list[TopicEnds], now: float) -> bool:
+        if self.topics is None or [topic.topic_id for topic in topics] != [topic.topic_id for topic in self.topics]:
+            return False
+        return now - self.since >= _ABANDONED_SECONDS or (not self.is_behind and topics == self.topics)
+
+
+class RestingGroups:
+    def __init__(self) -> None:
+        self._unused: dict[str, _UnusedGroup] = {}
+        """The group with the oldest measurement comes first."""
+        self._measuring: dict[str, list[TopicEnds]] = {}
+        self.quiet: Set[str] = frozenset()
+        """The groups that rest, or have their turn."""
+
+    def choose(
+        self, without_members: Mapping[str, GroupOffsets], ends: Mapping[str, TopicEnds], now: float
+    ) -> set[str]:
+        """Returns the groups that rest now. `ends` has the topics of all the offsets."""
+        self._unused = {
+            name: group
+            for name, group in self._unused.items()
+            if name in without_members and without_members[name].last_commit is group.last_commit
+        }
+        for name, offsets in without_members.items():
+            self._unused.setdefault(name, _UnusedGroup(offsets.last_commit, now))
+        self._measuring = {}
+        quiet, room = set(), OFFSETS_PER_LOOK
+        for name, group in self._unused.items():
+            topics = [ends.get(topic, TopicEnds(None, ())) for topic in without_members[name].topics()]
+            if group.may_rest(topics, now):
+                quiet.add(name)
+                if room <= 0:
+                    continue
+                room -= len(without_members[name])
+            self._measuring[name] = topics
+        self.quiet = quiet
+        return quiet - self._measuring.keys()
+
+    def note_measured(self, behind: Container[str]) -> None:
+        """`behind`: the groups whose lag is not known to be 0."""
+        for name, topics in self._measuring.items():
+            group = self._unused[name] = self._unused.pop(name)
+            group.topics = topics
+            group.is_behind = name in behind

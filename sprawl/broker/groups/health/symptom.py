@@ -1,0 +1,143 @@
+"""Measures the symptom that alerts: the delay of a group in one topic, against its limit.
+
+    delay     the age of the oldest unread record, but no more than the time for which the group has been behind
+    limit     the group's own setting; or else the node's, raised by a recurring delay
+    recurring a delay from which the group has lately recovered twice, without a fault
+    retired   no consumer is expected: the group ran briefly and closed cleanly, or has moved to other topics
+
+All that the next coordinator needs is in `history`.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from sprawl.base.contract.fields import with_fields
+from sprawl.base.contract.verdicts import GroupMemberChange, MemberChangeKind
+from sprawl.broker.groups.health.facts import GroupFacts
+from sprawl.broker.groups.history import DelayPeak, TopicHistory
+
+SETTLING_SECONDS: Final = 90.0
+"""Time in which a new coordinator learns the ages of records, and consumers find their new leaders."""
+_SHORT_SECONDS: Final = 60.0
+_SERVICE_MS: Final = 3_600_000
+_RECURRING_RUNS: Final = 3
+_MOVE_MS: Final = 300_000
+"""Time for which the consumers of a former and of a new topic may run side by side."""
+_TOGETHER_MS: Final = 30_000
+_MARGIN: Final = 1.25
+_PEAKS: Final = 4
+_PEAK_KEPT_SECONDS: Final = 3 * 86_400
+_PEAK_KEPT_TIMES: Final = 8
+"""A peak counts for so many times its length. So the pause of a weekend is still known two weeks later."""
+FAULTS: Final = (MemberChangeKind.TIMED_OUT, MemberChangeKind.STOPPED_POLLING)
+
+
+class TopicSymptom:
+    def __init__(self, history: TopicHistory) -> None:
+        self.history = history
+        self._run_began_ms = history.began_ms
+        self.delay = 0.0
+        self.had_fault = False
+        """True if the present delay has a cause that must not raise the limit, such as a crash loop."""
+        self._peak = 0.0
+
+    # Runs
+
+    def note_reading(self, facts: GroupFacts, *, is_established: bool = False) -> None:
+        history = self.history
+        if history.departure is not None or not history.runs:
+            if self.is_retired(facts) and self._may_raise_limit(self.delay, facts):
+                history = with_fields(history, waits_since_ms=facts.wall_ms)  # its backlog gets the whole limit
+            began_ms = history.began_ms if history.runs else facts.wall_ms
+            runs = history.runs + (not history.is_established)
+            history = with_fields(history, began_ms=began_ms, runs=runs, departure=None, has_moved=False)
+            self._run_began_ms = facts.wall_ms
+        has_run_long = facts.wall_ms - self._run_began_ms >= _SERVICE_MS
+        if not history.is_established and (is_established or has_run_long or history.runs >= _RECURRING_RUNS):
+            history = with_fields(history, is_established=True)
+        self.history = history
+
+    @property
+    def is_running(self) -> bool:
+        return self.history.runs > 0 and self.history.departure is None
+
+    def note_departure(self, departure: GroupMemberChange) -> None:
+        self.history = with_fields(self.history, departure=departure)
+
+    def note_failure(self) -> None:
+        """Notes that the last consumer has failed at a record. So it is a service, however briefly it ran."""
+        self.had_fault = True
+        self.history = with_fields(self.history, is_established=True)
+
+    def note_other_topics(self, began_ms: int) -> None:
+        """Notes that the group reads only other topics, the newest one since `began_ms`.
+
+        After a crash they must be new, because two services may share a group."""
+        history, departure = self.history, self.history.departure
+        if departure is not None and (departure.kind not in FAULTS or self._is_successor(began_ms, departure.at)):
+            self.history = with_fields(history, has_moved=True)
+
+    def note_successor(self, began_ms: int, facts: GroupFacts) -> None:
+        """Notes the newest topic of a group without members, which has moved if that began when this one stopped."""
+        stopped_ms = self.history.waits_since_ms or facts.wall_ms
+        if self._is_successor(began_ms, stopped_ms):
+            self.note_departure(GroupMemberChange(MemberChangeKind.UNKNOWN, stopped_ms))
+            self.note_other_topics(began_ms)
+
+    def _is_successor(self, began_ms: int, stopped_ms: int) -> bool:
+        return began_ms > max(stopped_ms - _MOVE_MS, self.history.began_ms + _TOGETHER_MS)
+
+    def is_retired(self, facts: GroupFacts) -> bool:
+        history = self.history
+        if history.has_moved:
+            return True
+        if self.is_running or history.is_established or (facts.has_own_limit and facts.limit_seconds is not None):
+            return False
+        return history.departure is None or history.departure.kind not in FAULTS
+
+    # Delay and limit
+
+    def note_age(self, age: float, facts: GroupFacts, *, is_certain: bool) -> None:
+        """Takes the age of the oldest unread record. Unless that `is_certain`, older records may wait."""
+        if facts.pause is not None:  # the backlog of a pause gets the whole limit, and does not raise it
+            self.history = with_fields(self.history, waits_since_ms=None)
+            self.delay = 0.0
+            self.had_fault = True
+            return
+        since_ms = self.history.waits_since_ms
+        if since_ms is None and age >= _SHORT_SECONDS:
+            # An age that jumps is no delay yet: the group is new, was moved back, or its records have old timestamps.
+            since_ms = facts.wall_ms - int(min(age, SETTLING_SECONDS) * 1000)
+            self.history = with_fields(self.history, waits_since_ms=since_ms)
+        self.delay = age if since_ms is None else min(age, max(facts.wall_ms - since_ms, 0) / 1000)
+        self._peak = max(self._peak, self.delay)
+        if age < _SHORT_SECONDS and is_certain:
+            if since_ms is not None:
+                self._recovered(facts)
+            self._peak = 0.0
+            self.had_fault = False
+
+    def _recovered(self, facts: GroupFacts) -> None:
+        peaks = self._recent_peaks(facts)
+        if self._may_raise_limit(self._peak, facts) and not self.had_fault:
+            largest = sorted(peaks[:-1])[-_PEAKS:]
+            peaks = [*largest, *peaks[-1:], DelayPeak(round(self._peak), facts.wall_ms)]
+        self.history = with_fields(self.history, waits_since_ms=None, peaks=tuple(peaks))
+
+    def _may_raise_limit(self, delay: float, facts: GroupFacts) -> bool:
+        return facts.limit_seconds is not None and delay * _MARGIN > facts.limit_seconds
+
+    def _recent_peaks(self, facts: GroupFacts) -> list[DelayPeak]:
+        return [
+            peak
+            for peak in self.history.peaks
+            if (facts.wall_ms - peak.ended_ms) / 1000 < max(_PEAK_KEPT_SECONDS, _PEAK_KEPT_TIMES * peak.seconds)
+        ]
+
+    def limit(self, facts: GroupFacts) -> float | None:
+        """Returns None if no delay is a warning. One peak alone was an outage, so the second largest counts."""
+        if facts.limit_seconds is None or facts.has_own_limit or not self.history.peaks:
+            return facts.limit_seconds
+        peaks = sorted(self._recent_peaks(facts))
+        return max(facts.limit_seconds, _MARGIN * peaks[-2].seconds if len(peaks) > 1 else 0.0)

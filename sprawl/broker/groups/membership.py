@@ -1,0 +1,267 @@
+"""Changes the members of a group and their assignments. Consumer, share and streams groups have these rules in common.
+
+    a change                                   leads to
+    a new member, or one that asks for more    a newer epoch of the group
+    an epoch newer than the target assignment  a new target assignment, at most once per interval
+    a member behind the target assignment      its next current assignment (`reconciliation.py` of each kind)
+
+Each decision is a list of records, which are applied to the state at once. Follows Kafka's `GroupMetadataManager`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+from copy import copy
+from dataclasses import replace
+from typing import Any, ClassVar, Final, Generic, Self, TypeVar
+
+from sprawl.broker.groups.consumer.members import JOINING, MemberState
+from sprawl.broker.groups.deadlines import Alarm, DeadlineKind, Deadlines, session_of
+from sprawl.broker.groups.requests import Instant
+from sprawl.broker.groups.state_records import GroupEpoch, TargetEpoch
+from sprawl.broker.groups.subscribed_topics import hash_of
+from sprawl.cluster.metadata.image import CLUSTER_WIDE, NO_SETTINGS, ConfigKind, MetadataImage, TopicImage
+from sprawl.cluster.metadata.own_settings import OwnGroupSettings, group_settings
+from sprawl_protocol.errors import ApiError, ErrorCode
+
+_PREFIX: Final = "group."
+"""Prefix of a broker's settings for groups. The settings of a single group have no prefix."""
+
+
+S = TypeVar("S", bound=Any)
+C = TypeVar("C", bound=Any)
+"""The broker's settings for groups of one kind. Their method `of_group` adds the settings of one group."""
+
+
+class GroupConfig(Generic[C]):
+    """The settings of one group. Its own settings override dynamic broker settings, which override static ones."""
+
+    __slots__ = ("_defaults", "_group_id", "_own", "_wide", "current")
+
+    def __init__(self, group_id: str, defaults: C) -> None:
+        self.current = defaults
+        self._group_id = group_id
+        self._defaults = defaults
+        self._own = NO_SETTINGS.parsed(OwnGroupSettings.parse)
+        self._wide: Mapping[str, str] = NO_SETTINGS
+
+    def follow(self, image: MetadataImage) -> None:
+        """Takes settings from the metadata, if they have changed."""
+        own, wide = group_settings(image, self._group_id), image.config(ConfigKind.BROKER, CLUSTER_WIDE)
+        if own is not self._own or wide is not self._wide:
+            self._own, self._wide = own, wide
+            of_all = {name.removeprefix(_PREFIX): value for name, value in wide.items() if name.startswith(_PREFIX)}
+            self.current = self._defaults.of_group(OwnGroupSettings.parse(of_all)).of_group(own)
+
+
+def is_recent(assigned_ms: int, interval_ms: int, now: Instant) -> bool:
+    """Returns whether a target assignment is younger than the least time between two of them."""
+    return assigned_ms <= now.wall_ms < assigned_ms + interval_ms
+
+
+class GroupMembership(Generic[S, C]):
+    no_target: ClassVar[Any] = frozenset()
+    max_size_name: ClassVar[str]
+
+    def __init__(self, state: S, defaults: C) -> None:
+        self.state = state
+        self.config: Final = GroupConfig(state.group_id, defaults)
+        self.deadlines: Final = Deadlines()
+        """Sessions and timeouts of members."""
+        self.records: list[Any] = []
+        """The records decided on, in their order."""
+        self.is_paused = False
+        """Set for each draft. Members then get no partitions, but the target assignment stays."""
+        self._seen: Mapping[str, TopicImage] | None = None
+        """The cluster's topics when the group last looked for changes."""
+
+    def draft(self) -> Self:
+        """Returns a copy with a state of its own. It shares the objects that are not replicated, such as deadlines."""
+        duplicate = copy(self)
+        duplicate.state, duplicate.records = self.state.copy(), []
+        return duplicate
+
+    @property
+    def settings(self) -> C:
+        return self.config.current
+
+    def write(self, record: Any) -> None:
+        self.records.append(record)
+        self.state.apply(record)
+
+    # Decisions of each kind of group
+
+    def follow_topics(self, image: MetadataImage, *, changed: bool) -> None:
+        """Raises the group's epoch if `changed`, or if the group needs another assignment since topics have changed."""
+        raise NotImplementedError
+
+    def has_seen(self, image: MetadataImage) -> bool:
+        """Returns whether `follow_topics` has had the topics of this image."""
+        return image.topics is self._seen
+
+    def next_epoch(self, image: MetadataImage, *, changed: bool) -> GroupEpoch | None:
+        """Returns the next epoch if `changed`, or if the subscribed topics have changed in the cluster."""
+        if not changed and self.has_seen(image):
+            return None
+        self._seen = image.topics
+        topics_hash = hash_of(self.state.subscribed_topics(), image)
+        return (
+            GroupEpoch(self.state.epoch + 1, topics_hash)
+            if changed or topics_hash != self.state.metadata_hash
+            else None
+        )
+
+    def is_large(self, image: MetadataImage) -> bool:
+        """Returns whether a target assignment would hold the event loop for too long."""
+        raise NotImplementedError
+
+    def new_plan(self, image: MetadataImage) -> Any:
+        raise NotImplementedError
+
+    # Members
+
+    def must_have_room(self, member_id: str, instance_id: str | None = None) -> None:
+        """Raises `ApiError` if the group is full and the member is new."""
+        state = self.state
+        known = member_id in state.members or state.member_of_instance(instance_id) is not None
+        if len(state.members) >= self.settings.max_size and not known:
+            raise ApiError(
+                ErrorCode.GROUP_MAX_SIZE_REACHED,
+                f"group {state.group_id!r} has {len(state.members)} members, which is {self.max_size_name}",
+            )
+
+    def must_have(self, member_id: str, instance_id: str | None = None) -> Any:
+        """Returns the details of a member. Raises `ApiError` if it is unknown, or another one has its instance id."""
+        holder = self.state.member_of_instance(instance_id)
+        if holder is not None and holder != member_id:
+            raise ApiError(
+                ErrorCode.FENCED_INSTANCE_ID, f"instance id {instance_id!r} belongs to member {holder} now: stop"
+            )
+        details = self.state.members.get(member_id)
+        if details is None or (instance_id is not None and holder is None):
+            raise ApiError(
+                ErrorCode.UNKNOWN_MEMBER_ID, f"member {member_id} is not in group {self.state.group_id!r}: rejoin"
+            )
+        return details
+
+    def replace_static(self, instance_id: str | None, member_id: str) -> None:
+        """Gives the assignment of a static member to its new process, which has another member id."""
+        state, group_id = self.state, self.state.group_id
+        former_id = state.member_of_instance(instance_id)
+        if former_id is None or former_id == member_id:
+            return
+        details, target, current = state.members[former_id], state.target.get(former_id), state.current_of(former_id)
+        self.remove(former_id)
+        self.write(state.member_record(group_id, member_id, details))
+        self.write(state.target_record(group_id, member_id, target or self.no_target))
+        joining = replace(current, epoch=JOINING, previous_epoch=JOINING)
+        self.write(state.current_record(group_id, member_id, joining))
+
+    def fence(self, member_ids: Iterable[str], image: MetadataImage) -> None:
+        """Removes members. The others take over with the next assignment."""
+        for member_id in member_ids:
+            self.remove(member_id)
+        self.follow_topics(image, changed=True)
+        if not self.state.members:
+            self.write(self.state.target_epoch_record(self.state.group_id, TargetEpoch(self.state.epoch, 0)))
+
+    def remove(self, member_id: str) -> None:
+        for record in (self.state.current_record, self.state.target_record, self.state.member_record):
+            self.write(record(self.state.group_id, member_id, None))
+        for kind in DeadlineKind:
+            self.deadlines.cancel(Alarm(kind, member_id))
+
+    # Target assignments
+
+    def is_outdated(self, now: Instant, image: MetadataImage) -> bool:
+        """Returns whether the group may need a new target assignment, and the last one is old enough."""
+        state = self.state
+        if not state.members or (state.target_epoch == state.epoch and self.has_seen(image)):
+            return False
+        return not is_recent(state.assigned_ms, self.settings.assignment_interval_ms, now)
+
+    def plan(self, now: Instant, image: MetadataImage) -> Any:
+        """Returns the work for a new target assignment, or None if the group needs none now."""
+        needed = self.state.target_epoch != self.state.epoch and self.is_outdated(now, image)
+        return self.new_plan(image) if needed else None
+
+    def assign(self, now: Instant, image: MetadataImage) -> None:
+        """Makes a new target assignment if the group needs one now, unless that is work for a thread."""
+        if self.settings.assigns_in_threads and self.is_large(image):
+            return
+        plan = self.plan(now, image)
+        if plan is not None:
+            self.carry_out(plan, plan.make(), now)
+
+    def carry_out(self, plan: Any, made: Iterable[Any], now: Instant) -> None:
+        """Takes the target assignment that was made of a plan, if it is still usable."""
+        state = self.state
+        # The group may have changed meanwhile. If its epoch is newer, this is the target assignment of a former epoch
+        # and the next one follows. Otherwise groups whose members come and go would never get one.
+        replaced = plan.epoch == state.epoch and plan.members.keys() != state.members.keys()  # static members
+        if replaced or not state.target_epoch < plan.epoch <= state.epoch:
+            return
+        for record in made:
+            if record.member_id in state.members:
+                self.write(record)
+        self.write(self.state.target_epoch_record(state.group_id, TargetEpoch(plan.epoch, now.wall_ms)))
+
+    def refresh(self, now: Instant, image: MetadataImage) -> None:
+        """Looks for changes of topics, and makes a new target assignment if needed."""
+        self.follow_topics(image, changed=False)
+        self.assign(now, image)
+
+    # Deadlines
+
+    def session_timeout_ms(self, member_id: str) -> int:
+        timeout_ms: int = self.settings.session_timeout_ms
+        return timeout_ms
+
+    def expect_heartbeat(self, member_id: str, now: Instant) -> None:
+        self.deadlines.set(session_of(member_id), now.monotonic_ms + self.session_timeout_ms(member_id))
+
+    def is_revoking(self, member_id: str) -> bool:
+        """Returns whether the member has to give something up, and says so with its heartbeats."""
+        return bool(self.state.current_of(member_id).state is MemberState.UNREVOKED_PARTITIONS)
+
+    def expect_revocation(self, member_id: str, now: Instant) -> None:
+        """Limits the time in which a member gives up what others wait for."""
+        until_ms = now.monotonic_ms + self.state.members[member_id].rebalance_timeout_ms
+        self.deadlines.expect_revocation(member_id, until_ms if self.is_revoking(member_id) else None)
+
+    def expect_all(self, at_ms: float) -> None:
+        """Sets the deadlines that are missing, because a draft took them and the log refused its records."""
+        self.deadlines.set_missing(self.state.members, filter(self.is_revoking, self.state.members), at_ms)
+
+    def expire(self, now: Instant, image: MetadataImage) -> None:
+        """Fences members whose deadline has passed."""
+        late = self.deadlines.take_late_members(now.monotonic_ms, self.state.members)
+        if late:
+            self.fence(late, image)
+
+
+def is_for_members(
+    member_id: str, instance_id: str | None, epoch: int, *, transactional: bool, has_members: bool
+) -> bool:
+    """Returns False for commits without a member.
+
+    They come from administrators, from consumers that assign their own partitions, and from transactional producers
+    that are older than KIP-447.
+    """
+    if epoch >= 0:
+        return True
+    return has_members and not (transactional and not member_id and instance_id is None)
+
+
+def check_commit_epoch(
+    member_id: str, epoch: int, current: int, held_since: Iterable[int | None], stale: ErrorCode
+) -> None:
+    """Raises `ApiError` if a commit has another epoch than the member.
+
+    An older epoch is accepted if the member has had all partitions of the commit since then (KIP-1251). `held_since`
+    has the epoch at which it got each of them, or None for one that it does not have.
+    """
+    if epoch == current:
+        return
+    if epoch > current or any(since is None or epoch < since for since in held_since):
+        raise ApiError(stale, f"member {member_id} is at epoch {current}, but the commit has epoch {epoch}")

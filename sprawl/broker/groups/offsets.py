@@ -1,0 +1,228 @@
+"""The committed offsets of a group, one per partition, and their expiry.
+
+Offsets are put and removed in the order of the log. Pure: `classic/classic.py` checks who may commit, and the journal
+writes.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Callable, Iterator, Mapping, Set
+from dataclasses import dataclass, field, replace
+from enum import IntEnum
+from typing import Final
+from uuid import UUID
+
+from msgspec import Struct
+
+from sprawl.broker.groups.classic.classic import ClassicGroup
+from sprawl.broker.groups.classic.rebalance import GroupState
+
+UNKNOWN_TOPIC_ID: Final = UUID(int=0)
+
+
+class OffsetOrigin(IntEnum):
+    """The writer of a committed offset. Links decide by it which offsets they exchange."""
+
+    CLIENT = 0
+    LINK = 1
+    TRANSACTION = 2
+    SENT = 3
+    """A client, and a link has seen the same offset at its source since."""
+
+
+@dataclass(frozen=True, slots=True)
+class CommittedOffset:
+    offset: int
+    leader_epoch: int
+    metadata: str
+    committed_ms: int
+    expires_ms: int | None = None
+    """Set only if the client chose a retention time (OffsetCommit up to version 4)."""
+    topic_id: UUID = UNKNOWN_TOPIC_ID
+    """Id of the topic at the time of the commit. A new topic of the same name starts without offsets."""
+    origin: OffsetOrigin = field(default=OffsetOrigin.CLIENT, compare=False)
+
+    def repeats(self, former: CommittedOffset) -> bool:
+        """Returns True if only the times differ."""
+        return (
+            self.offset == former.offset
+            and self.leader_epoch == former.leader_epoch
+            and self.metadata == former.metadata
+            and self.topic_id == former.topic_id
+            and self.origin is former.origin
+        )
+
+    def is_of(self, topic_id: UUID) -> bool:
+        """Returns False if the offset was committed for another topic of the same name."""
+        return UNKNOWN_TOPIC_ID in (topic_id, self.topic_id) or topic_id == self.topic_id
+
+
+class TopicNamePartition(Struct, frozen=True, gc=False):
+    topic: str
+    partition: int
+
+
+class GroupOffsets:
+    """The committed offsets of one group."""
+
+    __slots__ = ("_count", "_topics", "last_commit", "last_move")
+
+    def __init__(self) -> None:
+        self._topics: dict[str, dict[int, CommittedOffset]] = {}
+        self._count = 0
+        self.last_commit: object = None
+        """Is another object after each change."""
+        self.last_move: object = None
+        """Is another object after each change but a repetition of the same commit."""
+
+    def __len__(self) -> int:
+        return self._count
+
+    def __iter__(self) -> Iterator[tuple[TopicNamePartition, CommittedOffset]]:
+        for topic, partitions in self._topics.items():
+            for partition, committed in partitions.items():
+                yield TopicNamePartition(topic, partition), committed
+
+    def copy(self) -> GroupOffsets:
+        duplicate = GroupOffsets()
+        duplicate._topics = {topic: dict(partitions) for topic, partitions in self._topics.items()}
+        duplicate._count = self._count
+        return duplicate
+
+    def topics(self) -> tuple[str, ...]:
+        return tuple(self._topics)
+
+    def partitions(self, topic: str) -> tuple[int, ...]:
+        return tuple(self._topics.get(topic, ()))
+
+    def get(self, topic: str, partition: int, topic_id: UUID = UNKNOWN_TOPIC_ID) -> CommittedOffset | None:
+        """With a topic id, returns None if the offset was committed for another topic of that name."""
+        committed = self._topics.get(topic, {}).get(partition)
+        return committed if committed is not None and committed.is_of(topic_id) else None
+
+    def put(self, topic: str, partition: int, committed: CommittedOffset) -> None:
+        of_topic = self._topics.setdefault(topic, {})
+        former = of_topic.get(partition)
+        self._count += former is None
+        self.last_commit = object()
+        if former is None or not committed.repeats(former):
+            self.last_move = self.last_commit
+        of_topic[partition] = committed
+
+    def remove(self, topic: str, partition: int) -> None:
+        of_topic = self._topics.get(topic)
+        if of_topic is None or partition not in of_topic:
+            return
+        del of_topic[partition]
+        self._count -= 1
+        self.last_commit = self.last_move = object()
+        if not of_topic:
+            del self._topics[topic]
+
+    def expiries(self, group: ClassicGroup, retention_ms: int) -> Iterator[tuple[TopicNamePartition, int]]:
+        """Yields the partitions whose offsets expire, each with its time.
+
+        Retention counts from the moment an empty group lost its last member. In a stable consumer group it counts from
+        each commit, but offsets of subscribed topics never expire. For consumers without a group it counts from each
+        commit. In all other cases nothing expires.
+        """
+        if group.protocol_type is None:
+            since: int | None = None
+        elif group.state is GroupState.EMPTY:
+            since = group.since_ms if group.since_ms >= 0 else None
+        elif group.state is GroupState.STABLE and group.is_consumer_group and group.subscribed_topics is not None:
+            since = None
+        else:
+            return iter(())
+        return self.expiries_since(since, group.is_subscribed_to, retention_ms)
+
+    def expiries_since(
+        self, since: int | None, is_subscribed_to: Callable[[str], bool], retention_ms: int
+    ) -> Iterator[tuple[TopicNamePartition, int]]:
+        """Yields as `expiries`. Retention counts from each commit if `since` is None."""
+        for topic, partitions in self._topics.items():
+            if not is_subscribed_to(topic):
+                for partition, committed in partitions.items():
+                    kept_until = (committed.committed_ms if since is None else since) + retention_ms
+                    expires_ms = kept_until if committed.expires_ms is None else committed.expires_ms
+                    yield TopicNamePartition(topic, partition), expires_ms
+
+
+NO_PARTITIONS: Final[Set[TopicNamePartition]] = frozenset()
+
+
+class TransactionalOffsets:
+    """Offsets that producers committed in transactions which are still open (KIP-98, KIP-447).
+
+    They are pending until a transaction marker arrives: a commit marker makes them the group's committed offsets, an
+    abort marker drops them. Meanwhile readers of stable offsets must wait, and the committed offsets do not expire.
+    Members of the group have no part in this: a rebalance changes nothing here.
+    """
+
+    __slots__ = ("_by_group", "_by_producer")
+
+    def __init__(self) -> None:
+        self._by_producer: defaultdict[int, dict[tuple[str, TopicNamePartition], CommittedOffset]] = defaultdict(dict)
+        """The pending offsets of each producer, by group id and partition."""
+        self._by_group: defaultdict[str, dict[TopicNamePartition, list[int]]] = defaultdict(dict)
+        """The producers with a pending offset, by group id and partition, the latest offset last. No collection in
+        either is empty."""
+
+    def put(self, producer_id: int, group_id: str, at: TopicNamePartition, offset: CommittedOffset) -> None:
+        self._by_producer[producer_id][(group_id, at)] = replace(offset, origin=OffsetOrigin.TRANSACTION)
+        producers = self._by_group[group_id].setdefault(at, [])
+        if producer_id in producers:
+            producers.remove(producer_id)
+        producers.append(producer_id)
+
+    def end(self, producer_id: int, *, commit: bool) -> Mapping[tuple[str, TopicNamePartition], CommittedOffset]:
+        """Removes and returns the pending offsets of a producer whose transaction has ended.
+
+        Offsets that are committed also replace the older ones of transactions that are still open.
+        """
+        ended = self._by_producer.pop(producer_id, {})
+        for group_id, at in ended:
+            producers = self._by_group[group_id][at]
+            older = producers[: producers.index(producer_id)] if commit else []
+            producers.remove(producer_id)
+            for pending_commit in older:
+                producers.remove(pending_commit)
+                self._drop(pending_commit, group_id, at)
+            if not producers:
+                self._forget_partition(group_id, at)
+        return ended
+
+    def forget(self, group_id: str, at: TopicNamePartition) -> None:
+        """Drops all pending offsets of a partition, because its offset was deleted."""
+        if at not in self.partitions(group_id):
+            return
+        for producer_id in self._by_group[group_id][at]:
+            self._drop(producer_id, group_id, at)
+        self._forget_partition(group_id, at)
+
+    def partitions(self, group_id: str) -> Set[TopicNamePartition]:
+        """Returns the partitions with a pending offset."""
+        topics = self._by_group.get(group_id)
+        return NO_PARTITIONS if topics is None else topics.keys()
+
+    def latest(self, group_id: str, at: TopicNamePartition) -> CommittedOffset | None:
+        """Returns the pending offset of a partition that was committed last."""
+        producers = self._by_group.get(group_id, {}).get(at)
+        return self._by_producer[producers[-1]][(group_id, at)] if producers else None
+
+    def groups(self) -> Set[str]:
+        """Returns the groups with a pending offset."""
+        return self._by_group.keys()
+
+    def _drop(self, producer_id: int, group_id: str, at: TopicNamePartition) -> None:
+        pending = self._by_producer[producer_id]
+        del pending[(group_id, at)]
+        if not pending:
+            del self._by_producer[producer_id]
+
+    def _forget_partition(self, group_id: str, at: TopicNamePartition) -> None:
+        of_group = self._by_group[group_id]
+        del of_group[at]
+        if not of_group:
+            del self._by_group[group_id]

@@ -1,0 +1,93 @@
+"""The last rebalances of a group, for people: start, reason, duration, members that joined and left.
+
+Input: the begin of a rebalance, the members of its generation, and its end. A new coordinator also adds the generations
+that it finds in the log. Output: the last `KEPT` rebalances, newest last. Nothing depends on this history.
+
+The log holds neither the reason nor the duration of a rebalance, and it keeps old generations only for a while. A new
+coordinator therefore does not know them.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Iterable, Sequence
+from typing import Final
+
+from sprawl.base.contract.fields import with_fields
+from sprawl.base.contract.groups import Rebalance, RebalanceMember, RebalanceOutcome
+from sprawl.broker.groups.classic.roster import GroupMember
+from sprawl.broker.groups.requests import Instant, StoredGroup, StoredMember
+
+KEPT: Final = 16
+NAMED: Final = 10
+"""Limit of members listed by name per rebalance; the counts include all."""
+_REASON: Final = 200
+
+
+class RebalanceHistory:
+    __slots__ = ("_began", "_members", "_past")
+
+    def __init__(self) -> None:
+        self._past: deque[Rebalance] = deque(maxlen=KEPT)
+        self._members: dict[str, RebalanceMember] = {}
+        """Members of the last generation. Static members are keyed by instance id, because their member ids change."""
+        self._began = 0.0
+        """Monotonic time, in milliseconds."""
+
+    @property
+    def past(self) -> Sequence[Rebalance]:
+        return tuple(self._past)
+
+    def begins(self, generation: int, reason: str, now: Instant) -> None:
+        self._end(RebalanceOutcome.INTERRUPTED, now)
+        self._began = now.monotonic_ms
+        self._past.append(Rebalance(generation, now.wall_ms, reason=reason[:_REASON]))
+
+    def formed(self, generation: int, members: Iterable[GroupMember | StoredMember]) -> None:
+        """Records the members of the new generation."""
+        assert self._is_open, "a generation without a rebalance"
+        self._past[-1] = self._counted(with_fields(self._past[-1], generation=generation), members)
+
+    def done(self, now: Instant) -> None:
+        self._end(RebalanceOutcome.DONE, now)
+
+    def logged(self, stored: StoredGroup) -> None:
+        """Adds a generation read from the log. A generation appears again if a static member returned; it counts
+        once."""
+        if self._past and stored.generation <= self._past[-1].generation:
+            return
+        if not self._past and stored.generation > 1:
+            self._count(stored.members)  # the log no longer shows which of them joined with it
+        bare = Rebalance(stored.generation, stored.since_ms, outcome=RebalanceOutcome.DONE)
+        self._past.append(self._counted(bare, stored.members))
+
+    @property
+    def _is_open(self) -> bool:
+        return bool(self._past) and self._past[-1].outcome is RebalanceOutcome.UNDER_WAY
+
+    def _end(self, outcome: RebalanceOutcome, now: Instant) -> None:
+        if self._is_open:
+            took = round(now.monotonic_ms - self._began)
+            self._past[-1] = with_fields(self._past[-1], outcome=outcome, took_ms=took)
+
+    def _count(self, members: Iterable[GroupMember | StoredMember]) -> dict[str, RebalanceMember]:
+        self._members = {
+            member.instance_id or member.member_id: RebalanceMember(
+                member.member_id, member.client_id, member.client_host
+            )
+            for member in members
+        }
+        return self._members
+
+    def _counted(self, rebalance: Rebalance, members: Iterable[GroupMember | StoredMember]) -> Rebalance:
+        before, now = self._members, self._count(members)
+        joined = [who for name, who in now.items() if name not in before]
+        left = [who for name, who in before.items() if name not in now]
+        return with_fields(
+            rebalance,
+            members=len(now),
+            joined=len(joined),
+            left=len(left),
+            who_joined=tuple(joined[:NAMED]),
+            who_left=tuple(left[:NAMED]),
+        )

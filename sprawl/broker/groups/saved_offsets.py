@@ -1,0 +1,42 @@
+"""Offsets that a group can get back: those before its last seek, those of kept topics, and its members' start offsets.
+
+They are records of Sprawl's own kind in `__consumer_offsets`, which Kafka's tools and earlier versions skip. They name
+topics by id, because a deleted topic may come back under another name. No I/O.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from enum import IntEnum
+from typing import Final
+from uuid import UUID
+
+from sprawl.broker.groups.offsets import CommittedOffset
+
+NO_OFFSET: Final = -1
+"""Saved for a partition in which the group had no offset before its seek, or whose start offset is unknown."""
+
+
+class SaveReason(IntEnum):
+    """The numbers are stored."""
+
+    SEEK = 0
+    TOPIC_DELETED = 1
+    MEMBER_START = 2
+    PAUSED_START = 3
+    """`coordinator/start_offsets.py` describes both kinds of starts."""
+
+
+@dataclass(frozen=True, slots=True)
+class SavedPlace:
+    reason: SaveReason
+    topic_id: UUID
+    partition: int
+
+
+@dataclass(frozen=True, slots=True)
+class SavedOffsetRecord:
+    group_id: str
+    place: SavedPlace
+    committed: CommittedOffset | None
+    """None deletes the saved offset."""

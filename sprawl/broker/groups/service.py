@@ -1,0 +1,99 @@
+"""Assembles the group coordinator of a node.
+
+`topic` runs a `GroupCoordinatorShard` for each partition of `__consumer_offsets` that this node leads. Handlers call
+`coordinator`. The service also forgets the offsets of deleted topics, and gives groups a position in added partitions.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Callable, Iterator, Mapping
+from functools import partial
+from typing import Final
+from uuid import UUID
+
+from sprawl.base.runtime import Runtime
+from sprawl.base.runtime.pauses import set_within
+from sprawl.broker.coordinators.journal import CoordinatorJournal
+from sprawl.broker.coordinators.led_partitions import Sweep
+from sprawl.broker.coordinators.topic import CoordinatorNode, CoordinatorTopic
+from sprawl.broker.groups.coordinator.added_partitions import RecentAdditions
+from sprawl.broker.groups.coordinator.coordinator import GroupCoordinator
+from sprawl.broker.groups.coordinator.coordinator_shard import GroupCoordinatorShard
+from sprawl.broker.groups.coordinator.share_shell import ShareCoordinators
+from sprawl.broker.groups.records import HISTORY_KEY, PAUSE_KEY, SAVED_OFFSET_KEY
+from sprawl.broker.groups.settings import GroupSettings
+from sprawl.broker.internal_topics.keyed_log import KeyedLog
+from sprawl.cluster.metadata.image import MetadataImage
+from sprawl_protocol.errors import ApiError
+from sprawl_protocol.message import StoredRecord
+
+log: Final = logging.getLogger("sprawl.groups.service")
+
+_AGAIN_SECONDS: Final = 5.0
+"""Time after which positions in added partitions are looked for again, because this node may have got more groups."""
+
+
+class GroupService:
+    def __init__(
+        self,
+        runtime: Runtime,
+        settings: GroupSettings,
+        node: CoordinatorNode,
+        group_log: KeyedLog,
+        share_states: ShareCoordinators,
+    ) -> None:
+        """`share_states` asks share coordinators about the partitions of share groups."""
+        self._clock = runtime.clock
+        self._additions = RecentAdditions()
+        self._added = asyncio.Event()
+
+        def make_shard(journal: CoordinatorJournal) -> GroupCoordinatorShard:
+            return GroupCoordinatorShard(runtime, settings, journal, node.image, share_states, self._additions)
+
+        self.topic: Final = CoordinatorTopic(
+            settings.topic, node, group_log, make_shard, [expiry_of_offsets(settings)], self._forget
+        )
+        self.coordinator: Final = GroupCoordinator(self.topic.led, settings)
+
+    def image_changed(self, old: MetadataImage | None, new: MetadataImage) -> None:
+        self.topic.image_changed(old, new)
+        if old is not None and self._additions.image_changed(old, new, self._clock.monotonic() * 1000):
+            self._added.set()
+
+    async def start_added_partitions(self) -> None:
+        """Writes the positions of groups in added partitions, until it is cancelled."""
+        while True:
+            if self._additions.at(self._clock.monotonic() * 1000):
+                await set_within(self._added, _AGAIN_SECONDS)
+            else:
+                await self._added.wait()
+            self._added.clear()
+            for led, shard in list(self.topic.led.loaded()):
+                try:
+                    await shard.start_added_partitions()
+                except ApiError as refusal:
+                    log.info("%s: positions in added partitions not written, retrying: %s", led.name, refusal.message)
+
+    async def _forget(self, deleted: Mapping[UUID, str]) -> None:
+        await self.coordinator.forget_topics({name: topic_id for topic_id, name in deleted.items()})
+
+    def records(self) -> Iterator[tuple[int, int, tuple[object, ...], Callable[[], list[tuple[bytes, bytes]]]]]:
+        """Implements `GroupRecords` for the backup."""
+        for led, shard in self.topic.led.loaded():
+            yield led.partition, led.epoch, shard.restorable_state(), partial(_live_records, shard)
+
+
+def _live_records(shard: GroupCoordinatorShard) -> list[tuple[bytes, bytes]]:
+    """Leaves out saved offsets, histories and pauses: a restored cluster has nothing to undo, and new consumers."""
+    return [
+        (key, value)
+        for chunk in shard.snapshot()
+        for key, value in chunk
+        if value is not None and StoredRecord.version_of(key) not in (SAVED_OFFSET_KEY, HISTORY_KEY, PAUSE_KEY)
+    ]
+
+
+def expiry_of_offsets(settings: GroupSettings) -> Sweep[GroupCoordinatorShard]:
+    return Sweep("expiry of offsets", settings.retention_check_interval_ms, GroupCoordinatorShard.expire)

@@ -1,0 +1,96 @@
+"""Computes the assignment of a share group, as Kafka's `simple` assignor does.
+
+Each partition has a member, and each member has a partition. Partitions are shared evenly, and members keep what they
+have where that allows it. A member that stands for workers over HTTP reads all partitions, so it takes none from
+others.
+"""
+
+from __future__ import annotations
+
+from collections import Counter, deque
+from collections.abc import Iterable, Mapping, Sequence
+from typing import Final
+
+from sprawl.broker.groups.consumer.assignors import AssignorMember
+from sprawl.broker.groups.consumer.members import Partitions
+from sprawl.broker.groups.consumer.records import by_topic
+from sprawl.cluster.metadata.image import TopicIdPartition
+
+NAME: Final = "simple"
+HTTP_MEMBER_PREFIX: Final = "http-"
+
+
+def assign_shared(
+    members: Mapping[str, AssignorMember], partitions: Partitions
+) -> dict[str, frozenset[TopicIdPartition]]:
+    """`partitions` are those that may be read."""
+    over_http = {
+        member_id: frozenset(partition for partition in partitions if partition[0] in member.topics)
+        for member_id, member in members.items()
+        if member_id.startswith(HTTP_MEMBER_PREFIX)
+    }
+    consumers = {member_id: member for member_id, member in members.items() if member_id not in over_http}
+    return _assign_consumers(consumers, partitions) | over_http
+
+
+def _assign_consumers(
+    members: Mapping[str, AssignorMember], partitions: Partitions
+) -> dict[str, frozenset[TopicIdPartition]]:
+    """Assigns each topic on its own, for members whose subscriptions differ."""
+    assigned: dict[str, set[TopicIdPartition]] = {member_id: set() for member_id in members}
+    if len({member.topics for member in members.values()}) == 1:
+        topics = next(iter(members.values())).topics
+        pools = [(_in_order(partition for partition in partitions if partition[0] in topics), sorted(members))]
+    else:
+        pools = [
+            (
+                [(topic, index) for index in indexes],
+                sorted(member_id for member_id, member in members.items() if topic in member.topics),
+            )
+            for topic, indexes in by_topic(partitions).items()
+        ]
+    for pool, readers in pools:
+        if pool and readers:
+            _share(pool, {member_id: members[member_id].target for member_id in readers}, assigned)
+    return {member_id: frozenset(member_partitions) for member_id, member_partitions in assigned.items()}
+
+
+def _in_order(partitions: Iterable[TopicIdPartition]) -> list[TopicIdPartition]:
+    return [(topic, index) for topic, indexes in by_topic(partitions).items() for index in indexes]
+
+
+def _share(
+    partitions: Sequence[TopicIdPartition],
+    readers: Mapping[str, Partitions],
+    assigned: dict[str, set[TopicIdPartition]],
+) -> None:
+    """Gives each partition to the same number of readers, and each reader as many partitions, up to one."""
+    pool = frozenset(partitions)
+    sharing = -(-len(readers) // len(partitions))
+    order = sorted(readers, key=lambda member_id: -len(readers[member_id] & pool))
+    least, extra = divmod(sharing * len(partitions), len(readers))
+    quotas = {member_id: least + (place < extra) for place, member_id in enumerate(order)}
+    shared: Counter[TopicIdPartition] = Counter()
+    mine: dict[str, set[TopicIdPartition]] = {}
+    for member_id in order:
+        kept = [partition for partition in _in_order(readers[member_id] & pool) if shared[partition] < sharing][
+            : quotas[member_id]
+        ]
+        mine[member_id] = set(kept)
+        shared.update(kept)
+    slots = deque(partition for turn in range(sharing) for partition in partitions if shared[partition] <= turn)
+    for member_id in order:
+        for _ in range(quotas[member_id] - len(mine[member_id])):
+            _take(slots, mine[member_id])
+        assigned[member_id] |= mine[member_id]
+
+
+def _take(slots: deque[TopicIdPartition], mine: set[TopicIdPartition]) -> None:
+    """Takes the first partition that the reader does not have yet."""
+    for passed in range(len(slots)):
+        partition = slots.popleft()
+        if partition not in mine:
+            mine.add(partition)
+            slots.rotate(passed)
+            return
+        slots.append(partition)

@@ -1,0 +1,318 @@
+"""A share group: decides on heartbeats. Pure, after Kafka's `GroupMetadataManager`.
+
+    a heartbeat                               changes
+    of a new member, or another subscription  the group's epoch: a new target assignment is needed
+    while the group's epoch is newer          the target assignment, at most once per interval
+    of a member behind the target             its current assignment, at once
+
+Only partitions that have a state at the share coordinator are assigned. `wanted_states` returns those that need one.
+
+Each decision is a list of records, which are applied to the state at once. So decide on a `draft` of the group, and
+keep the draft once its records are written.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+from dataclasses import replace
+from typing import Final
+from uuid import UUID
+
+from sprawl.broker.groups.consumer.assignors import AssignorMember
+from sprawl.broker.groups.consumer.members import JOINING, LEAVING, Partitions
+from sprawl.broker.groups.consumer.records import by_topic
+from sprawl.broker.groups.membership import GroupMembership, is_recent
+from sprawl.broker.groups.modern_group import ModernGroup, ModernGroupState, ModernGroupStatus
+from sprawl.broker.groups.requests import Instant
+from sprawl.broker.groups.share.assignor import assign_shared
+from sprawl.broker.groups.share.members import (
+    ShareAssignment,
+    ShareGroupSettings,
+    ShareHeartbeat,
+    ShareHeartbeatAnswer,
+    ShareMemberDetails,
+    StoredStates,
+)
+from sprawl.broker.groups.share.records import (
+    ShareCurrentRecord,
+    ShareEpochRecord,
+    ShareGroupRecord,
+    ShareMemberRecord,
+    ShareStatesRecord,
+    ShareTargetEpochRecord,
+    ShareTargetRecord,
+)
+from sprawl.broker.groups.state_records import GroupEpoch, TargetEpoch
+from sprawl.broker.groups.subscribed_topics import ids_of, ids_of_many
+from sprawl.cluster.metadata.deleted_topics import is_live_or_kept
+from sprawl.cluster.metadata.image import MetadataImage, TopicIdPartition
+from sprawl_protocol.errors import ApiError, ErrorCode
+
+
+class ShareGroupState(ModernGroupState[ShareMemberDetails, ShareAssignment, Partitions]):
+    member_record, current_record = ShareMemberRecord, ShareCurrentRecord
+    target_record, target_epoch_record = ShareTargetRecord, ShareTargetEpochRecord
+    no_assignment = ShareAssignment()
+
+    def __init__(self, group_id: str) -> None:
+        super().__init__(group_id)
+        self.metadata_hash = 0
+        self.states = StoredStates()
+
+    def apply_own(self, record: ShareEpochRecord | ShareStatesRecord) -> None:
+        if isinstance(record, ShareStatesRecord):
+            self.states = record.value or StoredStates()
+        else:
+            value = record.value or GroupEpoch(0, 0)
+            self.epoch, self.metadata_hash = value.epoch, value.metadata_hash
+
+    def own_records(self) -> tuple[ShareGroupRecord, ...]:
+        epoch = GroupEpoch(self.epoch, self.metadata_hash)
+        return ShareEpochRecord(self.group_id, epoch), ShareStatesRecord(self.group_id, self.states)
+
+    # Questions
+
+    @property
+    def status(self) -> ModernGroupStatus:
+        return ModernGroupStatus.STABLE if self.members else ModernGroupStatus.EMPTY
+
+    def subscribed_topics(self) -> frozenset[str]:
+        return frozenset().union(*(member.topics for member in self.members.values()))
+
+    def topics_with_states(self) -> frozenset[UUID]:
+        stored = self.states
+        return frozenset(partition[0] for partition in stored.initialized | stored.initializing) | stored.deleting
+
+
+_PAUSING_INTERVAL_MS: Final = 1_000
+_FROM_SETTINGS: Final = -1
+"""Start offset of a share partition that begins where `share.auto.offset.reset` says."""
+
+
+class ShareMembership(GroupMembership[ShareGroupState, ShareGroupSettings]):
+    max_size_name = "group.share.max.size"
+
+    def __init__(self, state: ShareGroupState, defaults: ShareGroupSettings) -> None:
+        super().__init__(state, defaults)
+        self.asked: Final[dict[TopicIdPartition, tuple[float, int]]] = {}
+        """Time of the last request for a state, and its start offset."""
+        self.pausing: Final[set[str]] = set()
+        """Members that were told of a pause. They may read on until their next heartbeat."""
+
+    def remove(self, member_id: str) -> None:
+        super().remove(member_id)
+        self.pausing.discard(member_id)
+
+    def follow_topics(self, image: MetadataImage, *, changed: bool) -> None:
+        epoch = self.next_epoch(image, changed=changed)
+        if epoch is not None:
+            self.write(ShareEpochRecord(self.state.group_id, epoch))
+
+    def assign(self, now: Instant, image: MetadataImage) -> None:
+        """Makes a new target assignment if one is needed and the last one is old enough."""
+        state = self.state
+        if state.target_epoch == state.epoch or is_recent(state.assigned_ms, self.settings.assignment_interval_ms, now):
+            return
+        topic_ids = ids_of_many(image)
+        members = {
+            member_id: AssignorMember(None, topic_ids(details.topics), state.target.get(member_id, frozenset()))
+            for member_id, details in state.members.items()
+        }
+        for member_id, target in assign_shared(members, state.states.initialized).items():
+            if state.target.get(member_id) != target:
+                self.write(ShareTargetRecord(state.group_id, member_id, target))
+        # The first partitions must not wait for the interval, because no member has any yet.
+        assigned_ms = now.wall_ms if any(state.target.values()) else 0
+        self.write(ShareTargetEpochRecord(state.group_id, TargetEpoch(state.epoch, assigned_ms)))
+
+    def is_revoking(self, member_id: str) -> bool:
+        """A partition may go to several members, so none has to give one up."""
+        return False
+
+
+class ShareGroup(ModernGroup[ShareGroupState, ShareMembership]):
+    group_type = "share"
+    state_type, membership_type = ShareGroupState, ShareMembership
+
+    # Heartbeats
+
+    def quiet_answer(self, beat: ShareHeartbeat, now: Instant, image: MetadataImage) -> ShareHeartbeatAnswer | None:
+        """Returns the answer to a heartbeat that changes nothing, or None if `heartbeat` has to decide on it."""
+        self.membership.config.follow(image)
+        state, current = self.state, self.state.current.get(beat.member_id)
+        if current is None or not current.epoch == beat.epoch == state.target_epoch == state.epoch:
+            return None
+        if not self.membership.has_seen(image) or self._merged(state.members[beat.member_id], beat) is not None:
+            return None
+        self.membership.expect_heartbeat(beat.member_id, now)
+        return self._answer(beat, current, current)
+
+    def heartbeat(self, beat: ShareHeartbeat, now: Instant, image: MetadataImage) -> ShareHeartbeatAnswer:
+        """Raises `ApiError`, without any change."""
+        self.membership.config.follow(image)
+        state, member_id = self.state, beat.member_id
+        if beat.epoch == LEAVING:
+            self.membership.must_have(member_id)
+            self.membership.fence([member_id], image)
+            return ShareHeartbeatAnswer(member_id, LEAVING, self.membership.settings.heartbeat_interval_ms)
+        self._check_member(beat)
+        former = state.members.get(member_id)
+        details = self._merged(former or ShareMemberDetails(), beat)
+        if details is not None:
+            self.membership.write(ShareMemberRecord(state.group_id, member_id, details))
+        topics_changed = former is None or (details is not None and details.topics != former.topics)
+        self.membership.follow_topics(image, changed=topics_changed)
+        self.membership.assign(now, image)
+
+        before = state.current_of(member_id)
+        subscribed = ids_of(state.members[member_id].topics, image)
+        target = () if self.membership.is_paused else state.target.get(member_id, ())
+        partitions = frozenset(partition for partition in target if partition[0] in subscribed)
+        current = before
+        if before.epoch != state.target_epoch or before.partitions != partitions:
+            current = ShareAssignment(state.target_epoch, before.epoch, partitions)
+        if current != state.current.get(member_id):
+            self.membership.write(ShareCurrentRecord(state.group_id, member_id, current))
+        self.membership.expect_heartbeat(member_id, now)
+        return self._answer(beat, before, current)
+
+    def _answer(self, beat: ShareHeartbeat, before: ShareAssignment, current: ShareAssignment) -> ShareHeartbeatAnswer:
+        missed = beat.epoch != before.epoch  # the last answer was lost, or the member joins
+        tells = missed or beat.epoch == JOINING or beat.topics is not None or current.partitions != before.partitions
+        interval_ms = self.membership.settings.heartbeat_interval_ms
+        if self.membership.is_paused and before.partitions and not current.partitions:
+            self.membership.pausing.add(beat.member_id)
+            interval_ms = min(interval_ms, _PAUSING_INTERVAL_MS)
+        elif not missed:
+            self.membership.pausing.discard(beat.member_id)
+        return ShareHeartbeatAnswer(beat.member_id, current.epoch, interval_ms, current.partitions if tells else None)
+
+    def _check_member(self, beat: ShareHeartbeat) -> None:
+        """Raises `ApiError` if the group is full, or the member is fenced or unknown."""
+        state, member_id = self.state, beat.member_id
+        self.membership.must_have_room(member_id)
+        if beat.epoch == JOINING:
+            return
+        self.membership.must_have(member_id)
+        current = state.current_of(member_id)
+        if beat.epoch not in (current.epoch, current.previous_epoch):
+            raise ApiError(
+                ErrorCode.FENCED_MEMBER_EPOCH,
+                f"member {member_id} is at epoch {current.epoch}, not {beat.epoch}: rejoin",
+            )
+
+    @staticmethod
+    def _merged(known: ShareMemberDetails, beat: ShareHeartbeat) -> ShareMemberDetails | None:
+        """Returns the member's new details, or None if nothing has changed."""
+        details = ShareMemberDetails(
+            client_id=beat.client_id,
+            client_host=beat.client_host,
+            rack_id=known.rack_id if beat.rack_id is None else beat.rack_id,
+            topics=known.topics if beat.topics is None else beat.topics,
+        )
+        return None if details == known else details
+
+    # States of share partitions
+
+    def wanted_states(self, now: Instant, image: MetadataImage) -> dict[TopicIdPartition, int]:
+        """Returns subscribed partitions that need a state, each with its start offset.
+
+        A topic that is new to the group begins where `share.auto.offset.reset` says. Partitions that are added later
+        begin at 0, because records may have been written to them before the group knows of them.
+        """
+        all_known, all_begun = by_topic(self.state.states.initialized), by_topic(self.state.states.initializing)
+        retry_ms = self.membership.settings.initialize_retry_ms
+        wanted: dict[TopicIdPartition, int] = {}
+        for topic_id in ids_of(self.state.subscribed_topics(), image):
+            known, begun = frozenset(all_known.get(topic_id, ())), frozenset(all_begun.get(topic_id, ()))
+            for index in range(len(image.topics_by_id[topic_id].partitions)):
+                asked_ms, offset = self.membership.asked.get((topic_id, index), (None, None))
+                recent = asked_ms is not None and now.monotonic_ms < asked_ms + retry_ms
+                if index in known or recent:
+                    continue
+                if offset is None:
+                    offset = 0 if known or (begun and index not in begun) else _FROM_SETTINGS
+                wanted[topic_id, index] = offset
+        return wanted
+
+    def initializing(self, wanted: Mapping[TopicIdPartition, int], now: Instant, image: MetadataImage) -> None:
+        """The share coordinator is about to be asked for these states."""
+        stored = self.state.states
+        self.membership.asked.update({partition: (now.monotonic_ms, offset) for partition, offset in wanted.items()})
+        begun = stored.initializing | wanted.keys() - stored.initialized
+        self._write_states(
+            replace(stored, initializing=begun, deleting=stored.deleting - {partition[0] for partition in begun}), image
+        )
+
+    def initialized(self, partitions: Partitions, image: MetadataImage) -> None:
+        """The share coordinator has these states, so the partitions can be assigned."""
+        stored = self.state.states
+        for partition in partitions:
+            self.membership.asked.pop(partition, None)
+        updated = replace(
+            stored, initializing=stored.initializing - partitions, initialized=stored.initialized | partitions
+        )
+        self._write_states(updated, image)
+        if self.state.members:
+            self.membership.follow_topics(image, changed=True)
+
+    def not_initialized(self, partitions: Iterable[TopicIdPartition]) -> None:
+        """Lets the next heartbeat ask again, with the same start offsets."""
+        for partition in partitions:
+            if partition in self.membership.asked:
+                self.membership.asked[partition] = (
+                    -float(self.membership.settings.initialize_retry_ms),
+                    self.membership.asked[partition][1],
+                )
+
+    def reset_offsets(self, offsets: Mapping[TopicIdPartition, int], now: Instant, image: MetadataImage) -> int:
+        """An administrator sets start offsets. Returns the epoch for the new states."""
+        self.membership.write(
+            ShareEpochRecord(self.state.group_id, GroupEpoch(self.state.epoch + 1, self.state.metadata_hash))
+        )
+        self.initializing(offsets, now, image)
+        return self.state.epoch
+
+    def deleting(self, topic_ids: frozenset[UUID], image: MetadataImage) -> Partitions:
+        """Forgets the states of topics. Returns their partitions, for the share coordinator. Raises `ApiError`.
+
+        A topic whose states could not be deleted before is tried again, with all its partitions.
+        """
+        self.must_be_empty()
+        stored, topics = self.state.states, image.topics_by_id
+        gone = frozenset(
+            partition for partition in stored.initialized | stored.initializing if partition[0] in topic_ids
+        )
+        again = [topic_id for topic_id in stored.deleting & topic_ids if topic_id in topics]
+        updated = replace(
+            stored,
+            initializing=stored.initializing - gone,
+            initialized=stored.initialized - gone,
+            deleting=stored.deleting | {topic_id for topic_id, _ in gone},
+        )
+        self._write_states(updated, image)
+        return gone.union((topic_id, index) for topic_id in again for index in range(len(topics[topic_id].partitions)))
+
+    def deleted(self, topic_ids: frozenset[UUID], image: MetadataImage) -> None:
+        """The share coordinator has deleted the states of these topics."""
+        self._write_states(replace(self.state.states, deleting=self.state.states.deleting - topic_ids), image)
+
+    def forget_deleted_topics(self, image: MetadataImage) -> None:
+        """Forgets the states of topics that are gone for good. The share coordinator removes its part by itself."""
+        stored = self.state.states
+        topic_ids = {partition[0] for partition in stored.initializing | stored.initialized} | stored.deleting
+        known = {topic_id for topic_id in topic_ids if is_live_or_kept(image, topic_id)}
+        updated = replace(
+            stored,
+            initializing=frozenset(partition for partition in stored.initializing if partition[0] in known),
+            initialized=frozenset(partition for partition in stored.initialized if partition[0] in known),
+            deleting=frozenset(topic_id for topic_id in stored.deleting if topic_id in known),
+        )
+        self._write_states(updated, image)
+
+    def _write_states(self, states: StoredStates, image: MetadataImage) -> None:
+        topics = {partition[0] for partition in states.initializing | states.initialized} | states.deleting
+        known = {topic: image.topics_by_id[topic].name for topic in topics if topic in image.topics_by_id}
+        names = {topic: known.get(topic) or states.names.get(topic, "") for topic in topics}
+        if replace(states, names=names) != self.state.states:
+            self.membership.write(ShareStatesRecord(self.state.group_id, replace(states, names=names)))

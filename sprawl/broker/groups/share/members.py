@@ -1,0 +1,79 @@
+"""The members of a share group, and the share partitions that the group reads."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import dataclass, field, replace
+from uuid import UUID
+
+from sprawl.base.config.share_groups import ASSIGNMENT_INTERVAL, HEARTBEAT_INTERVAL, SESSION_TIMEOUT
+from sprawl.broker.groups.consumer.members import JOINING, Partitions
+from sprawl.cluster.metadata.own_settings import OwnGroupSettings
+
+
+@dataclass(frozen=True, slots=True)
+class ShareMemberDetails:
+    client_id: str = ""
+    client_host: str = ""
+    rack_id: str | None = None
+    topics: frozenset[str] = frozenset()
+
+
+@dataclass(frozen=True, slots=True)
+class ShareAssignment:
+    epoch: int = JOINING
+    previous_epoch: int = JOINING
+    """The epoch of a member that has not received the last answer yet."""
+    partitions: Partitions = frozenset()
+
+
+@dataclass(frozen=True, slots=True)
+class StoredStates:
+    """The share partitions that have a state at the share coordinator, or soon will have one."""
+
+    initializing: Partitions = frozenset()
+    initialized: Partitions = frozenset()
+    deleting: frozenset[UUID] = frozenset()
+    """Topics whose states are being deleted."""
+    names: Mapping[UUID, str] = field(default_factory=dict)
+    """Names of these topics, for Kafka's tools."""
+
+
+@dataclass(frozen=True, slots=True)
+class ShareGroupSettings:
+    session_timeout_ms: int
+    heartbeat_interval_ms: int
+    max_size: int
+    assignment_interval_ms: int
+    """An assignment is made at most once in this time, so that members that start together cost few of them."""
+    initialize_retry_ms: int
+
+    def of_group(self, own: OwnGroupSettings) -> ShareGroupSettings:
+        """Returns the settings of a group that has some of its own."""
+        return replace(
+            self,
+            session_timeout_ms=own.get(SESSION_TIMEOUT, self.session_timeout_ms),
+            heartbeat_interval_ms=own.get(HEARTBEAT_INTERVAL, self.heartbeat_interval_ms),
+            assignment_interval_ms=own.get(ASSIGNMENT_INTERVAL, self.assignment_interval_ms),
+        )
+
+
+@dataclass(frozen=True, slots=True)
+class ShareHeartbeat:
+    """None means that the member's former value stays."""
+
+    member_id: str
+    epoch: int
+    client_id: str
+    client_host: str
+    rack_id: str | None = None
+    topics: frozenset[str] | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class ShareHeartbeatAnswer:
+    member_id: str
+    epoch: int
+    heartbeat_interval_ms: int
+    assigned: Partitions | None = None
+    """None if the member knows its assignment."""

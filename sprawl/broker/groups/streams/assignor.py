@@ -1,0 +1,164 @@
+"""Gives the tasks of an application to its members, as Kafka's `sticky` assignor does.
+
+Each member gets as many tasks as the others, and keeps those that it has where that allows it. A task prefers members
+that have its state: first the one that runs it, then those with a standby copy, then those that report its offsets.
+A process never gets the same task twice, because its members share one directory for states.
+"""
+
+from __future__ import annotations
+
+import heapq
+from collections import defaultdict
+from collections.abc import Iterable, Mapping
+from dataclasses import dataclass, field
+from typing import Final
+
+from sprawl.broker.groups.streams.topology import AssignedTasks, TaskId, TaskIds, all_tasks
+
+NAME: Final = "sticky"
+
+
+@dataclass(frozen=True, slots=True)
+class StreamsAssignorMember:
+    process_id: str
+    active: TaskIds = frozenset()
+    standby: TaskIds = frozenset()
+    offsets: Mapping[TaskId, int] = field(default_factory=dict)
+    """Positions in the changelogs of tasks whose state the member has on its disk."""
+
+
+def assign_tasks(
+    members: Mapping[str, StreamsAssignorMember], counts: Mapping[str, int], stateful: frozenset[str], standbys: int
+) -> dict[str, AssignedTasks]:
+    """`counts` has the number of tasks by subtopology. Tasks of `stateful` subtopologies get `standbys` copies, or as
+    many as there are other processes."""
+    if not members:
+        return {}
+    active, replicated = all_tasks(counts), all_tasks(counts, stateful)
+    work = _StickyAssignment(members, len(active) + standbys * len(replicated))
+    work.assign_active(active)
+    if standbys:
+        work.assign_standby(replicated, standbys)
+    return {
+        member_id: AssignedTasks(frozenset(work.active[member_id]), frozenset(work.standby[member_id]))
+        for member_id in members
+    }
+
+
+class _Quota:
+    """The number of tasks that a member may keep. It grows if members before had fewer."""
+
+    def __init__(self, tasks: int, members: int) -> None:
+        self._tasks = tasks
+        self._members = members
+
+    @property
+    def each(self) -> int:
+        return -(-self._tasks // self._members) if self._members else 0
+
+    def given(self, count: int) -> None:
+        """A member has `count` tasks now. Call it for each task."""
+        if count == self.each:
+            self._tasks -= count
+            self._members -= 1
+
+
+class _StickyAssignment:
+    def __init__(self, members: Mapping[str, StreamsAssignorMember], total: int) -> None:
+        self.active: Final[dict[str, set[TaskId]]] = {member_id: set() for member_id in members}
+        self.standby: Final[dict[str, set[TaskId]]] = {member_id: set() for member_id in members}
+        self._members = members
+        self._total_quota = _Quota(total, len(members))
+        self._processes: defaultdict[str, list[str]] = defaultdict(list)
+        self._taken: defaultdict[str, set[TaskId]] = defaultdict(set)
+        """Tasks by process, in any role."""
+        self._owner: dict[TaskId, str] = {}
+        holders: defaultdict[TaskId, list[tuple[bool, int, str]]] = defaultdict(list)
+        for member_id, member in sorted(members.items()):
+            self._processes[member.process_id].append(member_id)
+            self._owner.update(dict.fromkeys(member.active, member_id))
+            for task in member.standby | member.offsets.keys():
+                holders[task].append((task not in member.standby, -member.offsets.get(task, 0), member_id))
+        self._holders = {task: [member_id for *_, member_id in sorted(ranked)] for task, ranked in holders.items()}
+        """Members that have a task's state, the best first."""
+
+    def assign_active(self, tasks: Iterable[TaskId]) -> None:
+        by_partition = sorted(tasks, key=lambda task: (task[1], task[0]))
+        quota = _Quota(len(by_partition), len(self._members))
+        without_owner = [task for task in by_partition if not self._give(task, self._owner.get(task), quota)]
+        left = [task for task in without_owner if not self._give(task, self._idlest_holder(task), quota)]
+        queue = self._queue()
+        for task in sorted(left):
+            process_id = heapq.heappop(queue)[1]
+            self._put(self.active, task, self._idlest_member(process_id))
+            heapq.heappush(queue, (self._load(process_id), process_id))
+
+    def assign_standby(self, tasks: Iterable[TaskId], copies: int) -> None:
+        left = []
+        for task in sorted(tasks, key=lambda task: (task[1], task[0]), reverse=True):
+            for made in range(copies):
+                if not self._give_copy(task, self._owner.get(task)) and not self._give_copy(
+                    task, self._idlest_holder(task, without_task=True)
+                ):
+                    left += [task] * (copies - made)
+                    break
+        queue = self._queue()
+        for task in sorted(left, reverse=True):
+            passed = []
+            while queue and task in self._taken[queue[0][1]]:
+                passed.append(heapq.heappop(queue))
+            if queue:  # otherwise there are fewer processes than copies
+                process_id = heapq.heappop(queue)[1]
+                self._put(self.standby, task, self._idlest_member(process_id))
+                passed.append((self._load(process_id), process_id))
+            for skipped in passed:
+                heapq.heappush(queue, skipped)
+
+    def _give(self, task: TaskId, member_id: str | None, quota: _Quota) -> bool:
+        if member_id is None or self._count(member_id) >= quota.each:
+            return False
+        self._put(self.active, task, member_id)
+        quota.given(self._count(member_id))
+        return True
+
+    def _give_copy(self, task: TaskId, member_id: str | None) -> bool:
+        if member_id is None or task in self._taken[self._members[member_id].process_id]:
+            return False
+        if self._count(member_id) >= self._total_quota.each:
+            return False
+        self._put(self.standby, task, member_id)
+        return True
+
+    def _put(self, role: dict[str, set[TaskId]], task: TaskId, member_id: str) -> None:
+        role[member_id].add(task)
+        self._taken[self._members[member_id].process_id].add(task)
+        self._total_quota.given(self._count(member_id))
+
+    def _count(self, member_id: str) -> int:
+        return len(self.active[member_id]) + len(self.standby[member_id])
+
+    def _load(self, process_id: str) -> float:
+        """Returns the number of tasks for each member of a process."""
+        return len(self._taken[process_id]) / len(self._processes[process_id])
+
+    def _queue(self) -> list[tuple[float, str]]:
+        """Returns all processes as a heap, the idlest first."""
+        queue = [(self._load(process_id), process_id) for process_id in self._processes]
+        heapq.heapify(queue)
+        return queue
+
+    def _idlest_member(self, process_id: str) -> str:
+        return min(self._processes[process_id], key=self._count)
+
+    def _idlest_holder(self, task: TaskId, *, without_task: bool = False) -> str | None:
+        """Returns the member to take over a task whose state it has. `without_task` leaves out its present process."""
+        idlest: str | None = None
+        least = (0.0, 0)
+        for member_id in self._holders.get(task, ()):
+            process_id = self._members[member_id].process_id
+            if without_task and task in self._taken[process_id]:
+                continue
+            load = self._load(process_id), self._count(member_id)
+            if idlest is None or (load[0] < least[0] and load[1] < least[1]):
+                idlest, least = member_id, load
+        return idlest

@@ -1,0 +1,135 @@
+"""The members of a streams group, their heartbeats, and the settings that apply to them."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, replace
+from operator import attrgetter
+
+from sprawl.base.config.streams_groups import (
+    ASSIGNMENT_INTERVAL,
+    ASSIGNOR_OFFLOAD,
+    HEARTBEAT_INTERVAL,
+    INITIAL_DELAY,
+    RACK_TAGS,
+    RECOVERY_LAG,
+    SESSION_TIMEOUT,
+    STANDBY_REPLICAS,
+    TASK_OFFSET_INTERVAL,
+)
+from sprawl.broker.groups.streams.topic_plan import StatusDetail
+from sprawl.broker.groups.streams.topology import AssignedTasks, InternalTopic, StreamsTopology, TaskId
+from sprawl.cluster.metadata.own_settings import OwnGroupSettings
+
+Endpoint = tuple[str, int]
+"""Host and port where an application answers interactive queries."""
+TaskOffsets = Mapping[TaskId, int]
+
+
+@dataclass(frozen=True, slots=True)
+class StreamsMemberDetails:
+    client_id: str = ""
+    client_host: str = ""
+    instance_id: str | None = None
+    rack_id: str | None = None
+    rebalance_timeout_ms: int = -1
+    topology_epoch: int = 0
+    process_id: str = ""
+    """Members of one process are threads that share a directory for states."""
+    endpoint: Endpoint | None = None
+    client_tags: tuple[tuple[str, str], ...] = ()
+
+    def assigned_alike(self, other: StreamsMemberDetails) -> bool:
+        """Returns whether both get the same tasks, so that a change from one to the other needs no new assignment."""
+        deciding = attrgetter("topology_epoch", "rack_id", "process_id", "client_tags")
+        return deciding(self) == deciding(other)
+
+
+@dataclass(frozen=True, slots=True)
+class StreamsGroupSettings:
+    session_timeout_ms: int
+    heartbeat_interval_ms: int
+    max_size: int
+    assignment_interval_ms: int
+    """An assignment is made at most once in this time, so that members that start together cost few of them."""
+    assigns_in_threads: bool
+    """Large target assignments are made in a thread, so that they do not hold the event loop."""
+    initial_delay_ms: int
+    """A group waits so long for further members before its first assignment."""
+    standby_replicas: int
+    rack_tags: tuple[str, ...]
+    """Keys of client tags that each member must have."""
+    task_offset_interval_ms: int
+    acceptable_recovery_lag: int
+
+    def of_group(self, own: OwnGroupSettings) -> StreamsGroupSettings:
+        """Returns the settings of a group that has some of its own."""
+        return replace(
+            self,
+            session_timeout_ms=own.get(SESSION_TIMEOUT, self.session_timeout_ms),
+            heartbeat_interval_ms=own.get(HEARTBEAT_INTERVAL, self.heartbeat_interval_ms),
+            assignment_interval_ms=own.get(ASSIGNMENT_INTERVAL, self.assignment_interval_ms),
+            assigns_in_threads=own.get(ASSIGNOR_OFFLOAD, self.assigns_in_threads),
+            initial_delay_ms=own.get(INITIAL_DELAY, self.initial_delay_ms),
+            standby_replicas=own.get(STANDBY_REPLICAS, self.standby_replicas),
+            rack_tags=own.get(RACK_TAGS, self.rack_tags),
+            task_offset_interval_ms=own.get(TASK_OFFSET_INTERVAL, self.task_offset_interval_ms),
+            acceptable_recovery_lag=own.get(RECOVERY_LAG, self.acceptable_recovery_lag),
+        )
+
+    @property
+    def of_assignments(self) -> tuple[tuple[str, str], ...]:
+        """The settings that lead to another assignment when they change, as the log keeps them."""
+        tags = (("rack.aware.assignment.tags", ",".join(self.rack_tags)),) if self.rack_tags else ()
+        return (("num.standby.replicas", str(self.standby_replicas)), *tags)
+
+
+@dataclass(frozen=True, slots=True)
+class StreamsHeartbeat:
+    """None means that the member's former value stays."""
+
+    member_id: str
+    epoch: int
+    client_id: str
+    client_host: str
+    instance_id: str | None = None
+    rack_id: str | None = None
+    rebalance_timeout_ms: int | None = None
+    topology: StreamsTopology | None = None
+    """The topology, which only joining members send."""
+    owned: AssignedTasks | None = None
+    process_id: str | None = None
+    endpoint: Endpoint | None = None
+    client_tags: tuple[tuple[str, str], ...] | None = None
+    offsets: TaskOffsets | None = None
+    """Positions in the changelogs of the member's tasks."""
+    end_offsets: TaskOffsets | None = None
+    endpoints_epoch: int = -1
+    """Number of the endpoints that the member knows."""
+    shuts_down: bool = False
+    """The application must stop everywhere, because this member cannot go on."""
+
+
+@dataclass(frozen=True, slots=True)
+class EndpointPartitions:
+    """Partitions whose records and states a member has, for interactive queries. A process has one for each thread."""
+
+    endpoint: Endpoint
+    active: Mapping[str, Sequence[int]]
+    standby: Mapping[str, Sequence[int]]
+
+
+@dataclass(frozen=True, slots=True)
+class StreamsHeartbeatAnswer:
+    member_id: str
+    epoch: int
+    settings: StreamsGroupSettings
+    heartbeat_interval_ms: int = 0
+    statuses: Sequence[StatusDetail] = ()
+    tasks: AssignedTasks | None = None
+    """None if the member knows its tasks."""
+    endpoints_epoch: int = 0
+    endpoints: Sequence[EndpointPartitions] | None = None
+    """None if the member knows them."""
+    missing_topics: Sequence[InternalTopic] = ()
+    """Internal topics that must be created before the application can run."""

@@ -1,0 +1,235 @@
+"""Changes the members of a streams group and their tasks.
+
+`sprawl.broker.groups.membership` has the rules that other kinds of groups share.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import dataclass, field, replace
+from typing import Final, NamedTuple
+
+from sprawl.broker.groups.consumer.records import by_topic
+from sprawl.broker.groups.membership import GroupMembership
+from sprawl.broker.groups.records import encode
+from sprawl.broker.groups.requests import Instant
+from sprawl.broker.groups.streams.assignor import StreamsAssignorMember, assign_tasks
+from sprawl.broker.groups.streams.members import (
+    EndpointPartitions,
+    StreamsGroupSettings,
+    StreamsMemberDetails,
+    TaskOffsets,
+)
+from sprawl.broker.groups.streams.reconciliation import reconcile_tasks
+from sprawl.broker.groups.streams.records import (
+    NO_TOPOLOGY,
+    StreamsCurrentRecord,
+    StreamsEpochRecord,
+    StreamsMemberRecord,
+    StreamsTargetRecord,
+)
+from sprawl.broker.groups.streams.state import FIRST_EPOCH, StreamsGroupState
+from sprawl.broker.groups.streams.topic_plan import TopicPlan, plan_topics
+from sprawl.broker.groups.streams.topology import NO_TASKS, AssignedTasks, CurrentTasks, TaskIds
+from sprawl.broker.groups.subscribed_topics import hash_of
+from sprawl.cluster.metadata.image import MetadataImage
+from sprawl_protocol.errors import ApiError, ErrorCode
+
+SMALL: Final = 300
+"""Members and tasks that are assigned in less than 2 ms."""
+
+
+@dataclass(frozen=True, slots=True)
+class TaskAssignmentPlan:
+    """Makes the target assignment of the group: the tasks that each member should have. A thread can carry out a large
+    plan while the group goes on."""
+
+    group_id: str
+    epoch: int
+    """The group's epoch."""
+    members: Mapping[str, StreamsAssignorMember]
+    targets: Mapping[str, AssignedTasks]
+    """The present targets."""
+    tasks: Mapping[str, int]
+    """Number of tasks by subtopology. Empty if the application cannot run, so that members give up theirs."""
+    stateful: frozenset[str]
+    """Subtopologies with states, whose tasks have standby copies."""
+    standbys: int
+
+    def make(self) -> Sequence[StreamsTargetRecord]:
+        """Returns the target assignments that change, ready for the log."""
+        targets = assign_tasks(self.members, self.tasks, self.stateful, self.standbys)
+        records = [
+            StreamsTargetRecord(self.group_id, member_id, target)
+            for member_id, target in targets.items()
+            if target != self.targets.get(member_id, NO_TASKS)
+        ]
+        return [replace(record, encoded=encode(record)) for record in records]
+
+
+class KnownEndpoints:
+    """The entries of a group's members. Each is kept until its member's tasks or the application's topics change,
+    because every heartbeat of a rebalance needs all entries."""
+
+    def __init__(self) -> None:
+        self._by_member: dict[str, _Known] = {}
+
+    def of_group(self, state: StreamsGroupState, image: MetadataImage) -> list[EndpointPartitions]:
+        """Returns an entry for each member with an endpoint. Members of one process have the same endpoint."""
+        topics, former, known_by_member = state.stored_epoch.metadata_hash, self._by_member, dict[str, _Known]()
+        for member_id, details in state.members.items():
+            if details.endpoint is None:
+                continue
+            current, known = state.current_of(member_id), former.get(member_id)
+            if known is None or known.details is not details or known.current is not current or known.topics != topics:
+                active, standby = (
+                    _partitions(state, tasks, image) for tasks in (current.assigned.active, current.assigned.standby)
+                )
+                known = _Known(details, current, topics, EndpointPartitions(details.endpoint, active, standby))
+            known_by_member[member_id] = known
+        self._by_member = known_by_member
+        return [known.entry for known in known_by_member.values()]
+
+
+class _Known(NamedTuple):
+    details: StreamsMemberDetails
+    current: CurrentTasks
+    topics: int
+    """The hash of the application's topics."""
+    entry: EndpointPartitions
+
+
+def _partitions(state: StreamsGroupState, tasks: TaskIds, image: MetadataImage) -> dict[str, list[int]]:
+    """Returns the partitions that tasks read. Topics with fewer partitions than others have none for some tasks."""
+    inputs = {subtopology.name: subtopology.inputs for subtopology in state.topology.subtopologies}
+    by_topic_name: dict[str, list[int]] = {}
+    for subtopology, partitions in by_topic(tasks).items():
+        for name in inputs.get(subtopology, ()):
+            topic = image.topics.get(name)
+            read = [partition for partition in partitions if topic is not None and partition < len(topic.partitions)]
+            if read:
+                by_topic_name[name] = read
+    return by_topic_name
+
+
+@dataclass(slots=True)
+class StreamsSessions:
+    """Facts about a group that are not in the log. They begin anew with each coordinator, and drafts share them."""
+
+    first_assignment_ms: float = 0.0
+    """Earliest time of the first assignment, by the monotonic clock."""
+    endpoints_epoch: int = 0
+    """Raised whenever a member with an endpoint gets other tasks."""
+    endpoints: KnownEndpoints = field(default_factory=KnownEndpoints)
+    shut_down_by: str | None = None
+    """The member that has asked all others to stop."""
+    offsets: dict[str, TaskOffsets] = field(default_factory=dict)
+    """Positions in the changelogs, as members report them."""
+    end_offsets: dict[str, TaskOffsets] = field(default_factory=dict)
+
+
+class StreamsMembership(GroupMembership[StreamsGroupState, StreamsGroupSettings]):
+    no_target = NO_TASKS
+    max_size_name = "group.streams.max.size"
+
+    def __init__(self, state: StreamsGroupState, defaults: StreamsGroupSettings) -> None:
+        super().__init__(state, defaults)
+        self.sessions: Final = StreamsSessions()
+        self.topic_plan = TopicPlan()
+
+    def _plan_topics(self, image: MetadataImage) -> TopicPlan:
+        """Makes a new plan when topics of the cluster have changed."""
+        if not self.has_seen(image):
+            self.topic_plan, self._seen = plan_topics(self.state.topology, image), image.topics
+        return self.topic_plan
+
+    def must_have_tasks(self, owned: AssignedTasks | None, image: MetadataImage) -> None:
+        """Raises `ApiError` if a member reports tasks that the application does not have."""
+        plan = self._plan_topics(image)
+        if owned is None or plan.problem is not None:
+            return
+        for subtopology, partition in owned.active | owned.standby:
+            if not 0 <= partition < plan.tasks.get(subtopology, 0):
+                raise ApiError(
+                    ErrorCode.INVALID_REQUEST,
+                    f"group {self.state.group_id!r} has no task {partition} of subtopology {subtopology!r}",
+                )
+
+    # Members
+
+    def put(
+        self,
+        member_id: str,
+        details: StreamsMemberDetails,
+        owned: AssignedTasks | None,
+        now: Instant,
+        image: MetadataImage,
+    ) -> CurrentTasks:
+        """Adds or changes a member, and moves it towards the target assignment. Returns its current tasks.
+
+        `owned` are the tasks that the member reports, or None if it reports none. Raises `ApiError`.
+        """
+        state, former = self.state, self.state.members.get(member_id)
+        if not state.members:
+            self.sessions.first_assignment_ms = now.monotonic_ms + self.settings.initial_delay_ms
+        if details != former:
+            self.write(StreamsMemberRecord(state.group_id, member_id, details))
+        self.follow_topics(image, changed=former is None or not details.assigned_alike(former))
+        self.assign(now, image)
+        before = state.current_of(member_id)
+        current = reconcile_tasks(state, member_id, owned)
+        if current != state.current.get(member_id):
+            self.write(StreamsCurrentRecord(state.group_id, member_id, current))
+            self.expect_revocation(member_id, now)
+        moved = details.endpoint is not None and current.assigned != before.assigned
+        if moved or details.endpoint != (former and former.endpoint):
+            self.sessions.endpoints_epoch += 1
+        return current
+
+    def fence(self, member_ids: Iterable[str], image: MetadataImage) -> None:
+        super().fence(member_ids, image)
+        if not self.state.members:
+            self.sessions.shut_down_by = None
+
+    def remove(self, member_id: str) -> None:
+        sessions = self.sessions
+        if self.state.members[member_id].endpoint is not None:
+            sessions.endpoints_epoch += 1
+        sessions.offsets.pop(member_id, None)
+        sessions.end_offsets.pop(member_id, None)
+        super().remove(member_id)
+
+    # Target assignments
+
+    def follow_topics(self, image: MetadataImage, *, changed: bool) -> None:
+        """Raises the group's epoch if `changed`, or if topics or settings of the application have changed."""
+        state, known = self.state, self.state.stored_epoch
+        ready = self._plan_topics(image).problem is None
+        updated = replace(
+            known,
+            metadata_hash=hash_of(state.topology.required_topics, image),
+            validated_topology=state.topology.epoch if ready else NO_TOPOLOGY,
+            assignment_settings=self.settings.of_assignments,
+        )
+        if changed or updated != known:
+            self.write(StreamsEpochRecord(state.group_id, replace(updated, epoch=max(known.epoch, FIRST_EPOCH) + 1)))
+
+    def is_outdated(self, now: Instant, image: MetadataImage) -> bool:
+        return now.monotonic_ms >= self.sessions.first_assignment_ms and super().is_outdated(now, image)
+
+    def is_large(self, image: MetadataImage) -> bool:
+        tasks = sum(self._plan_topics(image).tasks.values())
+        return len(self.state.members) + tasks * (1 + self.settings.standby_replicas) > SMALL
+
+    def new_plan(self, image: MetadataImage) -> TaskAssignmentPlan:
+        state, members = self.state, {}
+        for member_id, details in state.members.items():
+            held, offsets = state.current_of(member_id).assigned, self.sessions.offsets.get(member_id, {})
+            members[member_id] = StreamsAssignorMember(details.process_id, held.active, held.standby, offsets)
+        stateful = frozenset(subtopology.name for subtopology in state.topology.subtopologies if subtopology.changelogs)
+        tasks, standbys = self._plan_topics(image).tasks, self.settings.standby_replicas
+        return TaskAssignmentPlan(state.group_id, state.epoch, members, dict(state.target), tasks, stateful, standbys)
+
+    def carry_out(self, plan: TaskAssignmentPlan, made: Iterable[StreamsTargetRecord], now: Instant) -> None:
+        # The first tasks must not wait for the interval, because no member has any yet.
+        super().carry_out(plan, made, now if plan.tasks else Instant(now.monotonic_ms, 0))

@@ -1,0 +1,74 @@
+"""Moves a member from the tasks that it has towards its target, one heartbeat at a time.
+
+    state                    leaves it when
+    STABLE                   the target has a newer epoch
+    UNREVOKED_PARTITIONS     the member no longer reports the revoked tasks as its own
+    UNRELEASED_PARTITIONS    other members have given up the missing tasks
+
+A member first gives up tasks and keeps its epoch. Then it gets the target's epoch and the tasks that are free. An
+active task is free if no other member runs it. No task is free while another member of the same process has it.
+
+A task changes its role in place, so that the member keeps the state of the task. A standby task stays until the member
+runs the task. A member that must give up a task may keep a standby copy. Follows Kafka's `CurrentAssignmentBuilder`.
+"""
+
+from __future__ import annotations
+
+from sprawl.broker.groups.consumer.members import MemberState
+from sprawl.broker.groups.streams.state import StreamsGroupState
+from sprawl.broker.groups.streams.topology import NO_TASKS, AssignedTasks, CurrentTasks
+from sprawl_protocol.errors import ApiError, ErrorCode
+
+
+def reconcile_tasks(state: StreamsGroupState, member_id: str, owned: AssignedTasks | None) -> CurrentTasks:
+    """Returns the member's next tasks. `owned` are the tasks that it reports, or None if it reports none. Raises
+    `ApiError`."""
+    current, target, target_epoch = (
+        state.current_of(member_id),
+        state.target.get(member_id, NO_TASKS),
+        state.target_epoch,
+    )
+    match current.state:
+        case MemberState.STABLE if current.epoch == target_epoch:
+            return current
+        case MemberState.UNREVOKED_PARTITIONS if _still_owns(
+            owned, AssignedTasks(frozenset(current.revoking), current.revoking_standby)
+        ):
+            return current
+        case MemberState.UNKNOWN if owned is None or owned != AssignedTasks():
+            raise ApiError(
+                ErrorCode.FENCED_MEMBER_EPOCH, "the member's state is not known here: give up all tasks and rejoin"
+            )
+    kept = {task: epoch for task, epoch in current.active.items() if task in target.active}
+    revoking = {task: epoch for task, epoch in current.active.items() if task not in target.active}
+    promoted = current.standby & target.active
+    copies = current.standby & target.standby
+    demoted = frozenset(task for task in target.standby & revoking.keys() if state.may_copy(task, member_id))
+    revoking_standby = current.standby - copies - promoted
+    given_up = AssignedTasks(frozenset(revoking), revoking_standby)
+    if given_up != AssignedTasks() and _still_owns(owned, given_up):
+        return CurrentTasks(
+            epoch=current.epoch,
+            previous_epoch=current.epoch,
+            state=MemberState.UNREVOKED_PARTITIONS,
+            active=kept,
+            standby=copies | demoted | promoted,
+            revoking=revoking,
+            revoking_standby=revoking_standby,
+        )
+    missing, missing_copies = target.active - kept.keys(), target.standby - copies
+    taken = {task: target_epoch for task in missing if state.may_run(task, member_id)}
+    taken_copies = frozenset(task for task in missing_copies if state.may_copy(task, member_id))
+    complete = len(taken) == len(missing) and len(taken_copies) == len(missing_copies)
+    return CurrentTasks(
+        epoch=target_epoch,
+        previous_epoch=current.epoch,
+        state=MemberState.STABLE if complete else MemberState.UNRELEASED_PARTITIONS,
+        active={**kept, **taken},
+        standby=copies | taken_copies | (promoted - taken.keys()),
+    )
+
+
+def _still_owns(owned: AssignedTasks | None, tasks: AssignedTasks) -> bool:
+    """Without a report, the member may still own all of them."""
+    return owned is None or not (owned.active.isdisjoint(tasks.active) and owned.standby.isdisjoint(tasks.standby))

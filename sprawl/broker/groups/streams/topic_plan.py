@@ -1,0 +1,172 @@
+"""Finds how many tasks an application has, and the internal topics that it lacks.
+
+The number of partitions of a repartition topic follows from the source topics of the subtopology that writes it. These
+may be repartition topics too, so the numbers are found in rounds. Copartitioned topics then get the same number. A
+changelog has a partition for each task of its subtopology. Follows Kafka's `InternalTopicManager`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Mapping, Set
+from dataclasses import dataclass, field, replace
+from enum import IntEnum
+from typing import Final
+
+from sprawl.broker.groups.classic.rebalance import named
+from sprawl.broker.groups.streams.topology import InternalTopic, StreamsTopology, invalid_topology
+from sprawl.cluster.metadata.image import MetadataImage
+
+_NAMED: Final = 3
+"""Topics that a message names."""
+
+CountOf = Callable[[str], int]
+"""Returns the number of partitions of a topic."""
+
+
+class StreamsStatus(IntEnum):
+    """Conditions that members are told of, by Kafka's numbers. A group with one of them goes on."""
+
+    STALE_TOPOLOGY = 0
+    MISSING_SOURCE_TOPICS = 1
+    INCORRECTLY_PARTITIONED_TOPICS = 2
+    MISSING_INTERNAL_TOPICS = 3
+    SHUTDOWN_APPLICATION = 4
+    ASSIGNMENT_DELAYED = 5
+    MISSING_CLIENT_TAGS = 6
+
+
+@dataclass(frozen=True, slots=True)
+class StatusDetail:
+    status: StreamsStatus
+    detail: str
+
+
+@dataclass(frozen=True, slots=True)
+class TopicPlan:
+    problem: StatusDetail | None = None
+    """None if the application can run."""
+    tasks: Mapping[str, int] = field(default_factory=dict)
+    """Number of tasks by subtopology. Empty while the application cannot run."""
+    internal: Mapping[str, int] = field(default_factory=dict)
+    """Number of partitions of each internal topic, as far as it is known."""
+    missing: tuple[InternalTopic, ...] = ()
+    """Internal topics to create, with their numbers of partitions."""
+
+
+class _PartitioningError(Exception):
+    """Topics have numbers of partitions that do not fit together."""
+
+
+def check_topology(topology: StreamsTopology) -> None:
+    """Raises `ApiError` if the application could not run whatever topics there are."""
+    for subtopology in topology.subtopologies:
+        if not subtopology.inputs:
+            raise invalid_topology(f"subtopology {subtopology.name!r} has no source topics")
+        for changelog in subtopology.changelogs:
+            if changelog.partitions:
+                raise invalid_topology(
+                    f"changelog {changelog.name!r} has {changelog.partitions} partitions, but the broker decides that"
+                )
+    _repartition_counts(topology, lambda _: 1)
+
+
+def plan_topics(topology: StreamsTopology, image: MetadataImage) -> TopicPlan:
+    """`topology` has passed `check_topology`."""
+    existing = {name: len(image.topics[name].partitions) for name in topology.required_topics if name in image.topics}
+    sources = {name for subtopology in topology.subtopologies for name in subtopology.source_topics}
+    absent = sources - existing.keys()
+    if absent:
+        return _stopped(StreamsStatus.MISSING_SOURCE_TOPICS, f"Source topics {_named(absent)} are missing.")
+    try:
+        tasks, wanted = _decide(topology, existing)
+    except _PartitioningError as problem:
+        return _stopped(StreamsStatus.INCORRECTLY_PARTITIONED_TOPICS, str(problem))
+    internal = {name: topic.partitions for name, topic in wanted.items()}
+    missing = tuple(wanted[name] for name in sorted(wanted.keys() - existing.keys()))
+    if missing:
+        detail = f"Internal topics are missing: {_named(topic.name for topic in missing)}"
+        return replace(_stopped(StreamsStatus.MISSING_INTERNAL_TOPICS, detail), internal=internal, missing=missing)
+    return TopicPlan(tasks=tasks, internal=internal)
+
+
+def _stopped(status: StreamsStatus, detail: str) -> TopicPlan:
+    return TopicPlan(StatusDetail(status, detail))
+
+
+def _decide(topology: StreamsTopology, existing: Mapping[str, int]) -> tuple[dict[str, int], dict[str, InternalTopic]]:
+    """Returns the number of tasks by subtopology, and all internal topics. Raises `_PartitioningError`."""
+    decided = _repartition_counts(topology, existing.__getitem__)
+
+    def count_of(topic: str) -> int:
+        return existing[topic] if topic in existing else decided[topic]
+
+    repartition = [topic for subtopology in topology.subtopologies for topic in subtopology.repartition_sources]
+    fixed = {topic.name for topic in repartition if topic.partitions}
+    for subtopology in topology.subtopologies:
+        for group in subtopology.copartitioned:
+            decided.update(_copartition(group, {topic.name for topic in repartition}, fixed, count_of))
+
+    tasks = {subtopology.name: max(map(count_of, subtopology.inputs)) for subtopology in topology.subtopologies}
+    wanted = {topic.name: replace(topic, partitions=topic.partitions or decided[topic.name]) for topic in repartition}
+    for subtopology in topology.subtopologies:
+        for changelog in subtopology.changelogs:
+            wanted[changelog.name] = replace(changelog, partitions=tasks[subtopology.name])
+    for name, topic in wanted.items():
+        if existing.get(name, topic.partitions) != topic.partitions:
+            raise _PartitioningError(
+                f"Existing topic {name} has {existing[name]} partitions, but the application needs {topic.partitions}."
+            )
+    return tasks, wanted
+
+
+def _repartition_counts(topology: StreamsTopology, count_of_source: CountOf) -> dict[str, int]:
+    """Returns the number of partitions of each repartition topic. Raises `ApiError` if a number cannot be found."""
+    counts = {
+        topic.name: topic.partitions
+        for subtopology in topology.subtopologies
+        for topic in subtopology.repartition_sources
+        if topic.partitions
+    }
+    waiting = [(sink, subtopology) for subtopology in topology.subtopologies for sink in subtopology.repartition_sinks]
+    while waiting:
+        left = []
+        for sink, subtopology in waiting:
+            if sink in counts:
+                continue
+            known = [counts[topic.name] for topic in subtopology.repartition_sources if topic.name in counts]
+            known += map(count_of_source, subtopology.source_topics)
+            if known:
+                counts[sink] = max(known)
+            else:
+                left.append((sink, subtopology))
+        if len(left) == len(waiting):
+            raise invalid_topology(f"repartition topics {_named(sink for sink, _ in left)} depend on each other")
+        waiting = left
+    unwritten = {
+        topic.name
+        for subtopology in topology.subtopologies
+        for topic in subtopology.repartition_sources
+        if topic.name not in counts
+    }
+    if unwritten:
+        raise invalid_topology(f"no subtopology writes to repartition topics {_named(unwritten)}")
+    return counts
+
+
+def _copartition(group: Set[str], repartition: Set[str], fixed: Set[str], count_of: CountOf) -> dict[str, int]:
+    """Returns the number of partitions for the repartition topics of a copartition group.
+
+    It is that of the other source topics, or of repartition topics whose number the application has fixed. Raises
+    `_PartitioningError`.
+    """
+    fixed_counts = {topic: count_of(topic) for topic in sorted(group) if topic not in repartition or topic in fixed}
+    if len(set(fixed_counts.values())) > 1:
+        counts = ", ".join(f"{topic} ({count})" for topic, count in fixed_counts.items())
+        raise _PartitioningError(f"Copartitioned topics must have the same number of partitions: {counts}")
+    flexible = group & repartition
+    count = next(iter(fixed_counts.values())) if fixed_counts else max(map(count_of, flexible), default=0)
+    return dict.fromkeys(flexible, count)
+
+
+def _named(topics: Iterable[str]) -> str:
+    return named(sorted(topics), _NAMED)

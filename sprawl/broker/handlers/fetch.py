@@ -1,0 +1,375 @@
+"""Fetch (API 1): decides what consumers and followers may read. `pending_fetch.py` reads it, waits and answers.
+
+A consumer reads committed records of the topics that it may read. It may read from followers, up to the high watermark
+that the follower knows (KIP-392). Where `replica.selector.class` asks for it, a leader sends consumers to a replica in
+their rack, and tells its followers of a new high watermark at once.
+
+A follower (another authenticated node) reads beyond the high watermark, and its offset tells the leader its progress.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable
+from contextlib import suppress
+from functools import partial
+from typing import Final
+
+from sprawl.base.contract.client_facts import ClientName
+from sprawl.base.runtime import Clock
+from sprawl.base.security.access import NODE, Authorizer, Operation, topic
+from sprawl.base.wire.dispatch import Later, RequestContext
+from sprawl.base.wire.memory import INITIAL_WINDOW, AnswerMemory
+from sprawl.broker.handlers.api import Access, ApiHandlers, api
+from sprawl.broker.partitions.fetch_sessions import (
+    FINAL_EPOCH,
+    INITIAL_EPOCH,
+    NO_SESSION,
+    UNCHECKED,
+    FetchSession,
+    FetchSessions,
+    Wanted,
+)
+from sprawl.broker.partitions.partition import READ_COMMITTED, Partition
+from sprawl.broker.partitions.throttle import UNLIMITED, LeaderThrottle
+from sprawl.broker.partitions.topic_traffic import TrafficByTopic
+from sprawl.broker.pending.pending_fetch import FetchServices, PendingFetch, Work
+from sprawl.broker.pending.read_scheduler import ReadScheduler
+from sprawl.broker.pending.request_timeouts import RequestTimeouts
+from sprawl.broker.pending.slow_reads import MUCH, SlowReads
+from sprawl.broker.routing.leader_hints import LeaderHints
+from sprawl.broker.routing.old_rights import OldRights
+from sprawl.broker.routing.router import NearestReplica, Router
+from sprawl.cluster.metadata.image import MetadataImage
+from sprawl.cluster.raft.requests import is_metadata_fetch
+from sprawl.cluster.raft.serving import QuorumService
+from sprawl_protocol.api import ApiKey
+from sprawl_protocol.errors import ApiError, ErrorCode
+from sprawl_protocol.messages import EpochEndOffset, FetchRequest, FetchResponse
+
+ANY_REPLICA_SINCE: Final = 11
+_TOPIC_IDS_SINCE: Final = 13
+_REPLICA_STATE_SINCE: Final = 15
+_CHOICE_SECONDS: Final = 5.0
+"""Time after which a consumer's replica is chosen anew, because the load of nodes changes without notice."""
+
+
+class FetchHandlers(ApiHandlers):
+    def __init__(
+        self,
+        router: Router,
+        sessions: FetchSessions,
+        authorizer: Authorizer,
+        clock: Clock,
+        max_response_bytes: int,
+        quorum: QuorumService | None = None,
+        *,
+        old_rights: OldRights,
+        nearest: NearestReplica | None = None,
+        hints: LeaderHints | None = None,
+        throttle: LeaderThrottle | None = None,
+        read_scheduler: ReadScheduler | None = None,
+        memory: AnswerMemory | None = None,
+        traffic: TrafficByTopic | None = None,
+    ) -> None:
+        """`quorum` answers fetches of the metadata; `nearest` chooses among replicas for consumers; `hints` names the
+        new leader; `throttle` slows the copies of new replicas; `read_scheduler` lets producers go before cold reads;
+        `memory` limits unsent answers."""
+        self._sessions = sessions
+        self._quorum = quorum
+        self.services = FetchServices(
+            router,
+            authorizer,
+            old_rights,
+            clock,
+            max_response_bytes,
+            memory or AnswerMemory(4 * max_response_bytes),
+            read_scheduler or ReadScheduler(),
+            traffic or TrafficByTopic(partial(MetadataImage, "")),
+            nearest,
+            hints,
+            throttle,
+            RequestTimeouts(),
+        )
+
+    @api(ApiKey.FETCH, access=Access.PER_ITEM)
+    def fetch(self, context: RequestContext, request: FetchRequest) -> FetchResponse | Awaitable[FetchResponse] | Later:
+        """Raises `ApiError`, also if a client claims to be a follower, or a node claims another node's id."""
+        node, follower = self.services, replica_id_of(context, request)
+        if follower < 0:
+            nearest = None if context.passed_on else node.nearest
+            return ConsumerFetch(node, context, request, self.session_of(context, request), nearest).begin()
+        if context.peer is None or context.peer.node_id != follower:
+            raise ApiError(
+                ErrorCode.CLUSTER_AUTHORIZATION_FAILED, f"this connection does not belong to replica {follower}"
+            )
+        if self._quorum is not None and is_metadata_fetch(request):
+            return self._quorum.fetch(request)
+        now, by_topic_id = node.clock.monotonic(), context.api_version >= _TOPIC_IDS_SINCE
+        session = self._sessions.of(request, by_topic_id=by_topic_id, now=now, replica=follower)
+        return FollowerFetch(node, context, request, session, follower).begin()
+
+    def session_of(self, context: RequestContext, request: FetchRequest) -> FetchSession:
+        """Returns the session with the partitions that a consumer wants. Raises `ApiError`."""
+        now = self.services.clock.monotonic()
+        epoch = request.session_epoch
+        session = _session_of_connection(self._sessions, context, request, now) if epoch == FINAL_EPOCH else None
+        if session is None:
+            session = self._sessions.of(request, by_topic_id=context.api_version >= _TOPIC_IDS_SINCE, now=now)
+            if epoch == INITIAL_EPOCH and not context.is_from_a_node:
+                session.consumer = ClientName.of(context.client_id, context.client_host)
+        return session
+
+
+def replica_id_of(context: RequestContext, request: FetchRequest) -> int:
+    """Returns a negative number for a consumer."""
+    return request.replica_id if context.api_version < _REPLICA_STATE_SINCE else request.replica_state.replica_id
+
+
+class ConsumerFetch(PendingFetch):
+    def __init__(
+        self,
+        node: FetchServices,
+        context: RequestContext,
+        request: FetchRequest,
+        session: FetchSession,
+        nearest: NearestReplica | None,
+    ) -> None:
+        """`nearest` is None for a consumer behind one address, because it cannot choose a replica."""
+        super().__init__(node, context, request, session)
+        self.with_aborted = request.isolation_level == READ_COMMITTED
+        self._nearest = nearest
+        self._is_client = context.principal.kind != NODE
+        self._rights_version = node.authorizer.version
+        self._agree_on_terms()
+
+    def _agree_on_terms(self) -> None:
+        """Tells the session all that answers depend on, beside its partitions. Any client may name any session."""
+        node, context = self.node, self.context
+        choice = int(node.clock.monotonic() / _CHOICE_SECONDS) if self._nearest and self.request.rack_id else 0
+        client = context.principal, context.principal.groups, context.client_host, context.api_version
+        self.session.agree_on((self.with_aborted, self._rights_version, client, choice))
+
+    def begin_look(self) -> None:
+        node = self.node
+        if node.authorizer.version != self._rights_version:
+            self._rights_version = node.authorizer.version
+            self._agree_on_terms()
+        self.most_from_memory = min(MUCH, node.memory.room)
+
+    def look_at(self, wanted: Wanted) -> Work | None:
+        partition = wanted.partition
+        if partition is None or wanted.leadership is not partition.replica.insync:
+            partition = self._admit(wanted)
+            if partition is None:
+                return None
+        replica, offset = partition.replica, wanted.place.fetch_offset
+        until = partition.last_stable_offset if self.with_aborted else replica.high_watermark
+        if offset < until or offset > partition.log.log_end_offset:
+            if self.node.old_rights.ends is not None:
+                until = self.node.old_rights.readable_until(self.context, partition, offset, until)
+                self.session.due[wanted] = False
+            return self.read(wanted, partition, until)
+        knows_end = self.session.id != NO_SESSION and wanted.told_high_watermark == replica.high_watermark == offset
+        if replica.insync is None or replica.established or (knows_end and not replica.in_doubt):
+            self.tell_state(wanted, partition)
+        else:  # later records may be committed: the consumer must retry, not take this offset for the end
+            self.put_verdict(wanted, ErrorCode.NOT_LEADER_OR_FOLLOWER).last_stable_offset = -1
+        return None
+
+    def _admit(self, wanted: Wanted) -> Partition | None:
+        """Checks the consumer's rights and place. Returns None if the consumer must go elsewhere. Raises `ApiError`."""
+        context, place, partition = self.context, wanted.place, wanted.partition
+        wanted.leadership = UNCHECKED
+        if partition is None or not partition.leading:
+            partition = self._look_up(wanted)
+        wanted.watch(partition, commits=True, appends=False)
+        partition.check_epoch(place.current_leader_epoch)
+        if place.last_fetched_epoch >= 0 and _diverged(self, wanted, partition):
+            return None
+        if self._nearest is not None and partition.leading and context.api_version >= ANY_REPLICA_SINCE:
+            chosen = self._nearest.of(partition, self.request.rack_id, place.fetch_offset)
+            if chosen is not None:
+                self.put_verdict(wanted).preferred_read_replica = chosen
+                self.is_urgent = True
+                return None
+        if self._nearest is None and partition.replica.established:
+            if place.last_fetched_epoch < 0:
+                wanted.leadership = partition.replica.insync
+        elif place.fetch_offset < partition.high_watermark:
+            # Behind these records, the consumer may have to go to its rack, or to retry until the end is known.
+            self.session.due[wanted] = False
+        return partition
+
+    def _look_up(self, wanted: Wanted) -> Partition:
+        """Raises `ApiError`."""
+        node, context, named = self.node, self.context, wanted.topic
+        wanted.partition = wanted.idle_row = None  # a refusal tells nothing of the partition
+        named.traffic = node.traffic.of(named.name, named.id) if context.peer is None else node.traffic.to_nodes
+        name = node.router.topic_name(named.name, named.id)
+        if name and not node.authorizer.authorize(context, Operation.READ, topic(name)):
+            raise ApiError(ErrorCode.TOPIC_AUTHORIZATION_FAILED, f"{context.principal} may not read {name}")
+        partition = wanted.partition = _readable(node.router, context, wanted)
+        partition.readers.began(context.connection_id, wanted.place.fetch_offset)
+        return partition
+
+    def refuse(self, wanted: Wanted, error: ErrorCode) -> None:
+        partition, offset = wanted.partition, wanted.place.fetch_offset
+        if error is ErrorCode.OFFSET_OUT_OF_RANGE and partition is not None:
+            if offset < partition.log.log_start_offset or partition.replica.surely_leads:
+                partition.readers.refused(self.context.client_id, self.context.client_host, offset)
+            else:  # a former leader may lack the newest offsets, and the consumer would reset its position
+                error = ErrorCode.NOT_LEADER_OR_FOLLOWER
+        super().refuse(wanted, error)
+
+    def count_read(self, partition: Partition, size: int, *, is_first: bool) -> None:
+        """Leaves the nodes' own reads out of the partition's traffic, so that a query makes no hotspot."""
+        if self._is_client:
+            partition.bytes_out += size
+            partition.reads += is_first
+            if partition.tally is not None:
+                partition.tally.add(self.context, size, writes=False)
+
+    def new_slow_reads(self) -> SlowReads:
+        node, context = self.node, self.context
+        expect_cold = partial(_expect_cold, node.router, context, self.session)
+        return SlowReads(
+            node.memory,
+            node.read_scheduler,
+            context.connection,
+            expect_cold,
+            with_aborted=self.with_aborted,
+            is_piece=context.has_window and self.request.max_bytes > INITIAL_WINDOW,
+        )
+
+
+class FollowerFetch(PendingFetch):
+    def __init__(
+        self, node: FetchServices, context: RequestContext, request: FetchRequest, session: FetchSession, follower: int
+    ) -> None:
+        super().__init__(node, context, request, session)
+        self._follower = follower
+        self._broker_epoch = request.replica_state.replica_epoch
+        session.agree_on(self._broker_epoch)
+        self._looks = 0 if session.due else 1
+        """The first look, at the request's arrival, notes the follower's progress."""
+
+    def begin_look(self) -> None:
+        self._looks += 1
+
+    def look_at(self, wanted: Wanted) -> Work | None:
+        partition = wanted.partition
+        if partition is None or wanted.leadership is not partition.replica.insync:
+            partition = self._admit(wanted)
+        replica, log, offset = partition.replica, partition.log, wanted.place.fetch_offset
+        if log.damaged is not None:
+            replica.refuse_if_damaged()
+        until = log.servable_offset
+        if offset != until and log.log_start_offset <= offset < log.local_start_offset:
+            raise ApiError(
+                ErrorCode.OFFSET_MOVED_TO_TIERED_STORAGE,
+                f"{partition}: offset {offset} is in the cloud tier; replicas can fetch from offset "
+                f"{log.local_start_offset} on",
+            )
+        if self._looks == 1:
+            if wanted.place.last_fetched_epoch >= 0 and _diverged(self, wanted, partition):
+                return None
+            if log.log_start_offset <= offset <= log.log_end_offset:
+                replica.fetched_by(self._follower, self._broker_epoch, offset, wanted.place.log_start_offset)
+        if replica.waiting.proofs and not replica.followed_by(self._follower, self.session.latest_fetch):
+            self.is_urgent = self.is_urgent or self.session.id != NO_SESSION  # its next fetch is the proof
+        if log.log_start_offset != wanted.told_log_start or (  # the client that deleted records waits for it
+            self.node.nearest is not None and replica.high_watermark != wanted.told_high_watermark
+        ):
+            self.is_urgent = self.is_urgent or self.session.id != NO_SESSION
+        if offset == until:
+            wanted.follower = replica.has_everything(self._follower, self.session.latest_fetch)
+            if wanted.follower is None:
+                self.session.due[wanted] = False  # each fetch must note that the follower keeps up
+        else:
+            self.session.due[wanted] = False
+            if replica.insync is not None and self._follower in replica.insync.isr:
+                return self.read(wanted, partition, until)
+            if room := UNLIMITED if self.node.throttle is None else self.node.throttle.room(partition, self._follower):
+                return partial(self.read_slowly, wanted, partition, until, room)
+        self.tell_state(wanted, partition)
+        return None
+
+    def _admit(self, wanted: Wanted) -> Partition:
+        """Raises `ApiError`."""
+        node, named, partition = self.node, wanted.topic, wanted.partition
+        if partition is None or not partition.leading:
+            named.traffic = node.traffic.to_nodes
+            wanted.partition = None
+            partition = wanted.partition = node.router.find(named.name, named.id, wanted.place.partition)
+        wanted.watch(partition, commits=node.nearest is not None, appends=True)
+        partition.check_epoch(wanted.place.current_leader_epoch)
+        wanted.leadership = partition.replica.insync or UNCHECKED
+        return partition
+
+    def count_slow_read(self, partition: Partition, size: int, *, is_first: bool) -> None:
+        """Leaves copies for replicas outside of the ISR out of the partition's load, because they end soon."""
+        insync = partition.replica.insync
+        if insync is not None and self._follower in insync.isr:
+            super().count_slow_read(partition, size, is_first=is_first)
+        elif self.node.throttle is not None:
+            self.node.throttle.gave(partition, self._follower, size)
+
+    def new_slow_reads(self) -> SlowReads:
+        return SlowReads(self.node.memory, self.node.read_scheduler, by_follower=True)
+
+
+def _diverged(fetch: PendingFetch, wanted: Wanted, partition: Partition) -> bool:
+    """Tells a reader where to truncate, if its last epoch ends earlier in this log (KIP-595).
+
+    Raises `ApiError` if the reader's epoch is newer than all epochs of this log, because its offset does not exist
+    here. A follower may lag behind the leader from which the consumer has read."""
+    place = wanted.place
+    epoch, end_offset = partition.whole_log.epoch_end(place.last_fetched_epoch)
+    if epoch < 0:
+        raise ApiError(
+            ErrorCode.OFFSET_OUT_OF_RANGE if partition.leading else ErrorCode.OFFSET_NOT_AVAILABLE,
+            f"{partition}: this leader does not know leader epoch {place.last_fetched_epoch} of the last fetch",
+        )
+    if epoch == place.last_fetched_epoch and end_offset >= place.fetch_offset:
+        return False
+    fetch.put_verdict(wanted).diverging_epoch = EpochEndOffset(epoch=epoch, end_offset=end_offset)
+    fetch.is_urgent = True
+    return True
+
+
+def _readable(router: Router, context: RequestContext, wanted: Wanted) -> Partition:
+    """Returns the replica that a consumer may read on this node. Raises `ApiError`."""
+    named, index = wanted.topic, wanted.place.partition
+    if context.api_version < ANY_REPLICA_SINCE:
+        return router.find(named.name, named.id, index)
+    mends = context.peer is not None and not context.passed_on  # another node, for itself
+    return router.replica(named.name, named.id, index, whole=not mends)
+
+
+def _expect_cold(router: Router, context: RequestContext, session: FetchSession) -> None:
+    """Lets the cloud tier load the records of all partitions at once, not one after the other."""
+    for wanted in session.partitions:
+        with suppress(ApiError):  # the look comes to it
+            whole_log = _readable(router, context, wanted).whole_log
+            whole_log.expect(wanted.place.fetch_offset, wanted.place.partition_max_bytes)
+
+
+def _session_of_connection(
+    sessions: FetchSessions, context: RequestContext, request: FetchRequest, now: float
+) -> FetchSession | None:
+    """Returns the session without an id that a client's connection keeps; None if it cannot keep one."""
+    connection = context.connection
+    if connection is None or request.session_id != NO_SESSION or context.is_from_a_node:
+        return None
+    session = connection.consumer
+    if not isinstance(session, FetchSession):
+        if connection.is_closed:
+            return None
+        session = connection.consumer = sessions.open_for_connection(now)
+        session.consumer = ClientName.of(context.client_id, context.client_host)
+        connection.when_closed(partial(sessions.close_for_connection, session))
+    elif session.is_answering or not session.is_kept:
+        return None
+    session.latest_fetch.at = now
+    session.take(request.topics, is_full=True)
+    return session

@@ -1,0 +1,307 @@
+"""Finds the node that must answer a request, and passes the request on to it in an envelope (API 58, KIP-590).
+
+In: the metadata image, connections to the other nodes. Out: leaders of partitions, coordinators of groups, live nodes,
+and the answers of these nodes. A request that was passed on already is answered where it is, or refused.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from asyncio.tasks import sleep
+from collections.abc import Awaitable, Callable, Mapping, Sequence
+from dataclasses import dataclass, replace
+from typing import Any, Final, Generic, TypeVar
+from uuid import UUID
+
+from sprawl.base.runtime import Clock
+from sprawl.base.wire.client import ClientError
+from sprawl.base.wire.dispatch import Handler, RequestContext, answer_of
+from sprawl.base.wire.peers import PeerConnections
+from sprawl.broker.coordinators.topic import CoordinatorKind
+from sprawl.broker.handlers.api import ApiHandlers, Callers, api, refused
+from sprawl.broker.handlers.coordinators import Coordinators
+from sprawl.broker.routing.isolation import Isolation
+from sprawl.cluster.calls.envelopes import CALL_API_KEY, opened_principal, packed_principal
+from sprawl.cluster.calls.node_calls import NodeCalls
+from sprawl.cluster.controller.controller_client import ControllerClient
+from sprawl.cluster.metadata.image import MetadataImage
+from sprawl.cluster.raft.quorum import MetadataQuorum
+from sprawl_protocol.api import ApiKey
+from sprawl_protocol.asking import frame_request
+from sprawl_protocol.errors import ApiError, ErrorCode, ProtocolError
+from sprawl_protocol.framing import FrameHeader, frame_response, parse_request_header
+from sprawl_protocol.message import Request, Response
+from sprawl_protocol.messages import REQUESTS, EnvelopeRequest, EnvelopeResponse
+
+_CONTROLLER_TIMEOUT: Final = 30.0
+_ELECTION_SECONDS: Final = 10.0
+"""Time after which a client learns that there is no controller. Clients wait longer, and elections are shorter."""
+_LENGTH_BYTES: Final = 4
+_CORRELATION_ID: Final = 0
+P = TypeVar("P")
+A = TypeVar("A")
+NOBODY: Final = -1
+RETRY_PAUSE: Final = 0.03
+LEADER_SECONDS: Final = 0.5
+"""Time for which a request waits for a partition's leader. The client's later requests wait behind it."""
+
+
+class Forwarder:
+    def __init__(
+        self,
+        node_id: int,
+        metadata: MetadataQuorum,
+        coordinators: Coordinators,
+        peers: PeerConnections,
+        controller: ControllerClient,
+        clock: Clock,
+        isolation: Isolation,
+        *,
+        any_node: bool,
+    ) -> None:
+        """With `any_node`, clients ask any node instead of the right one (`sprawl.routing=any`)."""
+        self.node_id = node_id
+        self.clock = clock
+        self.isolation = isolation
+        self.any_node = any_node
+        self._metadata = metadata
+        self._coordinators = coordinators
+        self._peers = peers
+        self._controller = controller
+
+    @property
+    def is_controller(self) -> bool:
+        return self._metadata.leading
+
+    @property
+    def image(self) -> MetadataImage:
+        return self._metadata.image
+
+    def leader_of(self, name: str, topic_id: UUID, index: int) -> int:
+        """Returns the partition's leader, or NOBODY. Returns this node for a missing partition, so that its handler
+        reports the error."""
+        return self.leaders_of(name, topic_id, [index])[0]
+
+    def leaders_of(self, name: str, topic_id: UUID, indexes: list[int]) -> list[int]:
+        """Returns `leader_of` several partitions, and looks their topic up once."""
+        image = self._metadata.image
+        topic = image.topics.get(name) if name else image.topics_by_id.get(topic_id)
+        if topic is None:
+            return [self.node_id] * len(indexes)
+        count = len(topic.partitions)
+        return [self.isolation.leader_of(topic, index) if 0 <= index < count else self.node_id for index in indexes]
+
+    def coordinator_of(self, kind: CoordinatorKind, key: str) -> int:
+        """Returns NOBODY while a group or transaction has no coordinator; this node before there are any."""
+        locator = self._coordinators.get(kind)
+        leader = None if locator is None else locator.leader_of(key)
+        return self.node_id if leader is None else leader
+
+    def alive(self) -> list[int]:
+        return [broker.id for broker in self._metadata.image.brokers.values() if not broker.fenced]
+
+    async def ask(self, node: int, handler: Handler, context: RequestContext, request: Request, timeout: float) -> Any:
+        """Returns the response of `node`; None if none is expected. Raises `ClientError`, `ApiError`."""
+        if node == self.node_id:
+            return await answer_of(handler(context, request))
+        return await self.ask_other(node, context, request, timeout)
+
+    async def ask_other(self, node: int, context: RequestContext, request: Request, timeout: float) -> Any:
+        """Returns and raises as `ask`, for a node other than this one."""
+        return await self._forward(node, context, request, timeout, self._lane(context))
+
+    async def long_poll(self, node: int, context: RequestContext, request: Request, timeout: float) -> Any:
+        """Like `ask_other`, but on a connection of its own. A cancellation also ends the request on `node`."""
+        with self._peers.cancellable_lane() as lane:
+            return await self._forward(node, context, request, timeout, lane)
+
+    async def _forward(self, node: int, context: RequestContext, request: Request, timeout: float, lane: str) -> Any:
+        answer = await self._peers.request(
+            node, sealed(context, request), expect=EnvelopeResponse, timeout=timeout, lane=lane
+        )
+        if answer.response_data is None and not answer.error_code:
+            return None
+        return opened(request, context.api_version, answer)
+
+    async def ask_controller(self, context: RequestContext, request: Request) -> Response:
+        """Returns the response of the active controller, or a refusal if there is none."""
+        try:
+            answer = await self._controller.ask(
+                sealed(context, request),
+                expect=EnvelopeResponse,
+                timeout=_CONTROLLER_TIMEOUT,
+                search_timeout=_ELECTION_SECONDS,
+            )
+        except ClientError as problem:
+            message = (
+                f"The controller did not answer. It may have carried out the request: check before you retry: {problem}"
+            )
+            return refused(context, request, ApiError(ErrorCode.REQUEST_TIMED_OUT, message))
+        except ApiError as refusal:
+            return refused(context, request, refusal)
+        return opened(request, context.api_version, answer)
+
+    def _lane(self, context: RequestContext) -> str:
+        """One per client connection: its requests stay in their order, and wait for no other client's."""
+        lane = f"client-{context.connection_id}"
+        connection = context.connection
+        if connection is not None and not connection.passes_on:
+            connection.passes_on = True
+            context.when_closed(lambda: self._peers.drop_lane(lane))
+        return lane
+
+
+def sealed(context: RequestContext, request: Request) -> EnvelopeRequest:
+    frame = b"".join(frame_request(_CORRELATION_ID, context.client_id, request, context.api_version))
+    return EnvelopeRequest(
+        request_data=frame[_LENGTH_BYTES:],
+        request_principal=packed_principal(context.principal),
+        client_host_address=context.client_host.encode(),
+    )
+
+
+def opened(request: Request, version: int, answer: EnvelopeResponse) -> Response:
+    """The answer inside. Raises `ApiError` if the other node refused the envelope."""
+    if answer.error_code:
+        raise ApiError(ErrorCode(answer.error_code), "The node that received the forwarded request refused it.")
+    kind = type(request).RESPONSE
+    body = 5 if kind.header_version(version) else _LENGTH_BYTES  # no tagged fields: our own nodes send none
+    try:
+        return kind.parse(memoryview(answer.response_data or b"")[body:], version)
+    except ProtocolError as problem:
+        raise ApiError(ErrorCode.UNKNOWN_SERVER_ERROR, f"An answer that cannot be read: {problem}") from problem
+
+
+class EnvelopeHandlers(ApiHandlers):
+    """Packs and opens requests that one node passes on to another on a client's behalf (Envelope, API 58, KIP-590).
+
+    The envelope carries the client's request as it would be on the wire, its principal and its host: access is checked
+    where the request is answered. `Forwarder` sends envelopes (forwarder.py), `EnvelopeHandlers` opens and answers
+    them.
+    """
+
+    def __init__(
+        self, routes: Mapping[ApiKey, Handler], calls: NodeCalls, quorum: MetadataQuorum | None = None
+    ) -> None:
+        """`quorum`: requests of clients wait until this node has metadata. Without any, it would refuse for good what
+        another node, or itself a second later, allows."""
+        self._routes = routes
+        self._calls = calls
+        self._quorum = quorum
+
+    @api(ApiKey.ENVELOPE, callers=Callers.NODES)
+    async def envelope(self, context: RequestContext, request: EnvelopeRequest) -> EnvelopeResponse:
+        try:
+            frame = memoryview(request.request_data)
+            header = parse_request_header(frame)
+            if header.api_key == CALL_API_KEY:
+                user = self._within(context, request, header)
+                return await self._calls.answer(user, header.client_id or "", bytes(frame[header.body :]))
+            kind = REQUESTS[ApiKey(header.api_key)]
+            inner = kind.parse(frame, header.api_version, header.body)
+            handler = self._routes[ApiKey(header.api_key)]
+        except (ProtocolError, KeyError, ValueError):
+            return EnvelopeResponse(error_code=int(ErrorCode.INVALID_REQUEST))
+        if self._quorum is not None and self._quorum.image.offset < 0:
+            await self._quorum.until(lambda image: image.offset >= 0)
+        try:
+            answer = await answer_of(handler(self._within(context, request, header), inner))
+        except ApiError as refusal:
+            return EnvelopeResponse(error_code=int(refusal.code))
+        if answer is None:
+            return EnvelopeResponse(response_data=None)
+        return EnvelopeResponse(
+            response_data=b"".join(frame_response(header.correlation_id, answer, header.api_version))[_LENGTH_BYTES:]
+        )
+
+    def _within(self, context: RequestContext, request: EnvelopeRequest, header: FrameHeader) -> RequestContext:
+        """Returns the context of a forwarded request, as if its client had asked here."""
+        return replace(
+            context,
+            api_version=header.api_version,
+            client_id=header.client_id or "",
+            client_host=bytes(request.client_host_address).decode(errors="replace"),
+            principal=opened_principal(bytes(request.request_principal or b"")),
+            peer=None,
+            passed_on=True,
+        )
+
+
+MOVED: Final = frozenset(
+    {
+        ErrorCode.NOT_LEADER_OR_FOLLOWER,
+        ErrorCode.LEADER_NOT_AVAILABLE,
+        ErrorCode.UNKNOWN_LEADER_EPOCH,
+        ErrorCode.NOT_COORDINATOR,
+        ErrorCode.BROKER_NOT_AVAILABLE,
+    }
+)
+"""Errors after which another node should be asked, because the metadata was out of date.
+
+FENCED_LEADER_EPOCH is none of them: the metadata of the client is out of date, so the next answer would be the same."""
+
+
+@dataclass(frozen=True, slots=True)
+class SplitRequest(Generic[P, A]):
+    """Forwards the parts of one request to the nodes that can answer them, and merges the answers.
+
+    A part that was certainly not carried out is sent again, to the node that should answer it by then, until the
+    deadline. A part with an unknown outcome is sent again only if a repetition is harmless. Parts for one node travel
+    together, in the client's order, on a connection used by this client only.
+    """
+
+    node_of: Callable[[P], int]
+    """Returns the node that should answer now, or NOBODY if it is unknown."""
+    send: Callable[[int, Sequence[P]], Awaitable[Sequence[A]]]
+    """Asks any node, including this one. Returns answers in the order of the parts. Raises `ClientError`,
+    `ApiError`."""
+    error_of: Callable[[A], int]
+    refusal: Callable[[P, ErrorCode], A]
+    forwarder: Forwarder
+    repeatable: Callable[[P], bool]
+    """Returns True if a part may be sent again after a failure with unknown outcome."""
+
+    async def ask(self, parts: Sequence[P], timeout: float) -> list[A]:
+        """Returns the answers in the order of `parts`. An isolated node asks once, because it learns of no new
+        leaders."""
+        clock, isolation = self.forwarder.clock, self.forwarder.isolation
+        deadline = clock.monotonic() + timeout
+        answers: dict[int, A] = {}
+        waiting = dict(enumerate(parts))
+        while True:
+            await self._round(waiting, answers)
+            if not waiting or isolation.is_isolated or clock.monotonic() + RETRY_PAUSE >= deadline:
+                return [answers[number] for number in range(len(parts))]
+            await sleep(RETRY_PAUSE)
+
+    async def _round(self, waiting: dict[int, P], answers: dict[int, A]) -> None:
+        """Sends everything in `waiting` once, and removes the parts that have their final answer."""
+        by_node: dict[int, dict[int, P]] = {}
+        for number, part in waiting.items():
+            by_node.setdefault(self.node_of(part), {})[number] = part
+        for number, part in by_node.pop(NOBODY, {}).items():
+            answers[number] = self.refusal(part, ErrorCode.LEADER_NOT_AVAILABLE)
+        outcomes = await asyncio.gather(*(self._ask_node(node, list(some.values())) for node, some in by_node.items()))
+        for some, found in zip(by_node.values(), outcomes, strict=True):
+            for number, (answer, again) in zip(some, found, strict=True):
+                answers[number] = answer
+                if not again:
+                    del waiting[number]
+
+    async def _ask_node(self, node: int, parts: Sequence[P]) -> list[tuple[A, bool]]:
+        """Returns the answer to each part, and whether the part may be sent again."""
+        try:
+            answers = await self.send(node, parts)
+        except ClientError as problem:
+            code = ErrorCode.LEADER_NOT_AVAILABLE if problem.not_done else ErrorCode.REQUEST_TIMED_OUT
+            return [(self.refusal(part, code), problem.not_done or self.repeatable(part)) for part in parts]
+        except ApiError as refusal:
+            code = ErrorCode.LEADER_NOT_AVAILABLE if refusal.code is ErrorCode.BROKER_NOT_AVAILABLE else refusal.code
+            return [(self.refusal(part, code), code in MOVED and self.repeatable(part)) for part in parts]
+        found = []
+        for part, answer in zip(parts, answers, strict=True):
+            error = self.error_of(answer)
+            if error == ErrorCode.BROKER_NOT_AVAILABLE:  # a starting node; clients do not retry this error
+                answer = self.refusal(part, ErrorCode.LEADER_NOT_AVAILABLE)
+            found.append((answer, error in MOVED and self.repeatable(part)))
+        return found

@@ -1,0 +1,258 @@
+"""Finds offsets in a log, and moves its start: ListOffsets (2), DeleteRecords (21), OffsetForLeaderEpoch (23)."""
+
+from __future__ import annotations
+
+import asyncio
+from asyncio.tasks import sleep
+from collections.abc import Awaitable, Callable, Iterator, Mapping
+from typing import Any, Final
+
+from sprawl.base.client.topic_client import LATEST
+from sprawl.base.contract.pauses import ResettingClient, StartOffset
+from sprawl.base.runtime.turns import TURN
+from sprawl.base.security.access import CLUSTER, Authorizer, Operation, check_access, topic
+from sprawl.base.wire.dispatch import RequestContext
+from sprawl.broker.events.event_log import RECORDS_DELETED
+from sprawl.broker.handlers.api import Access, AdministrativeAct, ApiHandlers, api
+from sprawl.broker.handlers.served_by import PartitionLeaders, idempotent
+from sprawl.broker.partitions.leader_proof import LeaderProof, prove_all
+from sprawl.broker.partitions.partition import Partition
+from sprawl.broker.routing.router import Router
+from sprawl.cluster.metadata.latest_limits import LatestLimits
+from sprawl.cluster.metadata.settings import check_client_may_write
+from sprawl_protocol.api import ApiKey
+from sprawl_protocol.errors import ApiError, ErrorCode
+from sprawl_protocol.messages import (
+    DeleteRecordsPartitionResult,
+    DeleteRecordsRequest,
+    DeleteRecordsResponse,
+    DeleteRecordsTopicResult,
+    ListOffsetsPartition,
+    ListOffsetsPartitionResponse,
+    ListOffsetsRequest,
+    ListOffsetsResponse,
+    ListOffsetsTopicResponse,
+    OffsetForLeaderEpochRequest,
+    OffsetForLeaderEpochResponse,
+    OffsetForLeaderPartition,
+    OffsetForLeaderTopicResult,
+)
+from sprawl_protocol.messages import OffsetForLeaderEpochResponseEpochEndOffset as EpochEnd
+from sprawl_protocol.primitives import NO_ID
+
+_DELETION_SECONDS: Final = 5.0
+"""Time for a DeleteRecords with a timeout of 0. Kafka needs none for a single replica, but this broker syncs."""
+_REPARTITION: Final = "-repartition"
+_OPENING_SECONDS: Final = 5.0
+"""Time for which a search for offsets waits for partitions that are being opened."""
+_LEADER_EPOCH_SINCE: Final = 4
+_OFFSET_NOT_AVAILABLE_SINCE: Final = 5
+
+
+def _trimmed(_: Any, answer: Any) -> Iterator[str]:
+    """Leaves out the topics that Kafka Streams empties every 30 s, because they hold records on their way only."""
+    for topic_entry in answer.topics:
+        if not topic_entry.name.endswith(_REPARTITION):
+            for partition in topic_entry.partitions:
+                if not partition.error_code:
+                    yield f"{topic_entry.name}-{partition.partition_index} before offset {partition.low_watermark}"
+
+
+class LogOffsetHandlers(ApiHandlers):
+    def __init__(
+        self,
+        router: Router,
+        authorizer: Authorizer,
+        limits: LatestLimits,
+        note_trim: Callable[[Partition], Awaitable[None]] | None = None,
+    ) -> None:
+        """`note_trim` tells the cloud tier, if the node has one."""
+        self._note_trim = note_trim
+        self._router = router
+        self._limits = limits
+        self._authorizer = authorizer
+
+    @api(ApiKey.LIST_OFFSETS, served_by=PartitionLeaders(idempotent), access=Access.PER_ITEM)
+    async def list_offsets(self, context: RequestContext, request: ListOffsetsRequest) -> ListOffsetsResponse:
+        response, answered = ListOffsetsResponse(), 0
+        began = asyncio.get_running_loop().time()
+        unproven: dict[LeaderProof, ListOffsetsPartitionResponse] = {}
+        for asked in request.topics:
+            answers = ListOffsetsTopicResponse(name=asked.name)
+            response.topics.append(answers)
+            for wanted in asked.partitions:
+                answer = ListOffsetsPartitionResponse(partition_index=wanted.partition_index)
+                answers.partitions.append(answer)
+                try:
+                    check_access(self._authorizer, context, Operation.DESCRIBE, topic(asked.name))
+                    partition = await self._router.find_once_open(
+                        asked.name, NO_ID, wanted.partition_index, began, _OPENING_SECONDS
+                    )
+                    partition.check_epoch(wanted.current_leader_epoch)
+                    partition.replica.refuse_unless_leading()
+                    proof = LeaderProof(partition.replica)
+                    await _find_offset(partition, wanted, request.isolation_level, answer)
+                    if wanted.timestamp == LATEST and self._limits.notes():
+                        client = ResettingClient.of(context.client_id, context.client_host, str(context.principal))
+                        await _lower_to(
+                            self._limits.claim(client, (partition.topic_id, partition.index)), partition, answer
+                        )
+                    if not proof.holds:
+                        unproven[proof] = answer
+                    partition.readers.listed(context.client_id, context.client_host, answer.offset)
+                except ApiError as error:
+                    answer.error_code = int(error.code)
+                if (
+                    answer.error_code == ErrorCode.OFFSET_NOT_AVAILABLE
+                    and context.api_version < _OFFSET_NOT_AVAILABLE_SINCE
+                ):
+                    answer.error_code = int(ErrorCode.LEADER_NOT_AVAILABLE)
+                if context.api_version < _LEADER_EPOCH_SINCE:
+                    answer.leader_epoch = -1
+                answered += 1
+                if answered % TURN == 0:
+                    await sleep(0)
+        await _refuse_unless_proven(unproven)
+        return response
+
+    @api(
+        ApiKey.DELETE_RECORDS,
+        served_by=PartitionLeaders(idempotent),
+        access=Access.PER_ITEM,
+        act=AdministrativeAct(RECORDS_DELETED, _trimmed),
+    )
+    async def delete_records(self, context: RequestContext, request: DeleteRecordsRequest) -> DeleteRecordsResponse:
+        """Answered once the deletion outlives the leader."""
+        response, deletions = DeleteRecordsResponse(), list[Awaitable[None]]()
+        for topic_entry in request.topics:
+            results = DeleteRecordsTopicResult(name=topic_entry.name)
+            response.topics.append(results)
+            for wanted in topic_entry.partitions:
+                result = DeleteRecordsPartitionResult(partition_index=wanted.partition_index, low_watermark=-1)
+                results.partitions.append(result)
+                deletions.append(
+                    self._delete_records(context, topic_entry.name, wanted.offset, result, request.timeout_ms)
+                )
+        await asyncio.gather(*deletions)
+        return response
+
+    async def _delete_records(
+        self, context: RequestContext, name: str, before: int, result: DeleteRecordsPartitionResult, timeout_ms: int
+    ) -> None:
+        began = asyncio.get_running_loop().time()
+        try:
+            check_access(self._authorizer, context, Operation.DELETE, topic(name))
+            partition = await self._router.find_once_open(name, NO_ID, result.partition_index, began, timeout_ms / 2000)
+            check_client_may_write(name)
+            if partition.config.compacts and not partition.config.deletes:
+                raise ApiError(ErrorCode.POLICY_VIOLATION, f"{partition}: cleanup.policy is compact, without delete")
+            if partition.config.sprawl_delete_protection:
+                raise ApiError(ErrorCode.POLICY_VIOLATION, f"{partition}: sprawl.delete.protection is true")
+            await LeaderProof(partition.replica).wait()  # a successor may have further records to delete
+            start = partition.delete_records(before)
+            async with asyncio.timeout(timeout_ms / 1000 if timeout_ms > 0 else _DELETION_SECONDS):
+                await partition.until_deleted(start)
+                if self._note_trim is not None:
+                    await self._note_trim(partition)
+            result.low_watermark = start
+        except TimeoutError:
+            result.error_code = int(ErrorCode.REQUEST_TIMED_OUT)
+        except ApiError as error:
+            result.error_code = int(error.code)
+
+    @api(ApiKey.OFFSET_FOR_LEADER_EPOCH, served_by=PartitionLeaders(idempotent), access=Access.PER_ITEM)
+    def offset_for_leader_epoch(
+        self, context: RequestContext, request: OffsetForLeaderEpochRequest
+    ) -> OffsetForLeaderEpochResponse:
+        response = OffsetForLeaderEpochResponse()
+        for topic_entry in request.topics:
+            results = OffsetForLeaderTopicResult(topic=topic_entry.topic)
+            response.topics.append(results)
+            results.partitions.extend(
+                self._epoch_end(context, topic_entry.topic, wanted) for wanted in topic_entry.partitions
+            )
+        return response
+
+    def _epoch_end(self, context: RequestContext, name: str, wanted: OffsetForLeaderPartition) -> EpochEnd:
+        result = EpochEnd(partition=wanted.partition, leader_epoch=-1, end_offset=-1)
+        try:
+            if not self._authorizer.authorize(context, Operation.CLUSTER_ACTION, CLUSTER, quiet=True):
+                check_access(self._authorizer, context, Operation.DESCRIBE, topic(name))
+            partition = self._router.find(name, NO_ID, wanted.partition)
+            partition.check_epoch(wanted.current_leader_epoch)
+            partition.replica.refuse_unless_leading()
+            result.leader_epoch, result.end_offset = partition.whole_log.epoch_end(wanted.leader_epoch)
+        except ApiError as error:
+            result.error_code = int(error.code)
+        return result
+
+
+async def _refuse_unless_proven(answers: Mapping[LeaderProof, ListOffsetsPartitionResponse]) -> None:
+    for answer, refusal in zip(answers.values(), await prove_all([*answers]), strict=True):
+        if refusal is not None:
+            answer.error_code = int(refusal.code)
+            answer.offset = answer.timestamp = answer.leader_epoch = -1
+
+
+async def _find_offset(
+    partition: Partition, wanted: ListOffsetsPartition, isolation_level: int, answer: ListOffsetsPartitionResponse
+) -> None:
+    log = partition.log
+    readable = partition.readable_until(isolation_level)
+    lagging = partition.leading and not partition.replica.established
+
+    def answer_with(found: tuple[int, int, int] | None) -> None:
+        """A record beyond what the client may read does not exist for it, unless the leader cannot know that yet."""
+        if found is not None and found[0] < readable:
+            answer.offset, answer.timestamp, answer.leader_epoch = found
+        elif lagging:
+            raise _not_available(partition)
+
+    match wanted.timestamp:
+        case -1:  # latest
+            if lagging:
+                raise _not_available(partition)
+            answer.offset = readable
+            answer.leader_epoch = partition.epoch_at(readable)
+        case -2:  # earliest
+            answer.offset = log.log_start_offset
+            answer.leader_epoch = partition.epoch_at(log.log_start_offset)
+        case -4:  # earliest on disk
+            answer.offset = log.local_start_offset
+            answer.leader_epoch = partition.epoch_at(log.local_start_offset)
+        case -3:  # the record with the largest timestamp
+            answer_with(await partition.whole_log.max_timestamp_offset())
+        case -5 | -6:  # the last one in the cloud tier, and the first one that is not there yet
+            answer.offset = _seam(partition, after=wanted.timestamp == -6)
+            answer.leader_epoch = partition.epoch_at(answer.offset) if answer.offset >= 0 else -1
+        case timestamp if timestamp >= 0:
+            answer_with(await partition.whole_log.offset_for_timestamp(timestamp))
+        case timestamp:
+            raise ApiError(ErrorCode.INVALID_REQUEST, f"timestamp {timestamp} is invalid")
+
+
+async def _lower_to(starts: list[StartOffset], partition: Partition, answer: ListOffsetsPartitionResponse) -> None:
+    """Lowers `latest` to the start offset of a resumed group, as far as retention has kept the records."""
+    for start in starts:
+        offset = start.offset
+        if offset is None and (record := await partition.whole_log.offset_for_timestamp(start.timestamp_ms)):
+            offset = record[0]
+        if offset is not None and offset < answer.offset:
+            answer.offset = max(offset, partition.log.log_start_offset)
+            answer.leader_epoch = partition.epoch_at(answer.offset)
+
+
+def _seam(partition: Partition, *, after: bool) -> int:
+    """Returns the last offset in the cloud tier, or the one `after` it; -1 if the partition is not tiered."""
+    if partition.whole_log.cold is None or not partition.config.remote_storage_enable:
+        return -1
+    end = partition.whole_log.cold.end_offset
+    return max(end, partition.log.log_start_offset) if after else max(end - 1, -1)
+
+
+def _not_available(partition: Partition) -> ApiError:
+    """KIP-207: a new leader's high watermark may be behind what its predecessor showed."""
+    return ApiError(
+        ErrorCode.OFFSET_NOT_AVAILABLE,
+        f"{partition} has a new leader, which does not know the high watermark yet: retry",
+    )

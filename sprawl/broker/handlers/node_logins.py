@@ -1,0 +1,139 @@
+"""Mechanisms by which other nodes prove that they belong to the cluster, on the listener that nodes connect to.
+
+`PeerExchange` runs the handshake of `sprawl.base.security.peers`. `GossipExchange` carries gossip's push-pulls: one
+frame in each SaslAuthenticate request.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable
+from typing import TYPE_CHECKING
+
+from sprawl.base.runtime import Runtime
+from sprawl.base.security.access import Principal
+from sprawl.base.security.cluster_secrets import ClusterSecrets
+from sprawl.base.security.logins import AuthenticatedClient, LoginRefused, MechanismNotReady, SaslExchange, SaslReply
+from sprawl.base.security.peers import (
+    GOSSIP_MECHANISM,
+    MECHANISM,
+    NONCE_BYTES,
+    TLS_MECHANISM,
+    PeerIdentity,
+    PeerRefused,
+    PeerServerHandshake,
+    PeerSession,
+)
+from sprawl.base.wire.dispatch import RequestContext
+from sprawl.base.wire.given_up import GIVEN_UP, GivenUpNodes, PeerGivenUp
+from sprawl.base.wire.node_encryption import NodeEncryption
+
+if TYPE_CHECKING:
+    from sprawl.cluster.gossip.pushpull import IncomingPushPull
+
+Admit = Callable[[PeerSession], Awaitable[AuthenticatedClient]]
+
+
+class NodeLogins:
+    def __init__(
+        self,
+        me: PeerIdentity,
+        secrets: ClusterSecrets,
+        runtime: Runtime,
+        listener: str,
+        encryption: NodeEncryption | None = None,
+        push_pull: Callable[[str], IncomingPushPull | None] = lambda _: None,
+        given_up: GivenUpNodes | None = None,
+    ) -> None:
+        """`listener` is the name of the listener that other nodes connect to. Without `encryption`, they do so in plain
+        text. `push_pull` begins a push-pull with a node at this host; it returns None while this node does not
+        gossip."""
+        self._encryption = encryption
+        self._me = me
+        self._secrets = secrets
+        self._runtime = runtime
+        self._listener = listener
+        self._push_pull = push_pull
+        self._given_up = given_up
+
+    def enabled_on(self, listener: str) -> list[str]:
+        """Returns nothing, because clients cannot use these mechanisms."""
+        return []
+
+    async def begin(self, mechanism: str, connection: RequestContext) -> SaslExchange | None:
+        """Raises `MechanismNotReady`."""
+        if connection.listener != self._listener:
+            return None
+        if mechanism == MECHANISM or (mechanism == TLS_MECHANISM and self._encryption is not None):
+            certificate_hash = await self._encrypted(connection) if mechanism == TLS_MECHANISM else b""
+            nonce, can_encrypt = self._runtime.token_bytes(NONCE_BYTES), self._encryption is not None
+            return PeerExchange(
+                PeerServerHandshake(self._me, self._secrets, nonce, certificate_hash, can_encrypt=can_encrypt),
+                self._admit,
+                bytes if self._given_up is None else self._given_up.history,
+            )
+        if mechanism == GOSSIP_MECHANISM:
+            push_pull = self._push_pull(connection.client_host)
+            if push_pull is None:
+                raise MechanismNotReady("this node does not gossip yet")
+            return GossipExchange(push_pull, self._admit)
+        return None
+
+    async def _admit(self, session: PeerSession) -> AuthenticatedClient:
+        """Raises `LoginRefused` for a node that the cluster has given up."""
+        if self._given_up is not None:
+            await self._given_up.known.wait()
+            try:
+                self._given_up.check_client(session.peer)
+            except PeerGivenUp as refused:
+                raise LoginRefused(str(refused), GIVEN_UP, self._given_up.history()) from refused
+        return AuthenticatedClient(
+            Principal("Node", str(session.peer.node_id)),
+            session,
+            is_revoked=lambda: session.secret not in self._secrets.accepted,
+        )
+
+    async def _encrypted(self, connection: RequestContext) -> bytes:
+        """Lets TLS begin behind the answer if it has not yet. Returns the hash of this node's certificate."""
+        if connection.certificate_hash:
+            return connection.certificate_hash
+        encryption = self._encryption
+        assert encryption is not None, "this node offers TLS"
+        context = await self._runtime.in_thread(lambda: encryption.server_context)
+        if connection.start_tls is not None:
+            connection.start_tls(context)
+        return context.certificate_hash
+
+    def longest_session_ms(self, mechanism: str, listener: str) -> int:
+        return 0
+
+
+class PeerExchange:
+    def __init__(self, handshake: PeerServerHandshake, admit: Admit, history: Callable[[], bytes]) -> None:
+        self._history = history
+        self._admit = admit
+        self._handshake = handshake
+
+    async def reply(self, message: bytes) -> SaslReply:
+        """Raises `LoginRefused`."""
+        try:
+            if not self._handshake.begun:
+                return SaslReply(self._handshake.challenge(message))
+            client = await self._admit(self._handshake.session(self._handshake.accept(message)))
+            return SaslReply(self._history(), client)
+        except PeerRefused as refused:
+            raise LoginRefused(str(refused)) from refused
+
+
+class GossipExchange:
+    def __init__(self, push_pull: IncomingPushPull, admit: Admit) -> None:
+        self._admit = admit
+        self._push_pull = push_pull
+
+    async def reply(self, message: bytes) -> SaslReply:
+        """Raises `LoginRefused`."""
+        try:
+            answer = self._push_pull.reply(message)
+        except PeerRefused as refused:
+            raise LoginRefused(str(refused)) from refused
+        session = self._push_pull.session
+        return SaslReply(answer, None if session is None else await self._admit(session), over=False)

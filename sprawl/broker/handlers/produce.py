@@ -1,0 +1,319 @@
+"""Produce (API 0): records in, offsets out once they are as safe as the producer asked for.
+
+`acks=0` gets no answer; a failure then closes the connection, which is how a client learns of it (as in Kafka).
+`acks=1` and `acks=all` are answered when the partition says that the records are committed. The request's timeout is
+for other replicas: what waits for this node alone is never answered with REQUEST_TIMED_OUT.
+
+Nearly all requests are appended at once. A batch whose check would take long goes through a thread first.
+Until it is appended, later requests of the same connection wait, so that a producer's records stay in their order.
+They also wait while this node opens a partition that it is about to lead.
+
+One loop takes all batches of a request. Rights are checked once for each topic, and one object waits for all commits.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from asyncio.tasks import sleep
+from collections.abc import Awaitable, Callable, Generator
+from dataclasses import dataclass, field
+from functools import partial
+from typing import Any, Final
+
+from sprawl.base.reporting.client_harm import ClientHarm
+from sprawl.base.reporting.producer_traffic import ProducerTraffic
+from sprawl.base.runtime.turns import TURN, InThread, without_thread
+from sprawl.base.security.access import CLUSTER, AllowAll, Authorizer, Operation, topic
+from sprawl.base.wire.dispatch import Outcome, RequestContext, answer_of
+from sprawl.broker.handlers.api import Access, ApiHandlers, api
+from sprawl.broker.handlers.served_by import PartitionLeaders
+from sprawl.broker.partitions.append import ProducerChecks, TopicSettings, check_import, check_produce
+from sprawl.broker.partitions.partition import Partition
+from sprawl.broker.partitions.transaction_verification import TransactionGuard
+from sprawl.broker.partitions.waiting import Appended
+from sprawl.broker.pending.append_queue import AppendQueue, Step, Wait, Work
+from sprawl.broker.pending.produce_answer import ProduceAnswer
+from sprawl.broker.pending.read_scheduler import ReadScheduler
+from sprawl.broker.pending.request_timeouts import RequestTimeouts
+from sprawl.broker.pending.transactional_produce import TransactionalProduce
+from sprawl.broker.routing.leader_hints import LeaderHints
+from sprawl.broker.routing.router import NotYetServed, Router
+from sprawl.cluster.metadata.image import INTERNAL_TOPICS
+from sprawl.cluster.metadata.settings import check_client_may_write
+from sprawl_protocol.api import ApiKey
+from sprawl_protocol.batches import LOG_APPEND_TIME, TRANSACTIONAL
+from sprawl_protocol.buffers import writable
+from sprawl_protocol.errors import ApiError, ErrorCode, ProtocolError
+from sprawl_protocol.message import Response
+from sprawl_protocol.messages import (
+    PartitionProduceData,
+    ProduceRequest,
+    TopicProduceData,
+)
+from sprawl_protocol.primitives import Buffer
+from sprawl_protocol.produced import IMPORT
+from sprawl_protocol.records import BatchHeader, headers
+
+_ACKS_ALL: Final = -1
+_PAUSE_SECONDS: Final = 0.5
+"""Time for which the broker reads nothing from a client that has sent a batch which becomes too large. To find that out
+takes 20 ms of CPU time."""
+_OF_LEADER: Final = frozenset(
+    {
+        ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER,
+        ErrorCode.INVALID_PRODUCER_EPOCH,
+        ErrorCode.UNKNOWN_PRODUCER_ID,
+        ErrorCode.POLICY_VIOLATION,
+    }
+)
+"""Errors that only the present leader may return. After one from a former leader, a producer would send twice, or give
+up because of a mirror that is none any more."""
+PassOn = Callable[[Partition, memoryview, BatchHeader, Callable[[], Appended], float, RequestContext], Appended | None]
+"""Passes a batch for a mirror on to the other cluster. The function in the arguments appends it here, which is right
+only after a promotion; the number is the request's timeout in seconds. Returns None if producers may not write to the
+partition, and raises `ApiError` if they may not do so now."""
+CheckSchemas = Callable[[RequestContext, Partition, memoryview, BatchHeader], Callable[[], Awaitable[None]] | None]
+"""Returns None if a batch obeys the schema rules of its topic, or else the rest of the check, which raises
+`ApiError`."""
+
+
+@dataclass(slots=True)
+class _Producer:
+    """One connection that sends records."""
+
+    checks: ProducerChecks = field(default_factory=ProducerChecks)
+    queue: AppendQueue | None = None
+    """Requests that could not be appended at once; None if there never was one."""
+
+
+class _AppendTerms:
+    """The facts that all batches of a request share."""
+
+    __slots__ = ("acks", "heard_ms", "timeout_ms", "transactional_id")
+
+    def __init__(self, request: ProduceRequest, heard_ms: int) -> None:
+        self.acks = request.acks
+        self.timeout_ms = request.timeout_ms
+        self.transactional_id = request.transactional_id
+        self.heard_ms = heard_ms
+
+
+def _producer_of(connection: RequestContext) -> _Producer:
+    producer = connection.producer
+    if not isinstance(producer, _Producer):
+        producer = connection.producer = _Producer()
+    return producer
+
+
+def is_repeatable(data: PartitionProduceData) -> bool:
+    """Returns whether every batch has a producer id and sequence, so that sending it twice does no harm.
+
+    A batch into which this node has written its log append time is none, because every leader would refuse it."""
+    try:
+        batches = headers(data.records or b"")
+        return all(header.producer_id >= 0 and not header.attributes & LOG_APPEND_TIME for _, header in batches)
+    except ProtocolError:
+        return False
+
+
+class ProduceHandlers(ApiHandlers):
+    def __init__(
+        self,
+        router: Router,
+        authorizer: Authorizer,
+        now_ms: Callable[[], int],
+        hints: LeaderHints | None = None,
+        read_scheduler: ReadScheduler | None = None,
+        in_thread: InThread = without_thread,
+        *,
+        expiry_ms: Callable[[], int] | None = None,
+        guard: TransactionGuard | None,
+        settings_of: TopicSettings,
+        check_schemas: CheckSchemas,
+        pass_on: PassOn = lambda *_: None,
+        traffic: ProducerTraffic | None = None,
+        harm: ClientHarm | None = None,
+    ) -> None:
+        """`hints` adds new leaders to responses. `read_scheduler` learns of waiting producers. `in_thread` runs long
+        functions. `guard` asks transaction coordinators. `pass_on` gets the batches for mirrors. `traffic` counts what
+        clients send. `settings_of` finds the targets of delay topics. `expiry_ms` dates producers, and spares `now_ms`
+        while the clock is not in doubt."""
+        self._settings_of = settings_of
+        self._router = router
+        self._open_partitions = router.open_partitions
+        self._authorizer = authorizer
+        self._checks_access = not isinstance(authorizer, AllowAll)
+        self._now_ms = now_ms
+        self._expiry_ms = expiry_ms or now_ms
+        self._hints = hints
+        self._request_timeouts = RequestTimeouts()
+        self._read_scheduler = read_scheduler or ReadScheduler()
+        self._traffic = traffic or ProducerTraffic()
+        self._in_thread = in_thread
+        self._transactional = TransactionalProduce(router, authorizer, guard)
+        self._pass_on = pass_on
+        self._check_schemas = check_schemas
+        self._harm = harm or ClientHarm()
+
+    # librdkafka wants Produce announced from 0 on, and never sends what is refused (KAFKA-18659).
+    @api(ApiKey.PRODUCE, served_by=PartitionLeaders(repeatable=is_repeatable), announced_from=0, access=Access.PER_ITEM)
+    def produce(self, context: RequestContext, request: ProduceRequest) -> Outcome:
+        if request.transactional_id is not None and request.transactional_id != IMPORT:
+            return self._transactional.produce(context, request, partial(self._append_request, context, request))
+        return self._append_request(context, request)
+
+    def _append_request(self, context: RequestContext, request: ProduceRequest) -> Outcome:
+        connection = context.connection or context
+        producer = _producer_of(connection)
+        answer = ProduceAnswer(context, request, self._request_timeouts, self._read_scheduler, self._hints)
+        appending = self._append_all(context, request, producer.checks, answer, self._request_timeouts.now())
+        queue, step = producer.queue, None
+        if queue is None or not queue.busy:
+            producer.checks.begin_turn()
+            step = next(appending, None)
+            if step is None:
+                return answer.outcome()
+        if queue is None:
+            queue = producer.queue = AppendQueue(partial(self._look, connection))
+        return self._answer_later(queue.add(appending, step), answer, request)
+
+    async def _look(self, connection: RequestContext, work: Work) -> Any:
+        """Runs a check of records in a thread."""
+        try:
+            return await self._in_thread(work)
+        except ApiError as refusal:
+            if refusal.code == ErrorCode.MESSAGE_TOO_LARGE:
+                connection.mute_seconds = max(connection.mute_seconds, _PAUSE_SECONDS)
+            raise
+
+    async def _answer_later(
+        self, appending: asyncio.Future[None], answer: ProduceAnswer, request: ProduceRequest
+    ) -> Response | None:
+        """Answers once the records are appended. If the client disconnects, its records are dropped, except with
+        acks=0."""
+        await (asyncio.shield(appending) if request.acks == 0 else appending)
+        return await answer_of(answer.outcome())
+
+    def _append_all(
+        self,
+        context: RequestContext,
+        request: ProduceRequest,
+        checks: ProducerChecks,
+        answer: ProduceAnswer,
+        began: float,
+    ) -> Generator[Step, Any, None]:
+        """Yields work for a thread, and what it must wait for. `began` is the request's arrival."""
+        version = context.api_version
+        heard_ms = self._expiry_ms()
+        now_ms = heard_ms or self._now_ms()
+        terms = _AppendTerms(request, heard_ms)
+        is_import = terms.transactional_id == IMPORT
+        batches = records = size = 0
+        for topic_data in request.topic_data:
+            is_allowed = False
+            local = self._open_partitions.of_topic(topic_data.name, topic_data.topic_id)
+            for data in topic_data.partition_data:
+                batches += 1
+                if batches % TURN == 0 or checks.is_turn_over:
+                    checks.begin_turn()
+                    yield Wait(partial(sleep, 0))
+                try:
+                    known = local.get(data.index)
+                    if known is not None and known.leading:
+                        partition = known
+                    else:
+                        partition = yield from self._find(context, terms, topic_data, data.index, began)
+                    if not is_allowed:
+                        self._check_topic(context, terms, partition.topic)
+                        is_allowed = True
+                    if is_import:
+                        imported = check_import(data.records, partition)
+                        appended = partition.append_imported(*((yield imported) if callable(imported) else imported))
+                    else:
+                        checked = check_produce(data.records, partition, version, now_ms, checks, self._settings_of)
+                        batch, header = checked if isinstance(checked, tuple) else (yield checked)
+                        if partition.log.rules.may_validate_schemas and (
+                            rest := self._check_schemas(context, partition, memoryview(batch), header)
+                        ):
+                            yield Wait(rest)
+                        records += header.record_count
+                        size += header.size
+                        appended = self._append(context, terms, partition, batch, header)
+                        if partition.tally is not None:
+                            partition.tally.add(context, header.size, writes=True)
+                except ApiError as error:
+                    answer.refuse_batch(error)
+                    name = topic_data.name or self._router.topic_name("", topic_data.topic_id)
+                    self._harm.refused(context, name, error, context.software_name)
+                    if request.transactional_id is not None and not is_import:
+                        self._harm.producer_refused(context, request.transactional_id, error.code)
+                else:
+                    answer.batches.append(appended)
+        if batches == 1 and records:
+            _write_if_lone_producer(partition, context.connection_id)
+        self._traffic.produced(context, batches, records, size)
+        self._read_scheduler.produced(size)
+
+    def _check_topic(self, context: RequestContext, terms: _AppendTerms, name: str) -> None:
+        """Raises `ApiError` if the client may not write to the topic. `name` is empty for an unknown id."""
+        if not -1 <= terms.acks <= 1:
+            raise ApiError(ErrorCode.INVALID_REQUIRED_ACKS, f"acks must be 0, 1 or -1 (all), not {terms.acks}")
+        if self._checks_access and name and not self._authorizer.authorize(context, Operation.WRITE, topic(name)):
+            raise ApiError(ErrorCode.TOPIC_AUTHORIZATION_FAILED, f"{context.principal} may not write to {name}")
+        if name in INTERNAL_TOPICS and context.peer is None:
+            check_client_may_write(name)
+        if terms.transactional_id == IMPORT and not self._authorizer.authorize(context, Operation.ALTER, CLUSTER):
+            raise ApiError(ErrorCode.CLUSTER_AUTHORIZATION_FAILED, f"{context.principal} may not import records")
+
+    def _find(
+        self, context: RequestContext, terms: _AppendTerms, topic_data: TopicProduceData, index: int, began: float
+    ) -> Generator[Step, Any, Partition]:
+        """Waits for a partition that this node is about to lead. Raises `ApiError`, first for missing rights."""
+        name, topic_id = topic_data.name, topic_data.topic_id
+        self._check_topic(context, terms, self._router.topic_name(name, topic_id))
+        try:
+            return self._router.find(name, topic_id, index)
+        except NotYetServed:
+            if terms.transactional_id not in (None, IMPORT):
+                raise  # the coordinator was not asked about this partition; such producers always retry
+        seconds = terms.timeout_ms / 2000
+        partition: Partition = yield Wait(partial(self._router.find_once_open, name, topic_id, index, began, seconds))
+        return partition
+
+    def _append(
+        self,
+        context: RequestContext,
+        terms: _AppendTerms,
+        partition: Partition,
+        batch: Buffer,
+        header: BatchHeader,
+    ) -> Appended:
+        """Appends a checked batch, or passes it on to another cluster. Raises `ApiError`."""
+        if header.attributes & TRANSACTIONAL and terms.transactional_id is None:
+            raise ApiError(
+                ErrorCode.TRANSACTIONAL_ID_AUTHORIZATION_FAILED,
+                f"{partition}: a transactional batch in a request without a transactional id",
+            )
+        if partition.replica.accepting is None:
+            batch = writable(batch)
+            append = partial(self._append_here, partition, batch, header, terms)
+            return self._pass_on(partition, batch, header, append, terms.timeout_ms / 1000, context) or append()
+        return self._append_here(partition, batch, header, terms)
+
+    def _append_here(self, partition: Partition, batch: Buffer, header: BatchHeader, terms: _AppendTerms) -> Appended:
+        """Raises `ApiError`."""
+        try:
+            return partition.append(batch, header, all_replicas=terms.acks == _ACKS_ALL, heard_ms=terms.heard_ms)
+        except ApiError as refusal:
+            if refusal.code in _OF_LEADER and not partition.replica.surely_leads:
+                raise ApiError(
+                    ErrorCode.NOT_LEADER_OR_FOLLOWER, f"{partition} may have a new leader; {refusal.message}"
+                ) from None
+            raise
+
+
+def _write_if_lone_producer(partition: Partition, connection_id: int) -> None:
+    """Follows a request with a single batch. Several producers of one partition share their writes."""
+    if partition.latest_producer == connection_id:
+        partition.replica.write_if_alone()
+    partition.latest_producer = connection_id

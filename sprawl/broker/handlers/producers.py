@@ -1,0 +1,149 @@
+"""Producer ids. InitProducerId (API 22) gives idempotent and transactional producers their identity (KIP-98, KIP-360).
+DescribeProducers (API 61) lists the producers that have written to a partition lately (KIP-664).
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Final
+
+from sprawl.base.reporting.client_harm import ClientHarm
+from sprawl.base.runtime.turns import in_turns
+from sprawl.base.security.access import CLUSTER, Authorizer, Operation, ResourceType, check_access, topic
+from sprawl.base.security.reserved_names import check_transactional_id
+from sprawl.base.wire.dispatch import RequestContext
+from sprawl.broker.handlers.api import Access, ApiHandlers, api
+from sprawl.broker.handlers.served_by import CoordinatorOfTransaction, PartitionLeaders, idempotent
+from sprawl.broker.routing.router import Router
+from sprawl.broker.transactions.coordinator import TransactionCoordinator
+from sprawl.broker.transactions.metadata import NO_EPOCH, NO_PRODUCER_ID, ProducerIdentity
+from sprawl.broker.transactions.service import ProducerIds
+from sprawl.storage.files.producers import ProducerStates
+from sprawl_protocol.api import ApiKey
+from sprawl_protocol.errors import ApiError, ErrorCode
+from sprawl_protocol.messages import (
+    DescribeProducersRequest,
+    DescribeProducersResponse,
+    InitProducerIdRequest,
+    InitProducerIdResponse,
+    PartitionResponse,
+    ProducerState,
+    TopicResponse,
+)
+from sprawl_protocol.primitives import NO_ID
+
+_FENCED_SINCE: Final = 4
+"""Older clients know INVALID_PRODUCER_EPOCH and not PRODUCER_FENCED."""
+
+
+class ProducerHandlers(ApiHandlers):
+    def __init__(
+        self,
+        producer_ids: ProducerIds,
+        transactions: TransactionCoordinator,
+        router: Router,
+        authorizer: Authorizer,
+        expired_before_ms: Callable[[], int],
+        harm: ClientHarm | None = None,
+    ) -> None:
+        """`expired_before_ms` returns the present time less `producer.id.expiration.ms`."""
+        self._producer_ids = producer_ids
+        self._transactions = transactions
+        self._router = router
+        self._harm = harm or ClientHarm()
+        self._authorizer = authorizer
+        self._expired_before_ms = expired_before_ms
+
+    # Kafka's schema has version 6, which it calls unstable and does not announce.
+    @api(ApiKey.INIT_PRODUCER_ID, served_by=CoordinatorOfTransaction(), announced_to=5, access=Access.PER_ITEM)
+    async def init_producer_id(self, context: RequestContext, request: InitProducerIdRequest) -> InitProducerIdResponse:
+        try:
+            if request.transactional_id is not None:
+                return await self._init_transactional(context, request, request.transactional_id)
+            return await self._init_idempotent(context)
+        except ApiError as refusal:
+            self._harm.producer_refused(context, request.transactional_id or "", refusal.code)
+            raise
+
+    async def _init_idempotent(self, context: RequestContext) -> InitProducerIdResponse:
+        may = self._authorizer  # KIP-679: whoever may write somewhere may do so idempotently
+        if not may.authorize_any(context, Operation.WRITE, ResourceType.TOPIC):
+            check_access(may, context, Operation.IDEMPOTENT_WRITE, CLUSTER)
+        # A producer without a transactional id always gets an id of its own at epoch 0, as from Kafka: whether it
+        # names a former one (KIP-360) matters only to transactional producers.
+        producer_id = await self._producer_ids.take()
+        self._harm.new_producer(context)
+        return InitProducerIdResponse(producer_id=producer_id, producer_epoch=0)
+
+    async def _init_transactional(
+        self, context: RequestContext, request: InitProducerIdRequest, transactional_id: str
+    ) -> InitProducerIdResponse:
+        check_transactional_id(self._authorizer, context, transactional_id)
+        if request.enable2_pc:
+            raise ApiError(
+                ErrorCode.TRANSACTIONAL_ID_AUTHORIZATION_FAILED, "this broker does not allow two-phase commit (KIP-939)"
+            )
+        if request.keep_prepared_txn:
+            raise ApiError(
+                ErrorCode.UNSUPPORTED_VERSION, "this broker does not support prepared transactions (KIP-939)"
+            )
+        try:
+            identity = await self._transactions.init_producer_id(
+                transactional_id, request.transaction_timeout_ms, _claimed(request)
+            )
+        except ApiError as refusal:
+            if refusal.code is ErrorCode.PRODUCER_FENCED and context.api_version < _FENCED_SINCE:
+                raise ApiError(ErrorCode.INVALID_PRODUCER_EPOCH, refusal.message) from None
+            raise
+        if identity.epoch == 0:
+            self._harm.new_producer(context)
+        self._transactions.note_client(transactional_id, f"{context.client_id[:200]} on {context.client_host}")
+        return InitProducerIdResponse(producer_id=identity.producer_id, producer_epoch=identity.epoch)
+
+    @api(ApiKey.DESCRIBE_PRODUCERS, served_by=PartitionLeaders(idempotent), access=Access.PER_ITEM)
+    async def describe_producers(
+        self, context: RequestContext, request: DescribeProducersRequest
+    ) -> DescribeProducersResponse:
+        """Followers answer, too, as in Kafka: an operator may ask for what a certain replica remembers."""
+        response = DescribeProducersResponse()
+        for asked in request.topics:
+            partitions = [await self._writers_to(context, asked.name, index) for index in asked.partition_indexes]
+            response.topics.append(TopicResponse(name=asked.name, partitions=partitions))
+        return response
+
+    async def _writers_to(self, context: RequestContext, name: str, index: int) -> PartitionResponse:
+        answer = PartitionResponse(partition_index=index)
+        try:
+            check_access(self._authorizer, context, Operation.READ, topic(name))
+            partition = self._router.replica(name, NO_ID, index, whole=False)
+            answer.active_producers = await _described(partition.log.producers, self._expired_before_ms())
+        except ApiError as error:
+            answer.error_code, answer.error_message = int(error.code), error.message
+        return answer
+
+
+def _claimed(request: InitProducerIdRequest) -> ProducerIdentity | None:
+    """Returns the identity that the producer had before, if it sends one. Raises `ApiError`."""
+    claimed = ProducerIdentity(request.producer_id, request.producer_epoch)
+    if claimed == (NO_PRODUCER_ID, NO_EPOCH):
+        return None
+    if claimed.producer_id == NO_PRODUCER_ID or claimed.epoch == NO_EPOCH:
+        raise ApiError(ErrorCode.INVALID_REQUEST, "a producer must send both its id and its epoch, or neither")
+    return claimed
+
+
+async def _described(producers: ProducerStates, expired_before_ms: int) -> list[ProducerState]:
+    """There may be 100,000, because short-lived producers are idempotent, too. Leaves out expired ones, which the log
+    forgets with its next check of retention."""
+    return [
+        ProducerState(
+            producer_id=producer_id,
+            producer_epoch=producer.epoch,
+            last_sequence=-1 if (last := producer.last_batch) is None else last.last_sequence,
+            last_timestamp=-1 if last is None else last.timestamp,
+            coordinator_epoch=producer.coordinator_epoch,
+            current_txn_start_offset=producer.transaction_start,
+        )
+        async for producer_id, producer in in_turns(producers.items())
+        if not producer.is_silent_since(expired_before_ms)
+    ]

@@ -1,0 +1,579 @@
+"""Names the node that answers an API, for the declarations beside handlers (`api.py`).
+
+    ActiveController             the active controller
+    PartitionLeaders             each partition's leader
+    CoordinatorOfGroup           the coordinator of the one group that the request is about
+    CoordinatorsOfGroups         each group's coordinator
+    CoordinatorOfTransaction     the coordinator of the one transactional id that the request is about
+    CoordinatorsOfTransactions   the coordinator of each transactional id
+    CoordinatorsOfShares         the coordinator of each share partition
+    NamedBrokers                 the broker that a resource names
+    EveryNode                    all nodes, their answers together
+    EveryCoordinator             the same, from the state of their coordinators
+
+Clients look for the right node themselves, but for the controller. Where every node answers for all of them
+(`sprawl.routing=any`, the HTTP API), the others are passed on, too: in parts, if parts have different nodes, whose
+answers become one.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import copy
+from abc import ABC, abstractmethod
+from collections import Counter
+from collections.abc import Awaitable, Callable, Container, Iterable, Iterator, Sequence
+from dataclasses import dataclass
+from functools import lru_cache
+from typing import Any, Final, TypeVar, cast
+
+from sprawl.base.wire.client import ClientError
+from sprawl.base.wire.dispatch import Handler, RequestContext, answer_of
+from sprawl.broker.coordinators.topic import CoordinatorKind
+from sprawl.broker.handlers.api import refused
+from sprawl.broker.handlers.forwarder import LEADER_SECONDS, NOBODY, Forwarder, SplitRequest
+from sprawl.broker.share.partition_state import SharePartitionKey
+from sprawl_protocol.errors import ApiError, ErrorCode
+from sprawl_protocol.items import Items
+from sprawl_protocol.message import Request, Response, Struct
+from sprawl_protocol.messages import OffsetFetchRequest, OffsetFetchResponse
+from sprawl_protocol.primitives import NO_ID
+from sprawl_protocol.text import whole_number
+
+_TIMEOUT: Final = 5.0
+"""Seconds for requests that bring no timeout of their own."""
+_REBALANCE_TIMEOUT: Final = 1800.0
+K = TypeVar("K")
+T = TypeVar("T")
+
+
+@dataclass(frozen=True, slots=True)
+class ActiveController:
+    """If the controller hands over meanwhile and has done nothing, the next one is asked, as by Kafka's brokers."""
+
+    def route(self, handler: Handler, forwarder: Forwarder) -> Handler:
+        def pass_on(context: RequestContext, request: Any) -> Any:
+            if context.passed_on:
+                raise ApiError(ErrorCode.NOT_CONTROLLER, "This node is not the controller.")
+            return forwarder.ask_controller(context, request)
+
+        async def decide(context: RequestContext, request: Any) -> Any:
+            try:
+                answer = await answer_of(handler(context, request))
+            except ApiError as refusal:
+                if refusal.code is not ErrorCode.NOT_CONTROLLER:
+                    raise
+            else:
+                if answer is None or not did_nothing(answer):
+                    return answer
+            return await pass_on(context, request)
+
+        def handle(context: RequestContext, request: Any) -> Any:
+            return (decide if forwarder.is_controller else pass_on)(context, request)
+
+        return handle
+
+
+# -- by partition -----------------------------------------------------------------------------------------------------
+
+
+def idempotent(request: object) -> bool:
+    """Declares that a repetition of any request of an API does no harm."""
+    return True
+
+
+@dataclass(frozen=True, slots=True)
+class PartitionLeaders:
+    repeatable: Callable[[Any], bool]
+    """Returns True if a request may be sent again after a failure with unknown outcome."""
+
+    def route(self, handler: Handler, forwarder: Forwarder) -> Handler:
+        return _PartitionSpread(handler, forwarder, self.repeatable).handle if forwarder.any_node else handler
+
+
+class _PartitionSpread:
+    def __init__(self, handler: Handler, forwarder: Forwarder, repeatable: Callable[[Any], bool]) -> None:
+        self._handler = handler
+        self._forwarder = forwarder
+        self._repeatable = repeatable
+        self._spread_now: Counter[int] = Counter()
+        """Number of requests by connection that are sent in parts. Later records must not overtake theirs."""
+
+    def handle(self, context: RequestContext, request: Any) -> Any:
+        if context.is_from_a_node or (
+            not self._spread_now.get(context.connection_id)
+            and all(self._node_of(item) == self._forwarder.node_id for item in _partitions(request))
+        ):
+            return self._handler(context, request)
+        self._spread_now[context.connection_id] += 1
+        return self._in_parts(context, request)
+
+    async def _in_parts(self, context: RequestContext, request: Any) -> Response | None:
+        try:
+            return await self._spread(context, request)
+        finally:
+            self._spread_now[context.connection_id] -= 1
+            if not self._spread_now[context.connection_id]:
+                del self._spread_now[context.connection_id]
+
+    def _node_of(self, item: tuple[Any, Any]) -> int:
+        topic, partition = item
+        name = str(getattr(topic, "name", "") or getattr(topic, "topic", ""))
+        leader = self._forwarder.leader_of(name, getattr(topic, "topic_id", NO_ID), _index(partition))
+        return NOBODY if leader in self._forwarder.isolation.unreachable else leader
+
+    async def _spread(self, context: RequestContext, request: Any) -> Response | None:
+        topics, partitions = _levels(request)
+        timeout = max(request.timeout_ms / 1000, 0.1) if hasattr(request, "timeout_ms") else _TIMEOUT
+        kind = type(request).RESPONSE
+        topic_answer = topics.element(kind)
+
+        def refusal(item: tuple[Any, Any], error: ErrorCode) -> Any:
+            return partitions.refusal(topic_answer, item[1], context.api_version, int(error), None)
+
+        async def send(node: int, items: Sequence[tuple[Any, Any]]) -> Sequence[Any]:
+            share = _share(request, topics, partitions, items)
+            answer = await self._forwarder.ask(node, self._handler, context, share, timeout + _TIMEOUT)
+            if answer is None:
+                return [refusal(item, ErrorCode.NONE) for item in items]
+            results = [
+                partition
+                for topic in getattr(answer, topics.answered)
+                for partition in getattr(topic, partitions.answered)
+            ]
+            return _as_many(results, items)
+
+        spread: SplitRequest[tuple[Any, Any], Any] = SplitRequest(
+            node_of=self._node_of,
+            send=send,
+            error_of=lambda answer: int(answer.error_code),
+            refusal=refusal,
+            forwarder=self._forwarder,
+            repeatable=lambda item: self._repeatable(item[1]),
+        )
+        parts = list(_partitions(request))
+        answers = await spread.ask(parts, timeout if context.connection is None else min(timeout, LEADER_SECONDS))
+        if getattr(request, "acks", 1) == 0:
+            return None
+        response: Any = kind()
+        made: dict[int, Any] = {}
+        for (topic, _), answer in zip(parts, answers, strict=True):
+            if id(topic) not in made:
+                made[id(topic)] = topics.answer(kind, topic)
+                getattr(response, topics.answered).append(made[id(topic)])
+            getattr(made[id(topic)], partitions.answered).append(answer)
+        assert isinstance(response, Response)
+        return response
+
+
+def _levels(request: Request) -> tuple[Items, Items]:
+    (topics,) = type(request).ITEMS
+    assert topics.within is not None, "what partition leaders answer lists topics and their partitions"
+    return topics, topics.within
+
+
+def _partitions(request: Request) -> Iterable[tuple[Any, Any]]:
+    """Each partition asked about, with its topic."""
+    topics, partitions = _levels(request)
+    return ((topic, partition) for topic in topics.of(request) for partition in partitions.of(topic))
+
+
+def _index(partition: Any) -> int:
+    """The number of a partition, under whichever name the message has it."""
+    if isinstance(partition, int):
+        return partition
+    names = ("partition_index", "index", "partition")
+    return int(next(getattr(partition, name) for name in names if hasattr(partition, name)))
+
+
+def _share(request: Any, topics: Items, partitions: Items, items: Sequence[tuple[Any, Any]]) -> Any:
+    """Returns a copy of the request with only some of its partitions."""
+    share = copy.copy(request)
+    copies: dict[int, Any] = {}
+    for topic, partition in items:
+        if id(topic) not in copies:
+            copies[id(topic)] = copy.copy(topic)
+            setattr(copies[id(topic)], partitions.asked, [])
+        getattr(copies[id(topic)], partitions.asked).append(partition)
+    setattr(share, topics.asked, list(copies.values()))
+    return share
+
+
+# -- by coordinator ---------------------------------------------------------------------------------------------------
+
+
+class Coordinated(ABC):
+    """Marks the APIs that a coordinator answers from its state. Their answers need a proof (`proven_answers.py`)."""
+
+    kind: CoordinatorKind
+
+    @abstractmethod
+    def keys(self, request: Any) -> Iterable[str] | None:
+        """Returns the keys that a request is about; None for all keys that this node coordinates."""
+
+
+def _keys(request: Any, field: str) -> list[str]:
+    """Returns the group ids or transactional ids of a request: those of its list, or else the only one."""
+    listed = [item if isinstance(item, str) else getattr(item, field) for item in request.ITEMS[-1].of(request)]
+    return listed or [getattr(request, field, "")]
+
+
+@dataclass(frozen=True, slots=True)
+class CoordinatorOfGroup(Coordinated):
+    kind = CoordinatorKind.GROUP
+    waits: bool = False
+    """True if the answer waits for other members."""
+
+    def keys(self, request: Any) -> Iterable[str]:
+        return (request.group_id,)
+
+    def route(self, handler: Handler, forwarder: Forwarder) -> Handler:
+        if not forwarder.any_node:
+            return handler
+        timeout = _REBALANCE_TIMEOUT if self.waits else _TIMEOUT
+        return _to_coordinator(handler, forwarder, CoordinatorKind.GROUP, "group_id", timeout)
+
+
+@dataclass(frozen=True, slots=True)
+class CoordinatorsOfGroups(Coordinated):
+    kind = CoordinatorKind.GROUP
+    always: bool = False
+    """True to pass requests on even if clients look for coordinators themselves."""
+
+    def keys(self, request: Any) -> Iterable[str]:
+        return _keys(request, "group_id")
+
+    def route(self, handler: Handler, forwarder: Forwarder) -> Handler:
+        if not forwarder.any_node and not self.always:
+            return handler
+        return _to_coordinators(handler, forwarder, CoordinatorKind.GROUP, "group_id")
+
+
+class CommittedOffsets(CoordinatorsOfGroups):
+    """Routes requests to the group's coordinator. While it is unknown, clients get COORDINATOR_LOAD_IN_PROGRESS.
+
+    librdkafka 2.16 retries only after this error. After NOT_COORDINATOR or COORDINATOR_NOT_AVAILABLE it drops the
+    request, waits for its answer forever, and never joins a rebalance again.
+    """
+
+    def route(self, handler: Handler, forwarder: Forwarder) -> Handler:
+        routed = CoordinatorsOfGroups(always=True).route(handler, forwarder)
+
+        async def fetch(context: RequestContext, request: OffsetFetchRequest) -> OffsetFetchResponse:
+            response = cast(OffsetFetchResponse, await answer_of(routed(context, request)))
+            if not context.passed_on:
+                response.error_code = _or_ask_again(response.error_code)
+                for group_entry in response.groups:
+                    group_entry.error_code = _or_ask_again(group_entry.error_code)
+            return forwarder.isolation.send_on(context, response)
+
+        return fetch
+
+
+def _or_ask_again(error: int) -> int:
+    is_moving = error in (ErrorCode.COORDINATOR_NOT_AVAILABLE, ErrorCode.NOT_COORDINATOR)
+    return int(ErrorCode.COORDINATOR_LOAD_IN_PROGRESS) if is_moving else error
+
+
+@dataclass(frozen=True, slots=True)
+class CoordinatorOfTransaction(Coordinated):
+    kind = CoordinatorKind.TRANSACTION
+    field: str = "transactional_id"
+    """The request's field with the transactional id. Without an id, the node that is asked answers."""
+
+    def keys(self, request: Any) -> Iterable[str]:
+        """Other nodes ask about several transactions at once."""
+        listed = [transaction.transactional_id for transaction in getattr(request, "transactions", ())]
+        key = getattr(request, self.field)
+        return listed or ([] if key is None else [key])
+
+    def route(self, handler: Handler, forwarder: Forwarder) -> Handler:
+        if not forwarder.any_node:
+            return handler
+        to_coordinator = _to_coordinator(handler, forwarder, CoordinatorKind.TRANSACTION, self.field, _TIMEOUT)
+
+        def handle(context: RequestContext, request: Any) -> Any:
+            """Brokers send their requests, including the batched form, directly to the coordinator."""
+            is_routed = context.peer is not None or getattr(request, "transactions", None)
+            return (handler if is_routed else to_coordinator)(context, request)
+
+        return handle
+
+
+class CoordinatorsOfTransactions(Coordinated):
+    kind = CoordinatorKind.TRANSACTION
+
+    def keys(self, request: Any) -> Iterable[str]:
+        return _keys(request, "transactional_id")
+
+    def route(self, handler: Handler, forwarder: Forwarder) -> Handler:
+        if not forwarder.any_node:
+            return handler
+        return _to_coordinators(handler, forwarder, CoordinatorKind.TRANSACTION, "transactional_id")
+
+
+class CoordinatorsOfShares(Coordinated):
+    """Nodes send these requests to the right coordinator themselves."""
+
+    kind = CoordinatorKind.SHARE
+
+    def keys(self, request: Any) -> Iterable[str]:
+        return [
+            str(SharePartitionKey(request.group_id, topic.topic_id, partition.partition))
+            for topic in request.topics
+            for partition in topic.partitions
+        ]
+
+    def route(self, handler: Handler, forwarder: Forwarder) -> Handler:
+        return handler
+
+
+def _to_coordinator(
+    handler: Handler, forwarder: Forwarder, kind: CoordinatorKind, field: str, timeout: float
+) -> Handler:
+    """`field` names the request's field with the group id or transactional id."""
+
+    async def passed_on(node: int, context: RequestContext, request: Any) -> Any:
+        try:
+            return await forwarder.ask(node, handler, context, request, timeout)
+        except ClientError as problem:
+            away = ApiError(ErrorCode.COORDINATOR_NOT_AVAILABLE, f"The coordinator does not answer: {problem}")
+            return refused(context, request, away)
+        except ApiError as refusal:
+            return refused(context, request, ApiError(_retriable(refusal.code), refusal.message))
+
+    def handle(context: RequestContext, request: Any) -> Any:
+        key = getattr(request, field)
+        if context.passed_on or key is None:
+            return handler(context, request)
+        node = forwarder.coordinator_of(kind, key)
+        if node in (forwarder.node_id, NOBODY):
+            return handler(context, request)
+        return passed_on(node, context, request)
+
+    return handle
+
+
+def _to_coordinators(handler: Handler, forwarder: Forwarder, kind: CoordinatorKind, field: str) -> Handler:
+    """`field` names the field with the group id or transactional id, in each item and in older requests."""
+
+    def coordinator_of(item: Any) -> int:
+        return forwarder.coordinator_of(kind, item if isinstance(item, str) else getattr(item, field))
+
+    async def spread(context: RequestContext, request: Any, groups: Items) -> Any:
+        async def send(node: int, asked: Sequence[Any]) -> Sequence[Any]:
+            share = copy.copy(request)
+            setattr(share, groups.asked, list(asked))
+            answer = await forwarder.ask(node, handler, context, share, _TIMEOUT)
+            return list(getattr(answer, groups.answered))
+
+        response_type = type(request).RESPONSE
+        split: SplitRequest[Any, Any] = SplitRequest(
+            node_of=coordinator_of,
+            send=send,
+            error_of=lambda answer: int(answer.error_code),
+            refusal=lambda item, error: groups.refusal(
+                response_type, item, context.api_version, int(_retriable(error)), None
+            ),
+            forwarder=forwarder,
+            repeatable=idempotent,
+        )
+        response: Any = response_type()
+        items = list(groups.of(request))
+        if isinstance(items[0], str):  # DeleteGroups answers a repeated name only once
+            items = list(dict.fromkeys(items))
+        setattr(response, groups.answered, await split.ask(items, _TIMEOUT))
+        return response
+
+    single = _to_coordinator(handler, forwarder, kind, field, _TIMEOUT)
+
+    def handle(context: RequestContext, request: Any) -> Any:
+        if context.passed_on:
+            return handler(context, request)
+        groups = type(request).ITEMS[-1]
+        requested = list(groups.of(request))
+        if not requested and hasattr(request, field):  # older versions have a single key, which may be empty
+            return single(context, request)
+        if all(coordinator_of(item) in (forwarder.node_id, NOBODY) for item in requested):
+            return handler(context, request)
+        return spread(context, request, groups)
+
+    return handle
+
+
+def _retriable(error: ErrorCode) -> ErrorCode:
+    """Replaces errors that clients would not retry by COORDINATOR_NOT_AVAILABLE."""
+    lost = (ErrorCode.LEADER_NOT_AVAILABLE, ErrorCode.BROKER_NOT_AVAILABLE)
+    return ErrorCode.COORDINATOR_NOT_AVAILABLE if error in lost else error
+
+
+# -- by broker --------------------------------------------------------------------------------------------------------
+
+
+@dataclass(frozen=True, slots=True)
+class NamedBrokers:
+    kinds: Container[int]
+    """Types of resources that only the named broker can answer for. If that broker is down, this node answers."""
+    otherwise: ActiveController | None = None
+    """Answers for resources of other types. None: the node that is asked."""
+
+    def route(self, handler: Handler, forwarder: Forwarder) -> Handler:
+        own = handler if self.otherwise is None else self._or_controller(handler, self.otherwise, forwarder)
+        return self._to_brokers(own, forwarder) if forwarder.any_node else own
+
+    def _or_controller(self, handler: Handler, otherwise: ActiveController, forwarder: Forwarder) -> Handler:
+        to_controller = otherwise.route(handler, forwarder)
+
+        def handle(context: RequestContext, request: Any) -> Any:
+            async def ask(here: bool, share: Any) -> list[Any]:
+                answer = await answer_of((handler if here else to_controller)(context, share))
+                return list(getattr(answer, type(request).ITEMS[0].answered))
+
+            here = [resource.resource_type in self.kinds for resource in request.resources]
+            if not any(here):
+                return to_controller(context, request)
+            return handler(context, request) if all(here) else _in_shares(request, here, ask)
+
+        return handle
+
+    def _to_brokers(self, handler: Handler, forwarder: Forwarder) -> Handler:
+        def node_of(resource: Any) -> int:
+            named = whole_number(resource.resource_name) if resource.resource_type in self.kinds else None
+            return named if named is not None and named in forwarder.alive() else forwarder.node_id
+
+        async def ask(node: int, context: RequestContext, share: Any) -> list[Any]:
+            (items,) = type(share).ITEMS
+            try:
+                answer = await forwarder.ask(node, handler, context, share, _TIMEOUT)
+                return list(_as_many(getattr(answer, items.answered), share.resources))
+            except (ClientError, ApiError) as problem:
+                code, away = int(ErrorCode.BROKER_NOT_AVAILABLE), f"Broker {node} does not answer: {problem}"
+                kind = type(share).RESPONSE
+                return [items.refusal(kind, resource, context.api_version, code, away) for resource in share.resources]
+
+        def handle(context: RequestContext, request: Any) -> Any:
+            nodes = [node_of(resource) for resource in request.resources]
+            if context.passed_on or all(node == forwarder.node_id for node in nodes):
+                return handler(context, request)
+            return _in_shares(request, nodes, lambda node, share: ask(node, context, share))
+
+        return handle
+
+
+async def _in_shares(request: Any, keys: Sequence[K], ask: Callable[[K, Any], Awaitable[list[Any]]]) -> Any:
+    """Asks about the resources with the same key together. Returns all answers in the order of the request."""
+    places: dict[K, list[int]] = {}
+    for place, key in enumerate(keys):
+        places.setdefault(key, []).append(place)
+
+    def share_of(some: Iterable[int]) -> Any:
+        share = copy.copy(request)
+        share.resources = [request.resources[position] for position in some]
+        return share
+
+    outcomes = await asyncio.gather(*(ask(key, share_of(some)) for key, some in places.items()))
+    answers: list[Any] = [None] * len(keys)
+    for some, shares in zip(places.values(), outcomes, strict=True):
+        for place, answer in zip(some, shares, strict=True):
+            answers[place] = answer
+    response: Any = type(request).RESPONSE()
+    setattr(response, type(request).ITEMS[0].answered, answers)
+    return response
+
+
+# -- everywhere -------------------------------------------------------------------------------------------------------
+
+
+@dataclass(frozen=True, slots=True)
+class EveryNode:
+    answers: str
+    """Name of the response's list that joins the lists of all nodes. Other fields come from the first response."""
+
+    def route(self, handler: Handler, forwarder: Forwarder) -> Handler:
+        answers = self.answers
+
+        async def gather(context: RequestContext, request: Any) -> Any:
+            nodes = forwarder.alive() or [forwarder.node_id]  # all are fenced after a pause of the whole cluster
+            outcomes = await asyncio.gather(
+                *(forwarder.ask(node, handler, context, request, _TIMEOUT) for node in nodes),
+                return_exceptions=True,
+            )
+            response: Any = None
+            for outcome in outcomes:
+                if isinstance(outcome, ApiError) and not _retriable(outcome.code).retriable:
+                    return refused(context, request, outcome)
+                if isinstance(outcome, ClientError | ApiError):
+                    away = ApiError(ErrorCode.COORDINATOR_NOT_AVAILABLE, f"A node does not answer: {outcome}")
+                    return refused(context, request, away)
+                if isinstance(outcome, BaseException):
+                    raise outcome
+                if outcome.error_code:
+                    return outcome
+                if response is None:
+                    response = outcome
+                else:
+                    getattr(response, answers).extend(getattr(outcome, answers))
+            return response
+
+        return for_all_nodes(handler, gather, forwarder)
+
+
+@dataclass(frozen=True, slots=True)
+class EveryCoordinator(EveryNode, Coordinated):
+    kind: CoordinatorKind
+
+    def keys(self, request: Any) -> None:
+        return None
+
+    def route(self, handler: Handler, forwarder: Forwarder) -> Handler:
+        """A client that asks each broker by name gets the whole list once, from the broker that represents all."""
+        of_all = EveryNode.route(self, handler, forwarder)
+
+        def handle(context: RequestContext, request: Any) -> Any:
+            named = (context.connection or context).named_broker
+            is_further_broker = named >= 0 and named != min(forwarder.image.brokers)
+            return type(request).RESPONSE() if is_further_broker else of_all(context, request)
+
+        return for_all_nodes(handler, handle, forwarder)
+
+
+def for_all_nodes(own: Handler, of_all: Handler, forwarder: Forwarder) -> Handler:
+    """Lets `of_all` answer clients where every node answers for all. `own` answers requests that were passed on."""
+    if not forwarder.any_node:
+        return own
+    return lambda context, request: (own if context.passed_on else of_all)(context, request)
+
+
+def _as_many(answers: Sequence[T], questions: Sequence[Any]) -> Sequence[T]:
+    if len(answers) != len(questions):
+        raise ApiError(ErrorCode.UNKNOWN_SERVER_ERROR, f"{len(questions)} asked, {len(answers)} answered")
+    return answers
+
+
+def did_nothing(answer: Response) -> bool:
+    """Recognizes the response of a node that is no longer the controller, so that the next controller is asked: items
+    were refused with NOT_CONTROLLER, and none was carried out.
+    """
+    codes = set(_codes(answer))
+    return ErrorCode.NOT_CONTROLLER in codes and ErrorCode.NONE not in codes
+
+
+def _codes(answer: Struct) -> Iterator[int]:
+    """Yields the error codes of all items, or the response's own if it refuses everything or has no items."""
+    own, lists = getattr(answer, "error_code", 0), _lists_with_codes(type(answer))
+    if own or not lists:
+        yield own
+        return
+    for name in lists:
+        for item in getattr(answer, name) or ():
+            yield from _codes(item)
+
+
+@lru_cache(maxsize=256)
+def _lists_with_codes(kind: type[Struct]) -> tuple[str, ...]:
+    lists = []
+    for field in kind.FIELDS:
+        item = None if field.type.element is None else field.type.element.struct
+        if item is not None and (any(one.name == "error_code" for one in item.FIELDS) or _lists_with_codes(item)):
+            lists.append(field.name)
+    return tuple(lists)

@@ -1,0 +1,57 @@
+"""Answers `topic grow` on the active controller: notes the number of replicas that topics should get."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from functools import partial
+
+from sprawl.base.contract.topics import GrowingTopic, GrowthOrder
+from sprawl.base.runtime.turns import in_turns
+from sprawl.base.security.access import CLUSTER, Authorizer, Operation, Requester, check_access
+from sprawl.broker.events.event_log import Audit
+from sprawl.cluster.controller.controller import Controller
+from sprawl.cluster.controller.topic_changes import Ground
+from sprawl.cluster.controller.wanted_replicas import NOTES_AT_ONCE, Shortage, WantedReplicas, fewest_replicas
+from sprawl.cluster.metadata.image import MetadataImage, TopicImage
+from sprawl.cluster.metadata.own_settings import topic_settings
+from sprawl.cluster.metadata.records import MetadataRecord
+from sprawl_protocol.errors import ApiError, ErrorCode
+
+
+class GrowthOrders:
+    def __init__(self, controller: Controller, authorizer: Authorizer, audit: Audit) -> None:
+        self._controller = controller
+        self._authorizer = authorizer
+        self._audit = audit
+
+    async def grow(self, requester: Requester, order: GrowthOrder) -> list[GrowingTopic]:
+        """Returns the topics that have fewer replicas than ordered. Raises `ApiError`."""
+        check_access(self._authorizer, requester, Operation.ALTER, CLUSTER)
+        image = self._controller.ground().image
+        growing: list[GrowingTopic] = []
+        notes: list[WantedReplicas] = []
+        async for name in in_turns(sorted(set(order.topics) or image.topics)):
+            topic = image.topics.get(name)
+            if topic is None:
+                raise ApiError(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, f"There is no topic '{name}'.")
+            if reason := _why_left_out(image, topic):
+                if order.topics:
+                    raise ApiError(ErrorCode.INVALID_REQUEST, f"Topic '{name}' {reason}: leave it out.")
+            elif (replicas := fewest_replicas(topic)) < order.replicas:
+                growing.append(GrowingTopic(name, len(topic.partitions), replicas, order.replicas))
+                notes.append(WantedReplicas(topic.id, order.replicas, Shortage.MACHINES))
+        if growing and not order.plan:
+            for first in range(0, len(notes), NOTES_AT_ONCE):
+                await self._controller.commit(partial(_records, notes[first : first + NOTES_AT_ONCE]))
+            self._audit.done(requester, "replicas-wanted", [topic.name for topic in growing])
+        return growing
+
+
+def _why_left_out(image: MetadataImage, topic: TopicImage) -> str:
+    if topic.is_own:
+        return "is internal, and grows with the cluster anyway"
+    return "is diskless, and needs only one replica" if topic_settings(image, topic.name).is_diskless else ""
+
+
+def _records(notes: Sequence[WantedReplicas], _: Ground) -> list[MetadataRecord]:
+    return [wanted.note() for wanted in notes]

@@ -1,0 +1,254 @@
+"""Repairs the placement of replicas while this node is the controller: carries out the decisions of `healing.py`.
+
+Each move and change of weight becomes an event with its reason (`broker/events`). Before replicas are copied, the disks
+of their new nodes are checked. A node without room gets no replicas for a minute.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from asyncio.tasks import sleep
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from dataclasses import dataclass
+from typing import Final
+
+from sprawl.base.runtime import Runtime
+from sprawl.base.wire.client import ClientError
+from sprawl.broker.events.event_log import EventLog
+from sprawl.broker.healing.healing import (
+    EndGrowth,
+    Healing,
+    HealingAction,
+    MovePartition,
+    SetGrowthMinima,
+    SetMinInSync,
+    SetRamp,
+)
+from sprawl.broker.internal_topics.common_topic import TopicDependencies
+from sprawl.broker.internal_topics.replication import MIN_IN_SYNC
+from sprawl.cluster.controller.brokers import RAMP
+from sprawl.cluster.controller.controller import Controller
+from sprawl.cluster.controller.wanted_replicas import wanted_of
+from sprawl.cluster.metadata.growth_minimum import GROWTH_MINIMA
+from sprawl.cluster.metadata.image import ConfigKind, MetadataImage
+from sprawl_protocol.errors import ApiError
+from sprawl_protocol.messages import DescribeLogDirsRequest, DescribeLogDirsResponse, TopicPartition
+
+log = logging.getLogger("sprawl.routing.healing_service")
+
+_INTERVAL: Final = 1.0
+_FULL_SECONDS: Final = 60.0
+"""Time for which a node without room gets no replicas."""
+PartitionName = tuple[str, int]
+SPARE: Final = 0.05
+"""Part of a disk that copies leave free, because a node with a full disk refuses writes. With less, alerts fire."""
+_REQUEST_TIMEOUT: Final = 5.0
+
+
+class HealingService:
+    def __init__(
+        self,
+        dependencies: TopicDependencies,
+        controller: Controller,
+        healing: Callable[[], Healing],
+        events: EventLog,
+        runtime: Runtime,
+    ) -> None:
+        """`healing` makes a new `Healing` for each term as controller."""
+        self._dependencies = dependencies
+        self._quorum = dependencies.quorum
+        self._controller = controller
+        self._new_healing = healing
+        self._events = events
+        self._runtime = runtime
+        self._full: dict[int, float] = {}
+        """Nodes without room for replicas, with the time when that was found."""
+
+    async def run(self) -> None:
+        """Runs until the node stops."""
+        healing: Healing | None = None
+        while True:
+            await sleep(_INTERVAL)
+            if not self._quorum.leading:
+                healing = None
+                await self._quorum.until_leading()
+                continue
+            healing = healing or self._new_healing()
+            for action in await self._decide(healing):
+                await self._do(action)
+
+    async def _decide(self, healing: Healing) -> list[HealingAction]:
+        """Drops moves that would fill a disk. The next decision gives these replicas to other nodes."""
+        image, now = self._quorum.image, self._runtime.clock.monotonic()
+        self._full = {node: full_since for node, full_since in self._full.items() if now - full_since < _FULL_SECONDS}
+        full = frozenset(self._full)
+
+        def decide() -> tuple[list[HealingAction], list[ReplicaCopy]]:
+            actions = healing.actions(image, now, full)
+            return actions, copies_under_way(image) if any(_copies(image, action) for action in actions) else []
+
+        # A thread, because the decision goes over all partitions of the cluster.
+        actions, under_way = await self._runtime.in_thread(decide)
+        wanted = [copy for action in actions for copy in _copies(image, action)]
+        if not wanted:
+            return actions
+        copies = [*under_way, *wanted]
+        holders = {node for copy in copies for node in image.topics[copy.topic].partitions[copy.partition].isr}
+        involved = holders | {copy.target for copy in copies}
+        disks = await disks_of(
+            sorted(node for node in involved if node in image.brokers and image.brokers[node].active),
+            self._dependencies,
+            {(copy.topic, copy.partition) for copy in copies},
+        )
+        refused = without_room(disks, under_way, wanted)
+        for copy in refused:
+            self._full[copy.target] = now
+            log.warning(
+                "node %d: too little free disk space for a replica of %s-%d; trying other nodes",
+                copy.target,
+                copy.topic,
+                copy.partition,
+            )
+        return [action for action in actions if not set(refused).intersection(_copies(image, action))]
+
+    async def _do(self, action: HealingAction) -> None:
+        try:
+            match action:
+                case MovePartition():
+                    await self._move(action)
+                case SetRamp():
+                    await self._ramp(action)
+                case EndGrowth():
+                    image = self._quorum.proposed  # `topic grow` may have replaced a note since the decision
+                    await self._quorum.propose(
+                        [note.end() for note in action.notes if note in wanted_of(image, note.topic_id)]
+                    )
+                case SetGrowthMinima():
+                    await self._quorum.propose([GROWTH_MINIMA.put(*note) for note in action.minima.items()])
+                case SetMinInSync():
+                    await self._controller.set_config(ConfigKind.TOPIC, action.topic, MIN_IN_SYNC, action.value)
+                    log.info("%s: min.insync.replicas set to %s", action.topic, action.value or "the broker's default")
+        except ApiError as refusal:
+            log.warning("healing: action failed, retrying: %s: %s", action, refusal)
+
+    async def _move(self, action: MovePartition) -> None:
+        (outcome,) = await self._controller.reassign([action.reassignment])
+        if outcome is not None:
+            raise outcome
+        self._events.note(
+            "move",
+            f"{action.reassignment.topic}-{action.reassignment.partition}",
+            action.reason,
+            before=list(action.before),
+            after=list(action.reassignment.target or ()),
+        )
+
+    async def _ramp(self, action: SetRamp) -> None:
+        await self._controller.set_config(
+            ConfigKind.BROKER, str(action.broker_id), RAMP, None if action.percent is None else str(action.percent)
+        )
+        self._events.note("weight", f"node {action.broker_id}", action.reason, percent=action.percent or 100)
+
+
+def _copies(image: MetadataImage, action: HealingAction) -> list[ReplicaCopy]:
+    """Returns the replicas that a move copies. Internal topics are left out, because they are small."""
+    if not isinstance(action, MovePartition) or image.topics[action.reassignment.topic].internal:
+        return []
+    moved = action.reassignment
+    return [ReplicaCopy(moved.topic, moved.partition, node) for node in moved.target or () if node not in action.before]
+
+
+@dataclass(frozen=True, slots=True)
+class NodeDisk:
+    """The disk of one node."""
+
+    sizes: Mapping[PartitionName, int]
+    """Bytes by topic and partition."""
+    free: int
+    total: int = 0
+
+
+@dataclass(frozen=True, slots=True)
+class ReplicaCopy:
+    """A replica that is, or would be, copied to a node."""
+
+    topic: str
+    partition: int
+    target: int
+
+    @property
+    def name(self) -> PartitionName:
+        return self.topic, self.partition
+
+
+async def disks_of(
+    nodes: Iterable[int], dependencies: TopicDependencies, partitions: Iterable[PartitionName] | None = None
+) -> dict[int, NodeDisk]:
+    """Asks the nodes for the sizes of their replicas and their free disk space. Returns the disks by node id, without
+    nodes that do not answer. `partitions`: the replicas to list.
+    """
+    node_ids, topics = list(nodes), None
+    if partitions is not None:
+        by_topic: dict[str, list[int]] = {}
+        for name, index in partitions:
+            by_topic.setdefault(name, []).append(index)
+        topics = [TopicPartition(topic=name, partitions=indexes) for name, indexes in by_topic.items()]
+    disks = await asyncio.gather(*(_disk_of(node_id, dependencies, topics) for node_id in node_ids))
+    return {node: disk for node, disk in zip(node_ids, disks, strict=True) if disk is not None}
+
+
+def copies_under_way(image: MetadataImage) -> list[ReplicaCopy]:
+    return [
+        ReplicaCopy(topic.name, partition.index, node)
+        for topic in image.topics.values()
+        for partition in topic.partitions
+        for node in partition.adding_replicas
+    ]
+
+
+def without_room(
+    disks: Mapping[int, NodeDisk], under_way: Iterable[ReplicaCopy], wanted: Sequence[ReplicaCopy]
+) -> list[ReplicaCopy]:
+    """Returns those of the `wanted` copies that would fill the disk of their target.
+
+    Copies under way need room too. A target with an unknown disk counts as having room.
+    """
+    room = {node: disk.free - SPARE * disk.total for node, disk in disks.items()}
+
+    def left(copy: ReplicaCopy) -> int:
+        """Returns the bytes that are not on the target yet."""
+        size = max((disk.sizes.get(copy.name, 0) for disk in disks.values()), default=0)
+        return size - disks[copy.target].sizes.get(copy.name, 0)
+
+    for copy in under_way:
+        if copy.target in room:
+            room[copy.target] -= left(copy)
+    refused = []
+    for copy in wanted:
+        if copy.target not in room:
+            continue
+        size = left(copy)
+        if size > room[copy.target]:
+            refused.append(copy)
+        else:
+            room[copy.target] -= size
+    return refused
+
+
+async def _disk_of(node: int, dependencies: TopicDependencies, topics: list[TopicPartition] | None) -> NodeDisk | None:
+    request = DescribeLogDirsRequest(topics=topics)
+    try:
+        answer = await dependencies.ask(node, request, DescribeLogDirsResponse, _REQUEST_TIMEOUT, "disks")
+    except (ApiError, ClientError) as problem:
+        log.info("node %d: disk usage unknown: %s", node, problem)
+        return None
+    if answer.error_code or len(answer.results) != 1 or answer.results[0].error_code:
+        return None
+    (directory,) = answer.results
+    sizes = {
+        (topic.name, partition.partition_index): partition.partition_size
+        for topic in directory.topics
+        for partition in topic.partitions
+    }
+    return NodeDisk(sizes, max(directory.usable_bytes, 0), max(directory.total_bytes, 0))

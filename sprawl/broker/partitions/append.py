@@ -1,0 +1,186 @@
+"""Validates records between receipt and log.
+
+Takes the records field of a Produce request and its partition. Returns a batch and its header, ready for
+their offsets. Raises `ApiError` with Kafka's code for each error.
+
+Each record of each batch is read. If that would block the event loop, the check returns this part as a function, which
+the caller runs in a thread.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from functools import partial
+from typing import Final, NoReturn
+
+from sprawl.base.config.topics import TopicConfig
+from sprawl.broker.partitions.delayed_records import check_delays, check_deliverable
+from sprawl.broker.partitions.partition import Partition
+from sprawl_protocol.batches import CODEC_MASK, CONTROL, TRANSACTIONAL
+from sprawl_protocol.buffers import writable
+from sprawl_protocol.compression import Codec
+from sprawl_protocol.errors import ApiError, ErrorCode, ProtocolError, TooMuchWorkError
+from sprawl_protocol.primitives import Buffer
+from sprawl_protocol.produced import check_records, read_produced
+from sprawl_protocol.records import BatchHeader, check_crc, headers, newest_timestamp, stamp_max_timestamp
+from sprawl_protocol.work_limit import WorkLimit
+
+Checked = tuple[Buffer, BatchHeader]
+Imported = tuple[memoryview, list[tuple[int, BatchHeader]]]
+TopicSettings = Callable[[str], TopicConfig | None]
+"""Returns the settings of a topic; None if it does not exist."""
+
+_ZSTD_SINCE_PRODUCE: Final = 7
+_DELAYED_BYTES: Final = 32 * 1024 * 1024
+"""Decompressed size of a batch for a delay topic, whose leader has several copies of it during the delivery."""
+_DELAYED_BYTE_NS: Final = 60
+_DELAYED_RECORD_NS: Final = 5000
+"""Time for checking that the target of a delay topic takes the records."""
+_BATCH_NS: Final = 2_500_000
+"""Time on the event loop for one batch. The compiled build reads a MiB of small records within it, unless they are in
+gzip. Such batches must not need a thread, because a thread gets little time while a producer sends all it can."""
+_TURN_NS: Final = 1_000_000
+"""Time for the batches of one connection after which other tasks run."""
+
+
+class ProducerChecks:
+    """Counts the work that the batches of one connection have caused in this turn of the event loop."""
+
+    __slots__ = ("spent_ns",)
+
+    def __init__(self) -> None:
+        self.spent_ns = 0
+
+    def begin_turn(self) -> None:
+        self.spent_ns = 0
+
+    @property
+    def is_turn_over(self) -> bool:
+        return self.spent_ns >= _TURN_NS
+
+
+def check_produce(
+    records: Buffer | None,
+    partition: Partition,
+    produce_version: int,
+    now_ms: int,
+    checks: ProducerChecks,
+    settings_of: TopicSettings,
+) -> Checked | Callable[[], Checked]:
+    """Returns the batch, or the rest of the check for a thread. `checks` are those of the producer's connection."""
+    if not records:
+        raise ApiError(ErrorCode.INVALID_RECORD, f"{partition}: the request holds no records for this partition")
+    rules = partition.log.rules
+    header = read_produced(records)
+    if header.size > rules.max_batch_bytes:
+        _refuse_as_large(header, partition)
+    codec = header.attributes & CODEC_MASK
+    if produce_version < _ZSTD_SINCE_PRODUCE and codec == Codec.ZSTD:
+        raise ApiError(
+            ErrorCode.UNSUPPORTED_COMPRESSION_TYPE,
+            f"zstd needs Produce version {_ZSTD_SINCE_PRODUCE} or newer, this is version {produce_version} (KIP-110)",
+        )
+    target = settings_of(rules.sprawl_deliver_to) if rules.sprawl_deliver_to else None
+    limit = WorkLimit(_BATCH_NS)
+    try:
+        checked = _check_records(records, header, partition, now_ms, target, limit)
+    except TooMuchWorkError:
+        return partial(_check_records, records, header, partition, now_ms, target, WorkLimit())
+    except ApiError:
+        checks.spent_ns += _BATCH_NS  # damaged data do not tell how much was decompressed
+        raise
+    checks.spent_ns += _BATCH_NS - limit.left
+    return checked
+
+
+def _check_records(
+    batch: Buffer,
+    header: BatchHeader,
+    partition: Partition,
+    now_ms: int,
+    target: TopicConfig | None,
+    limit: WorkLimit,
+) -> Checked:
+    """Returns the batch as it is to be stored. `target`: of a delay topic; None while it is deleted.
+
+    Raises `ApiError`, `TooMuchWorkError`.
+    """
+    rules = partition.log.rules
+    stored, stored_header, content = check_records(batch, header, rules, now_ms, limit)
+    if stored_header.size > rules.max_batch_bytes:
+        _refuse_as_large(stored_header, partition)
+    if rules.sprawl_deliver_to:
+        if len(content) > max(_DELAYED_BYTES, header.size):
+            raise ApiError(
+                ErrorCode.MESSAGE_TOO_LARGE,
+                f"{partition}: the batch decompresses to {len(content)} bytes; a delay topic takes {_DELAYED_BYTES}: "
+                "send smaller batches",
+            )
+        limit.spend(len(content) * _DELAYED_BYTE_NS + header.record_count * _DELAYED_RECORD_NS)
+        check_delays(memoryview(content), header, partition.config)
+        if target is not None:
+            check_deliverable(memoryview(content), stored_header, rules.sprawl_deliver_to, target)
+    return stored, stored_header
+
+
+def _refuse_as_large(header: BatchHeader, partition: Partition) -> NoReturn:
+    config = partition.config
+    if header.size > config.max_message_bytes:
+        raise ApiError(
+            ErrorCode.MESSAGE_TOO_LARGE,
+            f"{partition}: a batch of {header.size} bytes; max.message.bytes is {config.max_message_bytes}: "
+            "send smaller batches or raise it",
+        )
+    raise ApiError(
+        ErrorCode.RECORD_LIST_TOO_LARGE,
+        f"{partition}: a batch of {header.size} bytes; segment.bytes is {config.max_segment_bytes}: send "
+        "smaller batches or raise it",
+    )
+
+
+def check_import(records: Buffer | None, partition: Partition) -> Imported | Callable[[], Imported]:
+    """Validates batches that keep their offsets, as `sprawl-admin topic import` sends them.
+
+    The batches must continue exactly at the log's end. Checksums must be right. The leader epoch, which they do not
+    cover, is overwritten. An impossible largest timestamp is corrected.
+
+    Producer ids and transactions are refused. A producer of this cluster with the same id would be taken for the other
+    one. The importer leaves out aborted records and makes the others plain ones.
+    """
+    try:
+        batches = headers(records or b"")
+    except ProtocolError as problem:
+        raise ApiError(ErrorCode.INVALID_RECORD, f"{partition}: {problem}") from None
+    if records is None or not batches:
+        raise ApiError(ErrorCode.INVALID_RECORD, f"{partition}: the request holds no records for this partition")
+    due = partition.log.log_end_offset
+    if batches[0][1].base_offset != due:
+        raise ApiError(
+            ErrorCode.OFFSET_OUT_OF_RANGE,
+            f"{partition} ends at offset {due}; an import cannot continue at offset {batches[0][1].base_offset}",
+        )
+    for position, header in batches:
+        place = f"{partition}: the batch at offset {header.base_offset}"
+        if header.base_offset != due:
+            raise ApiError(
+                ErrorCode.INVALID_RECORD, f"{place} does not follow the previous batch, which ends at offset {due}"
+            )
+        if header.producer_id >= 0 or header.attributes & (CONTROL | TRANSACTIONAL):
+            raise ApiError(ErrorCode.INVALID_RECORD, f"{place} has a producer id or belongs to a transaction")
+        if not 0 <= header.record_count <= header.last_offset_delta + 1:
+            raise ApiError(ErrorCode.INVALID_RECORD, f"{place} has an invalid record count: {header.record_count}")
+        if not check_crc(records, position, header):
+            raise ApiError(ErrorCode.CORRUPT_MESSAGE, f"{place} has a wrong checksum")
+        due = header.next_offset
+    view = writable(records)
+    if any(header.max_timestamp < header.base_timestamp for _, header in batches):
+        return partial(_correct_times, view, batches)
+    return view, batches
+
+
+def _correct_times(view: memoryview, batches: list[tuple[int, BatchHeader]]) -> Imported:
+    for position, header in batches:
+        newest = newest_timestamp(view, position, header)
+        if newest != header.max_timestamp:
+            stamp_max_timestamp(view, position, header, newest)
+    return view, batches

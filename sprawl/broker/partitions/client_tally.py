@@ -1,0 +1,44 @@
+"""Counts the traffic of one partition by client, for the few seconds of a sample."""
+
+from __future__ import annotations
+
+from heapq import nlargest
+from typing import Final
+
+from sprawl.base.contract.client_facts import LONGEST_NAME
+from sprawl.base.contract.hotspots import SampledClient
+from sprawl.base.wire.dispatch import RequestContext
+
+_MOST: Final = 256
+_KEPT: Final = 16
+
+
+class PartitionTally:
+    """Drops the smaller clients when there are too many. So the counts of a client are never too high."""
+
+    def __init__(self) -> None:
+        self._clients: dict[tuple[str, str, str, bool], SampledClient] = {}
+        self.written = SampledClient("", "", "", writes=True, bytes=0, batches=0)
+        self.read = SampledClient("", "", "", writes=False, bytes=0, batches=0)
+
+    def add(self, context: RequestContext, size: int, *, writes: bool) -> None:
+        key = context.client_id[:LONGEST_NAME], context.principal.name, context.client_host, writes
+        client = self._clients.get(key)
+        if client is None:
+            if len(self._clients) >= _MOST:
+                kept = set(map(id, self.largest()))
+                self._clients = {name: other for name, other in self._clients.items() if id(other) in kept}
+            host = context.client_host.lstrip("/")
+            client = self._clients[key] = SampledClient(key[0], str(context.principal), host, writes, 0, 0)
+        for counts in (client, self.written if writes else self.read):
+            counts.bytes += size
+            counts.batches += 1
+
+    def largest(self) -> list[SampledClient]:
+        """Returns the producers and consumers with the most bytes, and those with the most batches."""
+        largest: list[SampledClient] = []
+        for writes in (True, False):
+            side = [client for client in self._clients.values() if client.writes == writes]
+            side.sort(key=lambda client: -client.bytes)
+            largest += side[:_KEPT] + nlargest(_KEPT, side[_KEPT:], key=lambda client: client.batches)
+        return largest

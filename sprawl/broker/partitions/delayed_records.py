@@ -1,0 +1,242 @@
+"""Reads when the records of a delay topic are due, and refuses records that could not be delivered as wished.
+
+The last header `deliverAt` or `deliverAfter` of a record decides: milliseconds since 1970, or since the record's
+timestamp. Records without either are due after `sprawl.deliver.after.ms`. A topic without such a delay refuses them,
+because the producer may have meant another header. Copies lack both headers, which would decide in a retry topic.
+
+The copier adds headers to records that it appends again, and removes them from the copies: `MOVED` in front, or
+`REFUSED` and `deliverAt` at the end.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from typing import Final
+
+from sprawl.base.config.delays import DELIVER_AFTER, LONGEST_DELAY_MS
+from sprawl.base.config.topics import TopicConfig
+from sprawl_protocol.batches import pack_batch
+from sprawl_protocol.compression import Codec, compress
+from sprawl_protocol.contents import read_varint
+from sprawl_protocol.errors import ApiError, ErrorCode, ProtocolError, RecordsRefused
+from sprawl_protocol.primitives import Buffer
+from sprawl_protocol.produced import check_records
+from sprawl_protocol.records import BatchHeader, read_header, read_record_headers, varint
+from sprawl_protocol.work_limit import WorkLimit
+
+AT: Final = "deliverAt"
+AFTER: Final = "deliverAfter"
+MOVED: Final = "sprawl.delayed.offset"
+"""Header of a record that was moved to the end of the log: the offset that it had first."""
+REFUSED: Final = "sprawl.delayed.refused"
+"""Header of a record that was postponed because the target refused it: the time of the first refusal."""
+_EARLIEST_MS: Final = 100_000_000_000
+_LATEST_MS: Final = 100_000_000_000_000
+"""Smaller and larger numbers are seconds or microseconds by mistake. They would be in 1973, and in the year 5138."""
+_DIGITS: Final = 15
+_USUAL_DIGITS: Final = 13
+_ZERO: Final = ord("0")
+_ONLY_AT: Final = b"\x02\x12deliverAt" + bytes((2 * _USUAL_DIGITS,))
+"""Headers of a record that has only this one, up to its value."""
+_FIRST_RECORD: Final = bytes(3)
+"""Attributes, time and offset of the first record of a batch."""
+_REFUSED_SINCE: Final = varint(len(REFUSED)) + REFUSED.encode() + varint(_USUAL_DIGITS)
+_RETRY_AT: Final = varint(len(AT)) + AT.encode() + varint(_USUAL_DIGITS)
+POSTPONEMENT_BYTES: Final = len(_REFUSED_SINCE) + len(_RETRY_AT) + 2 * _USUAL_DIGITS
+"""Size of the two headers at the end of a postponed record."""
+_DELAY_NAMES: Final = (AT.encode(), AFTER.encode())
+
+
+class WrongDelayError(ValueError):
+    """A header that does not say when its record is due."""
+
+
+def due_time(headers: Sequence[tuple[str, Buffer | None]], timestamp: int, after_ms: int) -> int:
+    """Returns the time in milliseconds since 1970. Raises `WrongDelayError`."""
+    for name, value in reversed(headers):
+        if name == AT:
+            due_ms = _number(name, value)
+            if due_ms and not _EARLIEST_MS <= due_ms <= _LATEST_MS:
+                raise WrongDelayError(f"{name}={due_ms} is not in milliseconds since 1970")
+            return due_ms or max(timestamp, 0)  # a copy with the time 0 would be too old for the target's retention
+        if name == AFTER:
+            after_ms = _number(name, value)
+            if after_ms > LONGEST_DELAY_MS:
+                raise WrongDelayError(f"{name}={after_ms} is above the longest delay of {LONGEST_DELAY_MS} ms")
+            break
+    if timestamp < 0 and after_ms:
+        raise WrongDelayError("the record has no timestamp from which its delay counts")
+    return max(timestamp, 0) + after_ms
+
+
+def without_delay_headers(record: bytes) -> bytes:
+    """Removes `deliverAt` and `deliverAfter` from a record that begins with its key."""
+    start = headers_start(record)
+    count, at = read_varint(record, start)
+    kept = []
+    for _ in range(count):
+        name_size, name_at = read_varint(record, at)
+        value_size, value_at = read_varint(record, name_at + name_size)
+        end = value_at + max(value_size, 0)
+        if record[name_at : name_at + name_size] not in _DELAY_NAMES:
+            kept.append(record[at:end])
+        at = end
+    return record if len(kept) == count else b"".join((record[:start], varint(len(kept)), *kept))
+
+
+def _require_delay_header(content: bytes, headers_at: int, end: int) -> None:
+    """Raises `WrongDelayError`. A record that the copier moves was taken before, perhaps by an earlier release."""
+    if content.startswith(_ONLY_AT, headers_at):
+        return
+    names = [name for name, _ in read_record_headers(memoryview(content), headers_at, end)[0]]
+    if not {AT, AFTER, MOVED}.intersection(names):
+        others = f" (it has {', '.join(names)[:200]!r})" if names else ""
+        raise WrongDelayError(
+            f"it has no header that says when it is due{others}: add {AT} with milliseconds since 1970, or {AFTER} "
+            f"with milliseconds from now. Only a topic with a {DELIVER_AFTER} above 0 needs no header"
+        )
+
+
+def _has_value(content: bytes, key_at: int) -> bool:
+    key_size, at = read_varint(content, key_at)
+    return read_varint(content, at + max(key_size, 0))[0] >= 0
+
+
+def postponement(refused_ms: int, retry_ms: int) -> bytes:
+    """Returns the two headers that end a postponed record."""
+    return b"%b%013d%b%013d" % (_REFUSED_SINCE, refused_ms, _RETRY_AT, retry_ms)
+
+
+def first_refusal_ms(record: bytes) -> int | None:
+    """Returns the time in the header `REFUSED` of a postponed record; None for all other records."""
+    at = len(record) - POSTPONEMENT_BYTES
+    if at < 0 or not record.startswith(_REFUSED_SINCE, at):
+        return None
+    digits = record[at + len(_REFUSED_SINCE) :][:_USUAL_DIGITS]
+    if not digits.isdigit():
+        return None
+    headers, _ = read_record_headers(memoryview(record), headers_start(record), len(record))
+    return int(digits) if [name for name, _ in headers[-2:]] == [REFUSED, AT] else None
+
+
+def headers_start(record: bytes) -> int:
+    """Returns the position of the headers in a record that begins with its key."""
+    key_size, at = read_varint(record, 0)
+    value_size, at = read_varint(record, at + max(key_size, 0))
+    return at + max(value_size, 0)
+
+
+def _number(name: str, value: Buffer | None) -> int:
+    text = bytes(value or b"")
+    if not text.isdigit() or len(text) > _DIGITS:
+        shown = text[:40].decode(errors="replace")
+        raise WrongDelayError(f"{name} must be a number of milliseconds in decimal digits, not {shown!r}")
+    return int(text)
+
+
+def delayed_records(content: bytes, header: BatchHeader, after_ms: int) -> Iterator[tuple[int, int, bytes]]:
+    """Yields offset, due time, and the rest of each record of a batch: key, value and headers as they are there.
+
+    A record with a wrong header is due at once, because an import may have written it. Raises `ProtocolError`."""
+    for offset, timestamp, at, headers_at, end in _places(content, header):
+        try:
+            due_ms = _due_time(content, headers_at, end, timestamp, after_ms)
+        except WrongDelayError:
+            due_ms = max(timestamp, 0)
+        yield offset, due_ms, content[at:end]
+
+
+def check_delays(content: Buffer, header: BatchHeader, config: TopicConfig) -> None:
+    """Raises `RecordsRefused` if a producer's record has a wrong header, or lacks one. A cancellation needs none."""
+    content = bytes(content)
+    wrong: list[int] = []
+    reason = ""
+    for index, (_, timestamp, key_at, headers_at, end) in enumerate(_places(content, header)):
+        try:
+            _due_time(content, headers_at, end, timestamp, config.sprawl_deliver_after_ms)
+            if not config.sprawl_deliver_after_ms and (not config.compacts or _has_value(content, key_at)):
+                _require_delay_header(content, headers_at, end)
+        except WrongDelayError as problem:
+            reason = reason or f"record {index} of the batch: {problem}"
+            wrong.append(index)
+    if wrong:
+        raise RecordsRefused(ErrorCode.INVALID_RECORD, reason, tuple(wrong))
+
+
+def check_deliverable(content: Buffer, header: BatchHeader, name: str, target: TopicConfig) -> None:
+    """Raises `RecordsRefused` if the topic `name` would refuse the copy of a producer's record."""
+    harmless_bytes = min(target.max_batch_bytes, target.max_decompressed_message_bytes) // 2
+    if not target.compacts and len(content) <= harmless_bytes:
+        return
+    content = bytes(content)
+    refusals: dict[int, ApiError] = {}
+    for index, (_, _, key_at, headers_at, end) in enumerate(_places(content, header)):
+        lacks_key = target.compacts and read_varint(content, key_at)[0] < 0
+        if not lacks_key and end - key_at <= harmless_bytes:
+            continue
+        headers, _ = read_record_headers(memoryview(content), headers_at, end)
+        if header.is_transactional and any(header_name in (MOVED, REFUSED) for header_name, _ in headers):
+            continue  # the copier appends again what was taken before
+        if lacks_key:
+            refusals[index] = ApiError(ErrorCode.INVALID_RECORD, "it is compacted, so give every record a key")
+        elif header.codec_number and end - key_at + len(_FIRST_RECORD) > target.max_decompressed_message_bytes:
+            reason = f"the record has {end - key_at} bytes: raise its max.decompressed.message.bytes"
+            refusals[index] = ApiError(ErrorCode.INVALID_RECORD, reason)
+        elif not _fits(content[key_at:end], Codec(header.codec_number), target):
+            reason = f"the record has {end - key_at} bytes, and batches there may have {target.max_batch_bytes}"
+            refusals[index] = ApiError(ErrorCode.MESSAGE_TOO_LARGE, f"{reason}: raise its max.message.bytes")
+    if refusals:
+        first = min(refusals)
+        message = f"record {first} of the batch could not be delivered to {name}: {refusals[first].message}"
+        raise RecordsRefused(refusals[first].code, message, tuple(refusals))
+
+
+def _fits(record: bytes, codec: Codec, target: TopicConfig) -> bool:
+    """Returns whether the target takes the size of a batch with this record alone, as sent and as it would store it."""
+    content = varint(len(record) + len(_FIRST_RECORD)) + _FIRST_RECORD + record
+    batch = pack_batch(
+        compress(codec, content) if codec else content,
+        base_offset=0,
+        leader_epoch=-1,
+        attributes=codec,
+        last_offset_delta=0,
+        base_timestamp=0,
+        max_timestamp=0,
+        producer_id=-1,
+        producer_epoch=-1,
+        base_sequence=-1,
+        record_count=1,
+    )
+    if len(batch) > target.max_batch_bytes:
+        return False
+    stored, _, _ = check_records(memoryview(batch), read_header(batch), target.append_rules, 0, WorkLimit())
+    return len(stored) <= target.max_batch_bytes
+
+
+def _due_time(content: bytes, headers_at: int, end: int, timestamp: int, after_ms: int) -> int:
+    """Raises `WrongDelayError`."""
+    if not content[headers_at]:
+        return due_time((), timestamp, after_ms)
+    value_at = headers_at + len(_ONLY_AT)
+    if value_at + _USUAL_DIGITS == end and content.startswith(_ONLY_AT, headers_at):  # saves half of the time
+        text = content[value_at:end]
+        if text.isdigit() and text[0] != _ZERO:
+            return int(text)
+    return due_time(read_record_headers(memoryview(content), headers_at, end)[0], timestamp, after_ms)
+
+
+def _places(content: bytes, header: BatchHeader) -> Iterator[tuple[int, int, int, int, int]]:
+    """Yields offset and timestamp of each record, and the places of its key, its headers and its end."""
+    at = 0
+    try:
+        for _ in range(header.record_count):
+            size, at = read_varint(content, at)
+            end = at + size
+            time, at = read_varint(content, at + 1)
+            offset, key_at = read_varint(content, at)
+            size, at = read_varint(content, key_at)
+            size, at = read_varint(content, at + max(size, 0))
+            yield header.base_offset + offset, header.base_timestamp + time, key_at, at + max(size, 0), end
+            at = end
+    except IndexError:
+        raise ProtocolError("a batch that ends within a record") from None

@@ -1,0 +1,74 @@
+"""Frees the kept logs of deleted topics: when the cluster has given them up, and when the disk gets full."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Awaitable, Callable
+from typing import Final
+from uuid import UUID
+
+from sprawl.base.runtime.pauses import set_within
+from sprawl.base.runtime.turns import in_turns
+from sprawl.cluster.metadata.deleted_topics import deleted_topics, find_kept
+from sprawl.cluster.metadata.image import MetadataImage
+from sprawl.storage.manager import LogManager
+
+log = logging.getLogger("sprawl.partitions.deleted_logs")
+
+_LOOK_SECONDS: Final = 0.5
+"""Time between two looks at the free space, while logs are kept."""
+
+
+class DeletedLogs:
+    def __init__(
+        self,
+        node_id: int,
+        logs: LogManager,
+        image: Callable[[], MetadataImage],
+        settled: Callable[[int], Awaitable[None]],
+    ) -> None:
+        """`settled` returns when the changes up to a metadata offset have taken effect on this node."""
+        self._node_id = node_id
+        self._logs = logs
+        self._image = image
+        self._settled = settled
+        self._changed = asyncio.Event()
+
+    def image_changed(self, old: MetadataImage | None, new: MetadataImage) -> None:
+        if old is None or old.notes_version != new.notes_version:
+            self._changed.set()
+
+    async def run(self) -> None:
+        """Ends with the node. Start it only after the registration, because an older image may lack an undeletion."""
+        while True:
+            self._changed.clear()
+            await self._settled(self._image().offset)
+            async for topic_id in in_turns(self._logs.kept_topics()):
+                await self._logs.free_kept(topic_id, self._unneeded(topic_id))
+            while not await set_within(self._changed, _LOOK_SECONDS if self._logs.kept_topics() else None):
+                await self._make_room()
+            await self._make_room()
+
+    def _unneeded(self, topic_id: UUID) -> list[int]:
+        """Returns the partitions whose kept logs cannot come back on this node."""
+        image = self._image()
+        if find_kept(image, topic_id) is not None:
+            return []
+        return [
+            index
+            for index in self._logs.kept(topic_id)
+            if (partition := image.partition(topic_id, index)) is None or self._node_id not in partition.replicas
+        ]
+
+    async def _make_room(self) -> None:
+        """Frees one topic after the other, the oldest first, until the disk has room."""
+        if not self._logs.kept_topics() or not (self._logs.full or self._logs.lacks_room()):
+            return
+        async for candidate in in_turns(deleted_topics(self._image())):
+            deleted = find_kept(self._image(), candidate.id)  # the image may have changed meanwhile
+            if deleted is not None and not deleted.returning and self._logs.kept(deleted.id):
+                log.warning("the disk is nearly full: freeing the records of the deleted topic %s", deleted.name)
+                await self._logs.free_kept(deleted.id, list(self._logs.kept(deleted.id)))
+                if not self._logs.lacks_room():
+                    return

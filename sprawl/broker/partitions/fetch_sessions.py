@@ -1,0 +1,424 @@
+"""Incremental fetch sessions (KIP-227): what a client fetches, remembered, so that it need not say it each time.
+
+In: Fetch requests. Out: their sessions, each with the partitions to look at. These are few, whatever the session has: a
+partition in which the client has everything, and knows it, costs nothing until the partition reports a change. No I/O
+and no clock: `now` (seconds) comes in. The client counts an epoch up with each request; a session whose epoch does not
+match is refused, and the client starts a new one.
+
+    request (id, epoch)     meaning
+    (0, -1)                 no session, all partitions are named in the request
+    (0, 0)                  make a session of the partitions named
+    (N, 0)                  drop session N and make a new one
+    (N, -1)                 drop session N, and this request is without one
+    (N, next epoch)         changes to session N
+
+librdkafka and others never use sessions. Their connection keeps a session without an id, so that only partitions with a
+change are looked at, too.
+"""
+
+from __future__ import annotations
+
+import random
+from collections import OrderedDict
+from collections.abc import Callable
+from math import inf
+from typing import Any, Final
+from uuid import UUID
+
+from sprawl.base.contract.client_facts import ClientName
+from sprawl.broker.partitions.insync import FollowerState, LatestFetch
+from sprawl.broker.partitions.partition import Partition
+from sprawl.broker.partitions.topic_traffic import TopicTraffic
+from sprawl.broker.partitions.watchers import Watcher
+from sprawl_protocol.errors import ApiError, ErrorCode
+from sprawl_protocol.messages import (
+    FetchableTopicResponse,
+    FetchPartition,
+    FetchRequest,
+    FetchResponse,
+    FetchTopic,
+    PartitionData,
+)
+from sprawl_protocol.rows.base import keep_encoded
+
+NO_SESSION: Final = 0
+FINAL_EPOCH: Final = -1
+INITIAL_EPOCH: Final = 0
+UNTOLD: Final = -1
+"""In place of an offset that the client has not been told."""
+UNCHECKED: Final = object()
+_MOST_RESTARTS: Final = 32
+_LARGEST: Final = 2**31 - 1
+
+
+class SessionTopic:
+    """A topic in a session. Requests name it by `name` or by `id`, as their version demands."""
+
+    def __init__(self, name: str, topic_id: UUID) -> None:
+        self.name = name
+        self.id = topic_id
+        self.partitions: dict[int, Wanted] = {}
+        self.traffic = TopicTraffic()
+        """Counts the responses. The handler puts the node's counts here when it looks the topic up."""
+
+
+class FetchRestarts:
+    """Counts how often a consumer has begun at one offset, as it does for each retry of a record."""
+
+    def __init__(self, offset: int) -> None:
+        self.offset = offset
+        self.count = 0
+        self.at = -inf
+
+
+class Wanted(Watcher):
+    """One partition that a client wants to read, and what the client was last told of it."""
+
+    def __init__(self, session: FetchSession, topic: SessionTopic, place: FetchPartition) -> None:
+        self.session = session
+        self.topic = topic
+        self.place = place
+        """The client's position and limit, as it named them last."""
+        self.told_high_watermark = UNTOLD
+        self.told_log_start = UNTOLD
+        self.idle_row: PartitionData | None = None
+        """The row of a response that names all partitions, while this one has no news."""
+        self.partition: Partition | None = None
+        """The partition, once the client was allowed to read it on the session's terms."""
+        self.leadership: object = UNCHECKED
+        """The leader's `InSync` of the epoch in which `place` was found valid, or `UNCHECKED`."""
+        self.watched: Partition | None = None
+        self.follower: FollowerState | None = None
+        """Set while a follower has everything, and each fetch in its session counts as one from here."""
+
+    def watch(self, partition: Partition, *, commits: bool, appends: bool) -> None:
+        """Lets the partition report its changes from now on."""
+        if self.watched is not partition:
+            self.leave()
+            self.watched = partition
+            partition.watchers.add(self, commits=commits, appends=appends)
+
+    def leave(self) -> None:
+        """Stops watching, until the next look."""
+        self._end_rest()
+        self.leadership = UNCHECKED
+        if self.watched is not None:
+            self.watched.watchers.remove(self)
+            self.watched = None
+
+    def wake(self) -> None:
+        """Marks the partition as due, and lets a waiting fetch go on at the end of the round."""
+        session = self.session
+        if self.follower is not None:
+            self._end_rest()
+        if session.resume is None:
+            if session.due.get(self):
+                self.leave()  # the client may have gone, and its next fetch looks at the partition anyway
+        elif not session.has_news and self.watched is not None:
+            self.watched.log.round.add(session.resume)
+        session.has_news = session.due[self] = True
+
+    def new_idle_row(self, version: int) -> PartitionData:
+        """Returns the partition's state, which serves all responses until the next news."""
+        assert self.partition is not None, "a partition that was not found has a row with an error"
+        log, high_watermark = self.partition.log, self.partition.replica.high_watermark
+        row = self.idle_row = PartitionData(
+            partition_index=self.place.partition,
+            high_watermark=high_watermark,
+            last_stable_offset=log.last_stable_offset(high_watermark),
+            log_start_offset=log.log_start_offset,
+        )
+        keep_encoded(row, version)
+        return row
+
+    def _end_rest(self) -> None:
+        if self.follower is not None:
+            self.follower.has_news(self.session.latest_fetch)
+            self.follower = None
+
+
+class FetchSession:
+    """The partitions of one client. It serves one request at a time: a later request supersedes an unanswered one."""
+
+    def __init__(self, session_id: int, *, by_topic_id: bool, now: float) -> None:
+        self.id = session_id
+        self.epoch = INITIAL_EPOCH + 1
+        self.by_topic_id = by_topic_id
+        self.latest_fetch = LatestFetch(now)
+        self.answered_at = -inf
+        """Time of the latest response."""
+        self.is_kept = session_id != NO_SESSION
+        """False if the session ends with its request."""
+        self.is_answering = False
+        self.partitions: dict[Wanted, None] = {}
+        """All partitions, in the order in which the client named them."""
+        self.due: dict[Wanted, bool] = {}
+        """Partitions to look at next, in turn; True for those that reported a change. The others watch for changes."""
+        self.has_news = False
+        """True if a partition has reported a change since the last look began."""
+        self.resume: Callable[[], None] | None = None
+        """Continues the fetch that waits for news."""
+        self.sent_until: dict[Wanted, int] = {}
+        """Offsets behind the records of the latest response. Each request has a dictionary of its own."""
+        self.leaders: Any = None
+        """The `LeaderSessions` of a consumer that reads partitions of other nodes through this one."""
+        self.consumer: ClientName | None = None
+        """None in the session of another node."""
+        self.restarts: dict[tuple[str, UUID, int], FetchRestarts] = {}
+        """The latest seeks back, by topic name, topic id and partition."""
+        self._topics: dict[str | int, SessionTopic] = {}
+        self._terms: object = None
+
+    def take(self, topics: list[FetchTopic], *, is_full: bool) -> None:
+        """Begins a request. If it `is_full`, the session forgets the partitions that the request does not name."""
+        if self.is_answering:
+            self.withdraw()
+        self.is_answering = True
+        self.has_news = False  # the request looks at all that is due
+        before, due, sent_until = self.partitions, self.due, self.sent_until
+        named = self.partitions = {} if is_full else before
+        self.sent_until = {}
+        added = 0
+        for listed in topics:
+            key = listed.topic or listed.topic_id.int
+            topic = self._topics.get(key)
+            if topic is None:
+                topic = self._topics[key] = SessionTopic(listed.topic, listed.topic_id)
+            known = topic.partitions
+            for place in listed.partitions:
+                wanted = known.get(place.partition)
+                if wanted is None:
+                    wanted = known[place.partition] = Wanted(self, topic, place)
+                    added += 1
+                    due[wanted] = False
+                elif not is_full or place != wanted.place:
+                    earlier = wanted.place
+                    wanted.place = place
+                    if (
+                        place.fetch_offset != sent_until.pop(wanted, None)
+                        or place.current_leader_epoch != earlier.current_leader_epoch
+                        or place.last_fetched_epoch != earlier.last_fetched_epoch
+                    ):
+                        due[wanted] = False
+                        wanted.leadership = UNCHECKED
+                        if place.fetch_offset <= earlier.fetch_offset:
+                            wanted.told_high_watermark = UNTOLD  # a replica passes over answers when epochs change
+                            if place.fetch_offset < earlier.fetch_offset:
+                                self._note_restart(wanted)
+                named[wanted] = None
+            if not known:
+                del self._topics[key]
+        for wanted in sent_until:  # the client has not taken these records
+            due[wanted] = False
+        if is_full:
+            if len(named) - added < len(before):
+                for wanted in before.keys() - named.keys():
+                    self._drop(wanted)
+            if due:
+                self.due = {wanted: False for wanted in named if wanted in due}
+
+    def _note_restart(self, wanted: Wanted) -> None:
+        key = wanted.topic.name, wanted.topic.id, wanted.place.partition
+        restarts = self.restarts.pop(key, None)
+        if restarts is None or restarts.offset != wanted.place.fetch_offset:
+            restarts = FetchRestarts(wanted.place.fetch_offset)
+        restarts.count += 1
+        restarts.at = self.latest_fetch.at
+        self.restarts[key] = restarts
+        if len(self.restarts) > _MOST_RESTARTS:
+            del self.restarts[next(iter(self.restarts))]
+
+    def forget(self, name: str, topic_id: UUID, index: int) -> None:
+        topic = self._topics.get(name or topic_id.int)
+        if topic is not None and index in topic.partitions:
+            self._drop(topic.partitions[index])
+
+    def _drop(self, wanted: Wanted) -> None:
+        wanted.leave()
+        self.partitions.pop(wanted, None)
+        self.due.pop(wanted, None)
+        topic = wanted.topic
+        del topic.partitions[wanted.place.partition]
+        if not topic.partitions:
+            del self._topics[topic.name or topic.id.int]
+
+    def agree_on(self, terms: object) -> None:
+        """Looks all partitions up again if the client fetches on other terms than before."""
+        if terms != self._terms:
+            self._terms = terms
+            if self.leaders is not None:
+                self.leaders.close()
+            for wanted in self.partitions:
+                wanted.leave()
+                wanted.partition = wanted.idle_row = None
+                self.due[wanted] = False
+
+    def take_due(self) -> list[Wanted]:
+        """Begins a look: returns the partitions that are due, the first one last. Changes make them due again."""
+        due = list(self.due.keys())
+        due.reverse()
+        self.due = {}
+        self.has_news = False
+        self.resume = None
+        return due
+
+    def withdraw(self) -> None:
+        """Takes back a response that the client does not get, so that the next one tells everything."""
+        self.is_answering = False
+        self.resume = None
+        for wanted in self.partitions:
+            wanted.told_high_watermark = UNTOLD
+            self.due[wanted] = False
+        if not self.is_kept:
+            self.end()
+
+    def move_served_to_end(self) -> None:
+        """Puts partitions that returned records at the end of the line, so that the others get their turn."""
+        for wanted in self.sent_until:
+            if wanted in self.due:
+                self.due[wanted] = self.due.pop(wanted)
+
+    def respond(self, rows: dict[Wanted, PartitionData], version: int, *, is_full: bool) -> FetchResponse:
+        """Ends the request with a response that has `rows`. If it `is_full`, it names all other partitions, too."""
+        runs: list[tuple[SessionTopic, list[PartitionData]]] = []
+        topic: SessionTopic | None = None
+        for wanted in list(self.partitions.keys()) if is_full else list(rows.keys()):
+            if wanted.topic is not topic:
+                topic = wanted.topic
+                partitions: list[PartitionData] = []
+                runs.append((topic, partitions))
+            partitions.append(rows.get(wanted) or wanted.idle_row or wanted.new_idle_row(version))
+        topics: list[FetchableTopicResponse] = []
+        for topic, partitions in runs:
+            topic.traffic.fetches += len(partitions)
+            topics.append(FetchableTopicResponse(topic=topic.name, topic_id=topic.id, partitions=partitions))
+        self.is_answering = False
+        self.resume = None
+        if not self.is_kept:
+            self.end()
+        return FetchResponse(session_id=self.id, responses=topics)
+
+    def end(self) -> None:
+        if self.leaders is not None:
+            self.leaders.close()
+        for wanted in self.partitions:
+            wanted.leave()
+        for topic in self._topics.values():
+            topic.partitions.clear()  # no cycle must be left for the garbage collector
+        self.partitions = {}
+        self.due = {}
+        self.sent_until = {}
+        self.resume = None
+        self.is_kept = False
+
+
+class FetchSessions:
+    """All sessions of one node: at most `slots`, of which only those idle for `eviction_seconds` make room."""
+
+    def __init__(self, slots: int, eviction_seconds: float, rng: random.Random) -> None:
+        self._slots = slots
+        self._eviction_seconds = eviction_seconds
+        self._rng = rng
+        self._sessions: OrderedDict[int, FetchSession] = OrderedDict()
+        """Least recently used first."""
+        self._of_replicas: dict[int, int] = {}
+        """The latest session of each node that replicates partitions from here."""
+        self._of_connections: dict[FetchSession, None] = {}
+
+    def open_for_connection(self, now: float) -> FetchSession:
+        """Returns a session without an id, which takes no slot. Call `close_for_connection` at its end."""
+        session = FetchSession(NO_SESSION, by_topic_id=False, now=now)
+        session.is_kept = True
+        self._of_connections[session] = None
+        return session
+
+    def close_for_connection(self, session: FetchSession) -> None:
+        del self._of_connections[session]
+        session.end()
+
+    def kept(self) -> list[FetchSession]:
+        return [*self._sessions.values(), *self._of_connections]
+
+    def __len__(self) -> int:
+        return len(self._sessions)
+
+    def of(self, request: FetchRequest, *, by_topic_id: bool, now: float, replica: int | None = None) -> FetchSession:
+        """Returns the request's session, with the changes that it names; one for this request only if it has none.
+
+        A `replica`, another node, always gets one, because it fetches all that this node leads. Its former one ends,
+        because the node may have lost it without a word.
+
+        Raises `ApiError` FETCH_SESSION_ID_NOT_FOUND, INVALID_FETCH_SESSION_EPOCH or FETCH_SESSION_TOPIC_ID_ERROR.
+        """
+        session_id, epoch = request.session_id, request.session_epoch
+        if epoch in (FINAL_EPOCH, INITIAL_EPOCH):
+            self._end(session_id)
+            if replica is not None:
+                self._end(self._of_replicas.pop(replica, NO_SESSION))
+            kept = epoch == INITIAL_EPOCH and (self._make_room(now) or replica is not None)
+            session = FetchSession(self._new_id() if kept else NO_SESSION, by_topic_id=by_topic_id, now=now)
+            session.take(request.topics, is_full=True)
+            if kept:
+                self._sessions[session.id] = session
+                if replica is not None:
+                    self._of_replicas[replica] = session.id
+            return session
+        known = self._sessions.get(session_id)
+        if known is None:
+            raise ApiError(
+                ErrorCode.FETCH_SESSION_ID_NOT_FOUND, f"fetch session {session_id} does not exist on this node"
+            )
+        if known.epoch != epoch:
+            raise ApiError(
+                ErrorCode.INVALID_FETCH_SESSION_EPOCH,
+                f"fetch session {session_id} expects epoch {known.epoch}, the request has {epoch}",
+            )
+        if known.by_topic_id != by_topic_id:
+            raise ApiError(
+                ErrorCode.FETCH_SESSION_TOPIC_ID_ERROR,
+                f"fetch session {session_id} was created {'with' if known.by_topic_id else 'without'} topic ids",
+            )
+        known.take(request.topics, is_full=False)
+        for topic in request.forgotten_topics_data:
+            for index in topic.partitions:
+                known.forget(topic.topic, topic.topic_id, index)
+        known.epoch = 1 if epoch == _LARGEST else epoch + 1
+        known.latest_fetch.at = now
+        known.latest_fetch.sent_after = known.answered_at
+        self._sessions.move_to_end(session_id)
+        return known
+
+    def withdraw(self, session_id: int, epoch: int) -> bool:
+        """Takes back a response that the client does not get. `epoch` is that of the request.
+
+        A session that the response would have opened ends, as in Kafka. Returns whether the session still exists.
+        """
+        if epoch == INITIAL_EPOCH:
+            self._end(session_id)
+        session = self._sessions.get(session_id)
+        if session is None:
+            return False
+        session.withdraw()
+        return True
+
+    def _end(self, session_id: int) -> None:
+        session = self._sessions.pop(session_id, None)
+        if session is not None:
+            session.end()
+
+    def _new_id(self) -> int:
+        session_id = self._rng.randint(1, _LARGEST)
+        while session_id in self._sessions:
+            session_id = self._rng.randint(1, _LARGEST)
+        return session_id
+
+    def _make_room(self, now: float) -> bool:
+        if len(self._sessions) < self._slots:
+            return True
+        if not self._sessions:
+            return False
+        oldest = next(iter(self._sessions.values()))
+        if now - oldest.latest_fetch.at < self._eviction_seconds:
+            return False
+        self._end(oldest.id)
+        return True

@@ -1,0 +1,507 @@
+"""Follows one leader node: fetches every partition that this node replicates from it, on one connection.
+
+In: the partitions to follow. Out: their logs grown, or cut where the leader's goes on differently (KIP-595's way: the
+answer to a fetch names the epoch that diverged). A partition is fetched from an offset only when everything below is
+durable here: the leader counts on that. One partition's trouble does not hold up the others.
+
+A fetch costs nothing for partitions in which nothing has changed since the last one. Fetched records and new roles are
+changes, and the log reports its own (`LogOwner.log_changed`).
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from asyncio.tasks import sleep
+from collections.abc import Callable, Sequence
+from functools import partial
+from typing import Final
+
+from sprawl.base.runtime import Clock
+from sprawl.base.runtime.tasks import cancel_all, restarting
+from sprawl.base.wire.client import ClientError
+from sprawl.base.wire.peers import PeerConnections
+from sprawl.broker.partitions.fetch_requests import FetchKey, FetchPace, FetchRequests, fetch_key
+from sprawl.broker.partitions.followed import SESSION_LOST, FollowedPartitions
+from sprawl.broker.partitions.insync import NO_ROOM
+from sprawl.broker.partitions.partition import Partition
+from sprawl.broker.partitions.replica import NO_LEADER, Replica
+from sprawl.broker.partitions.throttle import ReplicationThrottle
+from sprawl.storage.log.log import Log
+from sprawl_protocol.batches import HEADER_SIZE, empty_batch
+from sprawl_protocol.buffers import cut
+from sprawl_protocol.errors import ApiError, ErrorCode, ProtocolError
+from sprawl_protocol.messages import FetchPartition, FetchResponse, PartitionData
+from sprawl_protocol.primitives import Buffer
+from sprawl_protocol.records import BatchHeader, check_crc, read_header
+
+log = logging.getLogger("sprawl.partitions.fetcher")
+
+LANE: Final = "replicas"
+_TIMEOUT_MARGIN: Final = 2.0
+"""Seconds beyond what a fetch may wait until a leader counts as not answering."""
+_LONGEST_GAP: Final = 2**31 - 1
+"""Offsets that one empty batch can take."""
+_AT_ONCE: Final = 500
+"""Batches that are appended in one turn of the event loop: about 3 ms, however small they are."""
+_FEW_BATCHES: Final = _AT_ONCE * HEADER_SIZE
+"""Bytes of records that cannot hold more than `_AT_ONCE` batches."""
+_NO_DIVERGENCE: Final = PartitionData().diverging_epoch
+"""All rows without that tagged field share this object."""
+_METADATA_DIFFERS: Final = frozenset(
+    {
+        ErrorCode.UNKNOWN_TOPIC_ID,
+        ErrorCode.UNKNOWN_TOPIC_OR_PARTITION,
+        ErrorCode.NOT_LEADER_OR_FOLLOWER,
+        ErrorCode.FENCED_LEADER_EPOCH,
+        ErrorCode.UNKNOWN_LEADER_EPOCH,
+    }
+)
+"""Errors that are normal for a moment while a topic is created or deleted, or a leader changes."""
+
+
+class ReplicaFetcher:
+    def __init__(
+        self,
+        node_id: int,
+        leader: int,
+        peers: PeerConnections,
+        clock: Clock,
+        broker_epoch: Callable[[], int],
+        throttle: ReplicationThrottle,
+        pace: FetchPace,
+    ) -> None:
+        self._leader = leader
+        self._throttle = throttle
+        self._peers = peers
+        self._clock = clock
+        self._broker_epoch = broker_epoch
+        self._pace = pace
+        self._requests = FetchRequests(node_id, pace)
+        self._followed = FollowedPartitions[Partition](self._requests, clock, pace.backoff)
+        self._copying: dict[FetchKey, Partition] = {}
+        """Partitions that are not in sync yet. The throttle may hold them up."""
+        self._throttle_state = throttle.state
+        """The state at the last look. All of these are looked at again if it changes."""
+        self._full: set[FetchKey] = set()
+        """Partitions for whose records the disk had no space."""
+
+    def __len__(self) -> int:
+        return len(self._followed.all)
+
+    def add(self, partition: Partition) -> None:
+        """Follows a partition, or goes on with it in another role."""
+        self._followed.add(fetch_key(partition.topic_id, partition.index), partition)
+
+    def remove(self, partition: Partition) -> None:
+        key = fetch_key(partition.topic_id, partition.index)
+        self._followed.remove(key)
+        self._copying.pop(key, None)
+        self._full.discard(key)
+
+    def log_changed(self, key: FetchKey) -> None:
+        """Looks at a partition again before the next fetch, because its log has changed by itself."""
+        self._followed.changed(key)
+
+    async def run(self) -> None:
+        requests = self._requests
+        while True:
+            undurable = self._look_at_changes()
+            if not requests.places:
+                await self._followed.back_off()
+                continue
+            request = requests.request(NO_ROOM if self._full else self._broker_epoch())
+            answer: FetchResponse | None
+            try:
+                if undurable:
+                    self._peers.prepare(self._leader, request, lane=LANE)  # while the disk syncs
+                    if not await self._are_durable(undurable):
+                        requests.forget()
+                        continue
+                answer = await self._peers.request(
+                    self._leader,
+                    request,
+                    expect=FetchResponse,
+                    timeout=self._pace.max_wait_ms / 1000 + _TIMEOUT_MARGIN,
+                    lane=LANE,
+                )
+            except ClientError as problem:
+                log.debug("leader %d of %d partitions does not answer, retrying: %s", self._leader, len(self), problem)
+                answer = None
+            if answer is None:
+                requests.forget()
+                await self._followed.back_off()
+                continue
+            if answer.error_code:
+                requests.forget()
+                if ErrorCode(answer.error_code) not in SESSION_LOST:
+                    log.warning(
+                        "leader %d refuses fetches, retrying: %s",
+                        self._leader,
+                        ErrorCode(answer.error_code).name,
+                    )
+                    await self._followed.back_off()
+                continue
+            await self._take(answer)
+            requests.answered(answer.session_id)
+
+    def _look_at_changes(self) -> list[tuple[Partition, int]]:
+        """Finds the places from which changed partitions are to be fetched.
+
+        Returns partitions whose records below the given offset are not durable yet: fetched ones, or those of a recent
+        leadership. A fetch from this offset acknowledges them.
+        """
+        undurable: list[tuple[Partition, int]] = []
+        changes, paused = self._followed.take_changes(), self._followed.paused
+        if self._copying:
+            before, self._throttle_state = self._throttle_state, self._throttle.state
+            if self._throttle_state != before:
+                changes = {**self._copying, **changes}
+        for key, partition in changes.items():
+            replica, log_ = partition.replica, partition.log
+            if log_.full:
+                self._full.add(key)
+            elif self._full:
+                self._full.discard(key)
+            if not replica.in_isr:
+                if not self._copying:
+                    self._throttle_state = self._throttle.state
+                self._copying[key] = partition
+            elif self._copying:
+                self._copying.pop(key, None)
+            if (
+                replica.leader != self._leader
+                or (paused and key in paused)
+                or log_.damaged is not None  # `Repair` comes first
+                or self._throttle.holds(partition)
+            ):
+                self._requests.leave_out(key)
+                continue
+            end = log_.log_end_offset
+            self._requests.fetch_from(key, end, replica.leader_epoch, log_.last_epoch, replica.start_for_leader)
+            if log_.durable_offset < end:
+                undurable.append((partition, end))
+        return undurable
+
+    async def _are_durable(self, fetched: Sequence[tuple[Partition, int]]) -> bool:
+        """Waits for syncs. Returns False if a log does not have all records below its offset afterwards."""
+        durable = True
+        for partition, end in fetched:
+            if partition.log.durable_offset >= end and partition.log.failed is None:
+                continue  # one sync mostly serves all partitions
+            key = fetch_key(partition.topic_id, partition.index)
+            try:
+                await partition.replica.until_durable()
+            except ApiError as problem:
+                log.warning("%s: %s", partition, problem)
+                self._followed.pause(key)
+            else:
+                if partition.log.durable_offset >= end:
+                    continue
+            self.log_changed(key)
+            durable = False
+        return durable
+
+    # -- taking what came -------------------------------------------------------------------------------------------
+
+    async def _take(self, answer: FetchResponse) -> None:
+        """Appends the batches of all partitions in one pass. Only what may have to wait takes its replica's lock."""
+        failed: dict[object, list[tuple[Partition, Exception]]] = {}
+        heard_ms = self._clock.expiry_ms()
+        steps = 0
+        for key, partition, place, data in self._followed.answered(answer):
+            if steps >= _AT_ONCE:
+                steps = 0
+                await sleep(0)
+            steps += 2  # a partition takes as long as two batches
+            try:
+                if not _only_appends(partition, data) or not self._is_as_asked(partition, place):
+                    self._followed.changed(key)
+                    async with partition.replica.lock:
+                        steps += await self._take_one(partition, place, data)
+                    continue
+                if data.records:  # a high watermark alone does not change what is fetched next
+                    self._followed.changed(key)
+                    self._throttle.took(partition, len(data.records))
+                    steps += _append_some(partition, data.records, 0, fills_gaps=False, heard_ms=heard_ms)[1]
+                partition.replica.take_offsets(data.high_watermark, data.log_start_offset)
+            except (ApiError, ProtocolError, OSError, ValueError) as problem:
+                kind = problem.code if isinstance(problem, ApiError) else type(problem)
+                failed.setdefault(kind, []).append((partition, problem))
+                self._followed.changed(key)
+                self._followed.pause(key)
+        for what, alike in failed.items():  # thousands of lines would hold up the node
+            first, reason = alike[0]
+            others = f" and {len(alike) - 1} others" if len(alike) > 1 else ""
+            level = logging.INFO if what in _METADATA_DIFFERS else logging.WARNING
+            log.log(level, "%s%s: not fetched from the leader, retrying: %s", first, others, reason)
+
+    def _is_as_asked(self, partition: Partition, place: FetchPartition) -> bool:
+        """Returns False if the leader has changed since the request, or a full disk has taken records back."""
+        replica = partition.replica
+        if (
+            replica.leader != self._leader
+            or replica.leader_epoch != place.current_leader_epoch
+            or replica.insync is not None
+        ):
+            return False
+        return partition.log.log_end_offset == place.fetch_offset
+
+    async def _take_one(self, partition: Partition, place: FetchPartition, data: PartitionData) -> int:
+        """Returns the number of batches that it has read. Raises `ApiError`, `ProtocolError`, `OSError`."""
+        if not self._is_as_asked(partition, place):
+            return 0
+        if data.error_code:
+            await self._refused(partition, data)
+            return 0
+        if data.diverging_epoch.epoch >= 0 or data.diverging_epoch.end_offset >= 0:
+            await self._cut(partition, data.diverging_epoch.epoch, data.diverging_epoch.end_offset)
+            return 0
+        batches = 0
+        if data.records:
+            self._throttle.took(partition, len(data.records))
+            if partition.log.full:
+                # The leader's log start still counts: deleting records makes room.
+                self._followed.pause(fetch_key(partition.topic_id, partition.index))
+            else:
+                await begin_with_batch(partition, data.records, data.log_start_offset)
+                batches = await append_fetched(partition, data.records)
+        partition.replica.take_offsets(data.high_watermark, data.log_start_offset)
+        return batches
+
+    async def _refused(self, partition: Partition, data: PartitionData) -> None:
+        """Raises `ApiError`, `OSError`."""
+        match ErrorCode(data.error_code):
+            case ErrorCode.OFFSET_OUT_OF_RANGE:
+                await self._out_of_range(partition, data)
+            case ErrorCode.OFFSET_MOVED_TO_TIERED_STORAGE:
+                await self._begin_behind_tier(partition, data)
+            case error:
+                raise ApiError(error, f"node {self._leader} answers {error.name}")
+
+    async def _cut(self, partition: Partition, epoch: int, end_offset: int) -> None:
+        found, end = partition.whole_log.epoch_end(epoch)
+        target = min(end, end_offset) if found == epoch else end
+        target = max(min(target, partition.log.log_end_offset), partition.log.log_start_offset)
+        lost = partition.log.log_end_offset - target
+        log.info(
+            "%s: truncated %d records from offset %d on, because the leader does not have them", partition, lost, target
+        )
+        if target < partition.high_watermark:
+            leader_epoch = partition.leader_epoch
+            is_damaged = partition.log.damaged is not None
+            copy = "none, the log is damaged" if is_damaged else await partition.log.truncation.copy_aside(target)
+            if partition.leader_epoch != leader_epoch:
+                return  # the next leader may have the records
+            log.error(
+                "%s: committed records from offset %d to %d are lost, because an unclean election or an old disk made "
+                "a leader without them. Copy for `sprawl-admin topic import`: %s",
+                partition,
+                target,
+                partition.high_watermark,
+                copy,
+            )
+        await partition.replica.truncate_to(target)
+
+    async def _out_of_range(self, partition: Partition, data: PartitionData) -> None:
+        """The leader's log begins behind this one's end: nothing in between will ever come.
+
+        Or it ends before this one begins, after an unclean election. An empty log then begins anew, because it would
+        count as in sync without the records in between.
+        """
+        may_begin_anew = partition.log.log_start_offset == partition.log.log_end_offset and data.log_start_offset >= 0
+        if data.log_start_offset <= partition.log.log_end_offset and not may_begin_anew:
+            raise ApiError(
+                ErrorCode.OFFSET_OUT_OF_RANGE,
+                f"the leader does not have offset {partition.log.log_end_offset}, and did not name its first one",
+            )
+        log.info(
+            "%s: replaced by an empty log at offset %d, where the leader's log begins", partition, data.log_start_offset
+        )
+        await partition.replica.reset_to(data.log_start_offset)
+
+    async def _begin_behind_tier(self, partition: Partition, data: PartitionData) -> None:
+        """The next records are only in the cloud tier: continue at the tier's end."""
+        cold = partition.whole_log.cold
+        beginning = None if cold is None else cold.beginning_now()
+        if beginning is None or beginning.offset <= partition.log.log_end_offset:
+            raise ApiError(
+                ErrorCode.OFFSET_MOVED_TO_TIERED_STORAGE,
+                f"records after offset {partition.log.log_end_offset} are in the cloud tier; searching for its end",
+            )
+        log.info(
+            "%s: starting at offset %d, because earlier records are in the cloud tier", partition, beginning.offset
+        )
+        await partition.replica.begin_behind_tier(beginning, max(data.log_start_offset, 0))
+
+
+def _only_appends(partition: Partition, data: PartitionData) -> bool:
+    """Returns True if an answer has at most a few batches for a log that can take them now, as nearly all do."""
+    log_ = partition.log
+    if data.error_code or data.diverging_epoch is not _NO_DIVERGENCE or log_.full or partition.replica.lock.locked():
+        return False
+    return not data.records or (len(data.records) <= _FEW_BATCHES and _has_records(log_, data.log_start_offset))
+
+
+def _has_records(log_: Log, leader_start: int) -> bool:
+    return max(log_.log_start_offset, leader_start) < log_.log_end_offset
+
+
+async def begin_with_batch(partition: Partition, records: Buffer, leader_start: int = -1) -> None:
+    """Lets an empty log begin where its first batch does.
+
+    The leader's log may begin within a batch, because DeleteRecords takes any offset. A log whose records the leader
+    has deleted counts as empty: after an unclean election, its batches may end elsewhere. Raises `ApiError`,
+    `ProtocolError`, `OSError`.
+    """
+    log_ = partition.log
+    if _has_records(log_, leader_start):
+        return
+    first = read_header(records)
+    if 0 <= first.base_offset < log_.log_end_offset < first.next_offset and not _is_compacted_away(first):
+        await partition.replica.reset_to(first.base_offset)
+
+
+async def append_fetched(partition: Partition, records: Buffer, *, fills_gaps: bool = False) -> int:
+    """Appends whole batches from the log end on, and returns their number. Other tasks get turns in between.
+
+    `fills_gaps`: Kafka's compaction leaves gaps between batches. An empty batch takes their place, as in compacted logs
+    of this broker, so that the rest of the broker needs no rule for them.
+
+    Raises `ApiError`, `ProtocolError`: then the batches before the wrong one may be in the log.
+    """
+    held = memoryview(records)  # the log copies batches that would keep much more memory alive
+    position = batches = 0
+    while position < len(held):
+        if position:
+            end = partition.log.log_end_offset
+            await sleep(0)
+            if partition.log.log_end_offset != end:
+                break  # a full disk has taken records back: the next fetch brings them again
+        position, appended = _append_some(partition, held, position, fills_gaps=fills_gaps)
+        batches += appended
+    return batches
+
+
+def _append_some(
+    partition: Partition, held: Buffer, position: int, *, fills_gaps: bool, heard_ms: int | None = None
+) -> tuple[int, int]:
+    """Appends up to `_AT_ONCE` batches, and skips those below the log end. Returns the next position and their number.
+
+    `heard_ms`: as for `Log.append_batch`. Raises as `append_fetched`."""
+    if fills_gaps:
+        fill_gap(partition, read_header(held, position).base_offset)
+    end, begin, leader_epoch = partition.log.log_end_offset, position, partition.leader_epoch
+    found: list[tuple[int, BatchHeader]] = []
+    due = end
+    while position < len(held) and len(found) < _AT_ONCE:
+        header = read_header(held, position)
+        if fills_gaps and header.base_offset > due:
+            break
+        next_offset = header.next_offset
+        is_new = next_offset > end or bool(found)
+        if is_new and not check_crc(held, position, header):
+            raise ProtocolError(f"the batch at offset {header.base_offset} has a wrong checksum")
+        if header.partition_leader_epoch > leader_epoch:
+            # The sender follows another leader by now, and may have truncated records that are still here.
+            raise ApiError(
+                ErrorCode.UNKNOWN_LEADER_EPOCH,
+                f"the batch at offset {header.base_offset} is of the later leader epoch "
+                f"{header.partition_leader_epoch}",
+            )
+        if not found and header.base_offset < end < next_offset and _is_compacted_away(header):
+            _append_rest(partition, header)
+            is_new, end = False, next_offset
+        if is_new:
+            found.append((position - begin, header))
+        else:
+            begin = position + header.size
+        due = max(next_offset, end)
+        position += header.size
+    if found:
+        partition.log.append_replicated(cut(held, begin, position), found, heard_ms=heard_ms)
+    return position, len(found)
+
+
+def fill_gap(partition: Partition, offset: int) -> None:
+    """Lets the log end at `offset`, with an empty batch before it. Raises `ApiError`."""
+    log_ = partition.log
+    while log_.log_end_offset < offset:
+        end = min(offset, log_.log_end_offset + _LONGEST_GAP)
+        batch = memoryview(empty_batch(log_.log_end_offset, end, max(log_.last_epoch, 0)))
+        log_.append_replicated(batch, [(0, read_header(batch, 0))])
+
+
+def _is_compacted_away(header: BatchHeader) -> bool:
+    """Returns True for the empty batch that compaction leaves in place of one or more whole batches."""
+    return header.record_count == 0 and header.producer_id < 0
+
+
+def _append_rest(partition: Partition, header: BatchHeader) -> None:
+    """Appends the part of an empty batch that is new here.
+
+    The leader has compacted several batches into this one, and the log of this replica ends between them.
+    """
+    rest = memoryview(empty_batch(partition.log.log_end_offset, header.next_offset, header.partition_leader_epoch))
+    partition.log.append_replicated(rest, [(0, read_header(rest, 0))])
+
+
+class ReplicaFetchers:
+    """Owns the fetchers of a node: one for each other node that leads a partition which is replicated here."""
+
+    def __init__(self, node_id: int, new_fetcher: Callable[[int], ReplicaFetcher]) -> None:
+        """`new_fetcher` gets the leader to follow."""
+        self._node_id = node_id
+        self._new_fetcher = new_fetcher
+        self._running: dict[int, tuple[ReplicaFetcher, asyncio.Task[None]]] = {}
+        self._leader_of: dict[Partition, int] = {}
+
+    def update(self, partition: Partition) -> None:
+        """Follows the present leader, if it is another node."""
+        replica = partition.replica
+        leader = NO_LEADER if partition.leading or replica.leader == self._node_id else replica.leader
+        before = self._leader_of.get(partition, NO_LEADER)
+        if before not in (NO_LEADER, leader):
+            self.remove(partition)
+        if leader != NO_LEADER:
+            self._leader_of[partition] = leader
+            self._fetcher(leader).add(partition)
+
+    def remove(self, partition: Partition) -> None:
+        """Stops fetching a partition that this node no longer has."""
+        leader = self._leader_of.pop(partition, NO_LEADER)
+        if leader != NO_LEADER and leader in self._running:
+            self._running[leader][0].remove(partition)
+
+    def log_changed(self, replica: Replica) -> None:
+        """Tells the leader of a change that did not come from it, with the next fetch."""
+        running = self._running.get(replica.leader)
+        if running is not None:
+            running[0].log_changed(fetch_key(replica.log.topic_id, replica.log.partition))
+
+    def _fetcher(self, leader: int) -> ReplicaFetcher:
+        running = self._running.get(leader)
+        if running is None:
+            fetcher = self._new_fetcher(leader)
+            task = restarting(partial(self._follow, leader), f"follow node {leader}")
+            running = self._running[leader] = (fetcher, task)
+        return running[0]
+
+    async def _follow(self, leader: int) -> None:
+        """Replaces a fetcher that breaks, because it may have lost track of what is durable."""
+        fetcher, task = self._running[leader]
+        try:
+            await fetcher.run()
+        except Exception:
+            successor = self._new_fetcher(leader)
+            self._running[leader] = (successor, task)
+            for partition, followed in self._leader_of.items():
+                if followed == leader:
+                    fetcher.remove(partition)
+                    successor.add(partition)
+            raise
+
+    async def stop(self) -> None:
+        tasks = [task for _, task in self._running.values()]
+        self._running.clear()
+        await cancel_all(tasks)

@@ -1,0 +1,86 @@
+"""The partitions that one fetcher follows, of a replica's leader or of a link's source.
+
+In: partitions that come, go, change or fail. Out: those to look at before the next fetch, and the parts of an answer
+that still belong to one. So a fetch costs nothing for the others.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections import OrderedDict
+from collections.abc import Iterator
+from typing import Final, Generic, TypeVar
+
+from sprawl.base.runtime import Clock
+from sprawl.base.runtime.pauses import set_within
+from sprawl.broker.partitions.fetch_requests import FetchKey, FetchRequests, fetch_key
+from sprawl_protocol.errors import ErrorCode
+from sprawl_protocol.messages import FetchPartition, FetchResponse, PartitionData
+
+P = TypeVar("P")
+
+SESSION_LOST: Final = frozenset(
+    {
+        ErrorCode.FETCH_SESSION_ID_NOT_FOUND,
+        ErrorCode.INVALID_FETCH_SESSION_EPOCH,
+        ErrorCode.FETCH_SESSION_TOPIC_ID_ERROR,
+    }
+)
+"""Errors after which a new fetch session begins at once."""
+_PAUSE_EACH: Final = 0.001
+"""Seconds that a pause grows by with each other partition that pauses. One more attempt takes a tenth of it."""
+
+
+class FollowedPartitions(Generic[P]):
+    def __init__(self, requests: FetchRequests, clock: Clock, backoff: float) -> None:
+        """`backoff`: seconds until the next attempt after a failure."""
+        self._requests = requests
+        self._clock = clock
+        self._backoff = backoff
+        self.all: dict[FetchKey, P] = {}
+        self.paused: OrderedDict[FetchKey, float] = OrderedDict()
+        """Partitions that must not be fetched before the given time; the earliest first."""
+        self._changes: dict[FetchKey, P] = {}
+        self._added = asyncio.Event()
+
+    def add(self, key: FetchKey, partition: P) -> None:
+        """Follows a partition, or goes on with it in another role."""
+        self.all[key] = self._changes[key] = partition
+        self.paused.pop(key, None)
+        self._added.set()
+
+    def remove(self, key: FetchKey) -> None:
+        for known in (self.all, self._changes, self.paused):
+            known.pop(key, None)
+        self._requests.leave_out(key)
+
+    def changed(self, key: FetchKey) -> None:
+        partition = self.all.get(key)
+        if partition is not None:
+            self._changes[key] = partition
+
+    def pause(self, key: FetchKey) -> None:
+        """Tries a partition again later. Thousands take turns, because a leader that starts refuses all of them."""
+        self.paused[key] = self._clock.monotonic() + self._backoff + len(self.paused) * _PAUSE_EACH
+        self.paused.move_to_end(key)
+
+    def take_changes(self) -> dict[FetchKey, P]:
+        """Returns the partitions that have changed since the last call, or whose pause is over."""
+        self._added.clear()
+        while self.paused and next(iter(self.paused.values())) <= self._clock.monotonic():
+            self.changed(self.paused.popitem(last=False)[0])
+        changes, self._changes = self._changes, {}
+        return changes
+
+    async def back_off(self) -> None:
+        """Waits until the next attempt is due, or until a partition is added."""
+        await set_within(self._added, self._backoff if self.all else None)
+
+    def answered(self, answer: FetchResponse) -> Iterator[tuple[FetchKey, P, FetchPartition, PartitionData]]:
+        """Yields the partitions of an answer that are still followed, with the places that were asked for."""
+        for topic in answer.responses:
+            for data in topic.partitions:
+                key = fetch_key(topic.topic_id, data.partition_index)
+                partition, place = self.all.get(key), self._requests.asked(key)
+                if partition is not None and place is not None:
+                    yield key, partition, place, data

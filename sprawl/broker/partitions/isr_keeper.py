@@ -1,0 +1,230 @@
+"""Asks the controller to change the ISRs of the partitions led here (AlterPartition).
+
+In: leaders whose followers have caught up or fallen behind, and brokers that come and go. Out: requests to the
+controller, one at a time, each with all changes that are due; the leaders get the results. A change stays pending until
+the metadata image has it, and the high watermark waits for both ISRs meanwhile. The keeper drops a change only if the
+controller has refused it, because after any other problem the controller may have made it. A leader with a full disk
+asks for an ISR without itself, and the controller lets a member of that ISR lead.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from asyncio.tasks import sleep
+from collections.abc import Awaitable, Callable, Iterable
+from functools import partial
+from typing import Final
+from uuid import UUID
+
+from sprawl.base.runtime.pauses import set_within
+from sprawl.base.runtime.turns import in_turns
+from sprawl.base.wire.client import ClientError
+from sprawl.broker.partitions.insync import JOIN_SECONDS
+from sprawl.broker.partitions.replica import Replica
+from sprawl.cluster.controller.slow_disks import stepped_aside
+from sprawl.cluster.metadata.image import MetadataImage
+from sprawl_protocol.errors import ApiError, ErrorCode
+from sprawl_protocol.messages import (
+    AlterPartitionRequest,
+    AlterPartitionRequestPartitionData,
+    AlterPartitionRequestTopicData,
+    AlterPartitionResponse,
+    BrokerState,
+)
+
+log = logging.getLogger("sprawl.partitions.isr_keeper")
+
+Ask = Callable[[AlterPartitionRequest], Awaitable[AlterPartitionResponse]]
+"""Raises `ApiError`, `ClientError`."""
+_RETRY: Final = 0.1
+_AT_ONCE: Final = 1000
+"""Changes in one request. If a controller had to do 10,000 at once, it might not answer in time, and never do so."""
+_NOT_MADE: Final = frozenset({ErrorCode.INELIGIBLE_REPLICA, ErrorCode.OPERATION_NOT_ATTEMPTED})
+_OUT_OF_DATE: Final = frozenset(
+    {
+        ErrorCode.INVALID_UPDATE_VERSION,
+        ErrorCode.FENCED_LEADER_EPOCH,
+        ErrorCode.UNKNOWN_TOPIC_ID,
+        ErrorCode.UNKNOWN_TOPIC_OR_PARTITION,
+        ErrorCode.INVALID_REQUEST,
+    }
+)
+"""This node has older metadata than the controller. The image that corrects it is on its way, unless the controller has
+judged by a proposal, and loses its place before that is committed."""
+
+
+class IsrKeeper:
+    def __init__(
+        self,
+        node_id: int,
+        replicas: Callable[[], Iterable[Replica]],
+        ask: Ask,
+        broker_epoch_of: Callable[[int], int | None],
+        lag: float,
+    ) -> None:
+        """`broker_epoch_of` returns None for a broker that may not join an ISR. `lag`: seconds."""
+        self._node_id = node_id
+        self._replicas = replicas
+        self._ask = ask
+        self._broker_epoch_of = broker_epoch_of
+        self._lag = lag
+        self._due: dict[Replica, None] = {}
+        self._unanswered: dict[Replica, None] = {}
+        """Leaders whose requested change must be sent again."""
+        self._outdated: list[Replica] = []
+        """Leaders whose change was refused as out of date. Without a newer image, they ask again at the next look."""
+        self._news = asyncio.Event()
+        self._incomplete: dict[Replica, None] = {}
+        """Leaders with a follower that may join as soon as the controller would take its broker."""
+        self._expecting: set[Replica] = set()
+        """Leaders whose high watermark waits for followers that are about to join."""
+        self._slow: frozenset[int] = frozenset()
+        """Brokers that have stepped aside for a slow disk. They join an ISR only where they are needed."""
+
+    def due(self, replica: Replica) -> None:
+        """A follower of this leader may have caught up or fallen behind."""
+        self._due[replica] = None
+        self._news.set()
+        self._expect_joining(replica)
+
+    def image_changed(self, old: MetadataImage | None, new: MetadataImage) -> None:
+        """Looks again at leaders whose followers could not join, because other brokers may do so now."""
+        slow_before, self._slow = self._slow, stepped_aside(new)
+        if self._incomplete and (old is None or old.brokers is not new.brokers or self._slow != slow_before):
+            self._look_at(self._incomplete)
+
+    def _look_at(self, replicas: Iterable[Replica]) -> None:
+        self._due.update(dict.fromkeys(replicas))
+        self._news.set()
+
+    def _expect_joining(self, replica: Replica) -> None:
+        """Looks again later, because producers must not wait for a follower that stops fetching."""
+        if replica.expect_joining(partial(self._eligible, replica)) and replica not in self._expecting:
+            self._expecting.add(replica)
+            asyncio.get_running_loop().call_later(JOIN_SECONDS, self._look_again, replica)
+
+    def _look_again(self, replica: Replica) -> None:
+        self._expecting.discard(replica)
+        self._expect_joining(replica)
+
+    async def run(self) -> None:
+        """Looks at all leaders at regular times, even while a follower outside of an ISR brings news all the time."""
+        loop = asyncio.get_running_loop()
+        all_due_at = loop.time() + self._lag / 2
+        while True:
+            has_news = await set_within(self._news, max(all_due_at - loop.time(), 0.0))
+            candidates = list(self._due | self._unanswered)
+            if not has_news or loop.time() >= all_due_at:
+                candidates = list(dict.fromkeys([*candidates, *self._replicas()]))
+                all_due_at = loop.time() + self._lag / 2
+                self._incomplete.clear()
+                self._unanswered.update(dict.fromkeys(self._outdated))
+                self._outdated.clear()
+            self._news.clear()
+            self._due.clear()
+            found = []
+            async for each in in_turns(candidates):
+                if self._wanted(each) is not None:
+                    found.append(each)
+                self._note_incomplete(each)
+            self._unanswered = {each: None for each in found if each in self._unanswered}
+            while found:
+                some, found = found[:_AT_ONCE], found[_AT_ONCE:]
+                # Again, because the high watermark may have passed a new member while other tasks ran.
+                changes = [(each, wanted) for each in some if (wanted := self._wanted(each)) is not None]
+                for each in some:
+                    self._unanswered.pop(each, None)
+                if changes:
+                    await self._change(changes)
+                    if changes[0][0] in self._unanswered:
+                        break  # the controller does not answer
+            self._unanswered.update(dict.fromkeys(found))
+            if self._unanswered:
+                await sleep(_RETRY)
+                self._news.set()
+
+    def _note_incomplete(self, replica: Replica) -> None:
+        if replica.insync is None or replica.insync.is_complete:
+            self._incomplete.pop(replica, None)
+        else:
+            self._incomplete[replica] = None
+
+    def _wanted(self, replica: Replica) -> tuple[int, ...] | None:
+        if replica in self._unanswered and replica.insync is not None and replica.insync.pending is not None:
+            return replica.insync.pending
+        return replica.wanted_isr(self._lag, partial(self._eligible, replica))
+
+    def _eligible(self, replica: Replica, broker: int, broker_epoch: int) -> bool:
+        """Returns True if the controller would accept the broker: it is alive and fetches in its present life
+        (KIP-903)."""
+        if broker in self._slow and not replica.needs(broker):
+            return False
+        return self._broker_epoch_of(broker) == broker_epoch
+
+    async def _change(self, changes: list[tuple[Replica, tuple[int, ...]]]) -> None:
+        my_epoch = self._broker_epoch_of(self._node_id)
+        if my_epoch is None:
+            return  # fenced: the next image has the controller's decision
+        asked: dict[tuple[UUID, int], Replica] = {}
+        topics: dict[UUID, AlterPartitionRequestTopicData] = {}
+        for replica, isr in changes:
+            insync, topic_id, index = replica.insync, replica.log.topic_id, replica.log.partition
+            if insync is None:
+                continue
+            epochs = {each: my_epoch if each == self._node_id else insync.followers[each].broker_epoch for each in isr}
+            data = AlterPartitionRequestPartitionData(
+                partition_index=index,
+                leader_epoch=replica.leader_epoch,
+                new_isr_with_epochs=[BrokerState(broker_id=each, broker_epoch=epochs[each]) for each in isr],
+                partition_epoch=insync.partition_epoch,
+            )
+            topic = topics.setdefault(topic_id, AlterPartitionRequestTopicData(topic_id=topic_id))
+            topic.partitions.append(data)
+            insync.pending = isr
+            asked[topic_id, index] = replica
+        request = AlterPartitionRequest(broker_id=self._node_id, broker_epoch=my_epoch, topics=list(topics.values()))
+        try:
+            answer = await self._ask(request)
+        except (ApiError, ClientError) as problem:
+            log.warning("in-sync sets not changed, because the controller cannot be reached; retrying: %s", problem)
+            self._unanswered.update(dict.fromkeys(asked.values()))
+            return
+        if answer.error_code:
+            log.warning(
+                "in-sync sets not changed, refused by the controller; retrying: %s", ErrorCode(answer.error_code).name
+            )
+            self._unanswered.update(dict.fromkeys(asked.values()))
+            return
+        self._settle(asked, answer)
+
+    def _settle(self, asked: dict[tuple[UUID, int], Replica], answer: AlterPartitionResponse) -> None:
+        changed: list[tuple[Replica, list[int]]] = []
+        refused: dict[ErrorCode, list[Replica]] = {}
+        for topic in answer.topics:
+            for data in topic.partitions:
+                replica = asked.get((topic.topic_id, data.partition_index))
+                if replica is not None and replica.log.full and not data.error_code and self._node_id not in data.isr:
+                    log.warning("%s: disk full, leadership passed to broker %d", replica, data.leader_id)
+                if replica is None or replica.insync is None:
+                    continue
+                error = ErrorCode(data.error_code)
+                if error is ErrorCode.NONE:
+                    replica.isr_accepted(data.leader_epoch, data.partition_epoch)
+                    changed.append((replica, data.isr))
+                elif error in _NOT_MADE or (error is ErrorCode.INVALID_REQUEST and replica.insync.giving_up):
+                    replica.isr_refused()
+                elif error in _OUT_OF_DATE:
+                    self._outdated.append(replica)
+                else:
+                    self._unanswered[replica] = None
+                if error is not ErrorCode.NONE:
+                    refused.setdefault(error, []).append(replica)
+        for error, replicas in refused.items():  # thousands of lines would hold up the node
+            others = f" and {len(replicas) - 1} others" if len(replicas) > 1 else ""
+            log.info("%s%s: in-sync sets not changed, refused by the controller: %s", replicas[0], others, error.name)
+            if error in _NOT_MADE:  # the image that allows them may have come while the request was under way
+                asyncio.get_running_loop().call_later(JOIN_SECONDS, self._look_at, replicas)
+        if changed:
+            others = f"; {len(changed) - 1} other partitions have changed too" if len(changed) > 1 else ""
+            log.info("%s: in-sync replicas are %s%s", *changed[0], others)

@@ -1,0 +1,513 @@
+"""Keeps the partitions that this node holds in step with the metadata image.
+
+In: each new image. Out: opened, re-epoched, reconfigured and deleted partitions, found by name or by topic id.
+Opening a log may have to recover it, so a task of its own works off one image after the other, several logs at once;
+`settled(offset)` tells when an image's changes have taken effect here.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections import Counter
+from collections.abc import Callable, Collection, Iterable, Iterator
+from contextlib import suppress
+from itertools import zip_longest
+from typing import Final, Protocol, TypeVar
+from uuid import UUID
+
+from sprawl.base.config.topics import TopicConfig
+from sprawl.base.runtime import Clock
+from sprawl.base.runtime.interface import is_out_of_files
+from sprawl.base.runtime.pauses import set_within
+from sprawl.base.runtime.tasks import cancel_all, until_first_ends
+from sprawl.base.runtime.turns import in_turns
+from sprawl.broker.partitions.fetcher import ReplicaFetchers
+from sprawl.broker.partitions.open_partitions import OpenPartitions
+from sprawl.broker.partitions.partition import Partition
+from sprawl.broker.partitions.replica import Replica, ReplicaEvents
+from sprawl.broker.partitions.unified_log import RemoteLog
+from sprawl.broker.partitions.waiting import Commit
+from sprawl.cluster.metadata.deleted_topics import find_kept
+from sprawl.cluster.metadata.growth_minimum import changed_minima
+from sprawl.cluster.metadata.image import ConfigKind, MetadataImage, PartitionImage, TopicIdPartition, TopicImage
+from sprawl.cluster.metadata.own_settings import OwnTopicSettings, topic_settings
+from sprawl.storage.files.directories import PartitionDirectory
+from sprawl.storage.log.log import Log
+from sprawl.storage.manager import LogManager
+from sprawl_protocol.errors import ApiError, ErrorCode
+
+log_ = logging.getLogger("sprawl.partitions.manager")
+T = TypeVar("T")
+
+_RETRY_SECONDS: Final = 5.0
+_AT_ONCE: Final = 8
+"""Logs that are opened side by side: most of it is waiting for the disk, which syncs several as fast as one."""
+
+_MOST_DELETED: Final = 10_000
+
+_ROLES_AT_ONCE: Final = 64
+"""Partitions that change their role before other tasks have their turn: 3 ms."""
+
+
+class DisklessLeaders(Protocol):
+    """Leads partitions whose records are in the object store (`broker/diskless`). It opens and closes them itself."""
+
+    def assign(self, topic: TopicImage, wanted: PartitionImage, config: TopicConfig) -> None:
+        """Called for each changed partition, whoever leads it."""
+
+    def remove(self, topic_id: UUID, index: int, why: ApiError) -> None: ...
+
+    async def until_led(self) -> None:
+        """Returns when all assigned partitions are open, or after some seconds."""
+
+
+class PartitionManager:
+    def __init__(
+        self,
+        node_id: int,
+        logs: LogManager,
+        clock: Clock,
+        config_of: Callable[[MetadataImage, str], TopicConfig],
+        kept: frozenset[str],
+        *,
+        surely_leading: Callable[[], bool],
+        fetchers: ReplicaFetchers | None = None,
+        isr_due: Callable[[Replica], None] = lambda _: None,
+        damaged: Callable[[], None] = lambda: None,
+        cold: Callable[[UUID, int], RemoteLog | None] = lambda *_: None,
+        diskless: Callable[[], DisklessLeaders | None] = lambda: None,
+        config_from: Callable[[OwnTopicSettings], TopicConfig] = lambda own: own.in_force(None),
+    ) -> None:
+        """`kept`: topics that are not in the image and still have their place on this disk: the metadata log.
+        `fetchers` follow the leaders on other nodes. `isr_due` is called with leaders whose ISR may have to change.
+        `damaged` is called when a replica is damaged or does not open, when the role of a damaged one changes, and when
+        the controller takes an open replica for one that does not open.
+        `cold` returns the part of a partition that the cloud tier has. `surely_leading`: see `Replica`. `diskless`
+        returns None on a node that leads no diskless topics. `config_from` takes the own settings of a deleted
+        topic."""
+        self._node_id = node_id
+        self._logs = logs
+        self._clock = clock
+        self._config_of = config_of
+        self._config_from = config_from
+        self._kept = kept
+        self._fetchers = fetchers
+        self._events = ReplicaEvents(self.unconfirmed, isr_due, damaged, self._log_changed)
+        self._damaged = damaged
+        self._cold = cold
+        self._surely_leading = surely_leading
+        self._diskless = diskless
+        self._unconfirmed: dict[Replica, None] = {}
+        """Partitions with requests that wait until this node surely leads."""
+        self.open_partitions = OpenPartitions()
+        self._unopenable: dict[tuple[UUID, int], ApiError] = {}
+        self._awaited: dict[TopicIdPartition, asyncio.Future[None]] = {}
+        """Partitions with requests that wait until this node leads them."""
+        self._deleted: dict[str | UUID, None] = {}
+        """Names and ids of the latest deleted topics."""
+        self._applied: MetadataImage | None = None
+        self._wanted: MetadataImage | None = None
+        self._changed = asyncio.Event()
+        self._told = asyncio.Event()
+        """Set with the next image."""
+        self._settled = asyncio.Condition()
+        self._worker: asyncio.Task[None] | None = None
+
+    # -- finding --------------------------------------------------------------------------------------------
+
+    def find(self, topic: str, index: int) -> Partition | None:
+        return self.open_partitions.find(topic, index)
+
+    def find_by_id(self, topic_id: UUID, index: int) -> Partition | None:
+        return self.open_partitions.all.get((topic_id.int, index))
+
+    def was_deleted(self, topic: str | UUID) -> bool:
+        """Returns whether a topic with this name or id was deleted recently."""
+        return topic in self._deleted
+
+    def why_not_here(self, topic_id: UUID, index: int) -> ApiError | None:
+        """Returns the answer to clients of a partition that could not be opened; None if it was."""
+        return self._unopenable.get((topic_id, index))
+
+    @property
+    def unopenable(self) -> Collection[tuple[UUID, int]]:
+        """Replicas that could not be opened."""
+        return self._unopenable.keys()
+
+    def counted_on_in_vain(self) -> list[tuple[UUID, int]]:
+        """Returns replicas that do not open here, that exist elsewhere too, and that the controller still counts on."""
+        image = self._wanted
+        found = []
+        for topic_id, index in self._unopenable:
+            partition = image.partition(topic_id, index) if image is not None else None
+            if partition is None or partition.replicas == (self._node_id,):
+                continue
+            if self._node_id in (*partition.lost, *partition.offline):
+                continue
+            found.append((topic_id, index))
+        return found
+
+    def __iter__(self) -> Iterator[Partition]:
+        return iter(list(self.open_partitions.all.values()))
+
+    def __len__(self) -> int:
+        return len(self.open_partitions.all)
+
+    def opened(self, partition: Partition) -> None:
+        """Requests find the partition from now on."""
+        self.open_partitions.add(partition)
+
+    def closed(self, partition: Partition) -> None:
+        self.open_partitions.remove(partition)
+
+    def high_watermark_of(self, log: Log) -> int:
+        """Returns the high watermark of the log's partition; 0 if there is none yet."""
+        partition = self.find_by_id(log.topic_id, log.partition)
+        return partition.high_watermark if partition is not None and partition.log is log else 0
+
+    # -- following the image --------------------------------------------------------------------------------
+
+    async def start(self, image: MetadataImage) -> None:
+        """Open everything the image gives to this node; returns when that is done. Raises `OSError`, `ApiError`."""
+        worker = self._worker = asyncio.create_task(self._work(), name="partition manager")
+        self.image_changed(None, image)
+        settled = asyncio.create_task(self.settled(image.offset))
+        try:
+            await until_first_ends(worker, settled)
+        finally:
+            settled.cancel()
+
+    async def until_failed(self) -> None:
+        """Raises `OSError` once the changes of the cluster cannot take effect here, for example because the disk
+        failed."""
+        assert self._worker is not None, "start() comes first"
+        await asyncio.wait({self._worker})
+        reason = "stopped" if self._worker.cancelled() else repr(self._worker.exception())
+        raise OSError(f"this node cannot apply metadata changes to its partitions: {reason}")
+
+    def image_changed(self, old: MetadataImage | None, new: MetadataImage) -> None:
+        self._wanted = new
+        self._changed.set()
+        told, self._told = self._told, asyncio.Event()
+        told.set()
+
+    @property
+    def applied_offset(self) -> int:
+        """The metadata offset of the last image that has taken effect on this node."""
+        return -1 if self._applied is None else self._applied.offset
+
+    def unconfirmed(self, replica: Replica) -> None:
+        """Requests wait until this node surely leads the replica's partition."""
+        self._unconfirmed[replica] = None
+
+    def _log_changed(self, replica: Replica) -> None:
+        if self._fetchers is not None:
+            self._fetchers.log_changed(replica)
+
+    def leadership_confirmed(self) -> None:
+        """Answers requests that waited until this node surely leads."""
+        unconfirmed, self._unconfirmed = self._unconfirmed, {}
+        for replica in unconfirmed:
+            replica.leadership_confirmed()
+
+    async def hand_over(self, partitions: Iterable[TopicIdPartition]) -> None:
+        """Returns once other replicas may lead these partitions without a loss, also of records with acks=1."""
+        commits = []
+        async for key in in_turns(partitions):
+            partition = self.find_by_id(*key)
+            if partition is None or not partition.leading:
+                continue
+            commit = Commit(partition.replica.hand_over() - 1)
+            if partition.replica.takes_records(all_replicas=True):
+                partition.replica.settle_when_safe(commit, all_replicas=True)
+                commits.append(commit)
+        for commit in commits:
+            with suppress(ApiError):  # it leads no more
+                await commit.wait()
+
+    async def give_up_lost_leaderships(self) -> None:
+        """Sends clients to the new leaders while changes wait for the disk, for example behind a new log."""
+        async for partition in in_turns(self if self._applied is not self._wanted else ()):
+            wanted = None if self._wanted is None else self._wanted.partition(partition.topic_id, partition.index)
+            if wanted is None or not partition.leading or partition.config.diskless_enable:
+                continue
+            is_replaced = wanted.leader != self._node_id and wanted.leader_epoch > partition.leader_epoch
+            if is_replaced and not partition.replica.lock.locked():
+                partition.follow(wanted)
+
+    async def settled(self, offset: int) -> None:
+        """Wait until the changes of the image at metadata offset `offset` have taken effect on this node."""
+        if self.applied_offset >= offset:
+            return
+        async with self._settled:
+            await self._settled.wait_for(lambda: self._applied is not None and self._applied.offset >= offset)
+
+    async def until_told(self, find: Callable[[], T | None], seconds: float) -> T | None:
+        """Returns what `find` finds in this or a later image, or None after `seconds`."""
+        with suppress(TimeoutError):
+            async with asyncio.timeout(seconds):
+                while find() is None:
+                    await self._told.wait()
+        return find()
+
+    async def until_open(self, topic_id: UUID, index: int, seconds: float) -> None:
+        """Returns when this node has taken its role for a partition, or has failed to open it. Such partitions are
+        opened first. Also returns after `seconds`, or if no change of the image is left to apply."""
+        if self._applied is not self._wanted:
+            opened = self._awaited.setdefault((topic_id, index), asyncio.get_running_loop().create_future())
+            await asyncio.wait({opened}, timeout=seconds)
+
+    def _wake(self, key: TopicIdPartition) -> None:
+        opened = self._awaited.pop(key, None)
+        if opened is not None:
+            opened.set_result(None)
+
+    async def served(self, offset: int) -> None:
+        """Waits as `settled`, and for partitions that are being read from the object store. They may take longer."""
+        await self.settled(offset)
+        if (leaders := self._diskless()) is not None:
+            await leaders.until_led()
+
+    async def stop(self) -> None:
+        await cancel_all([self._worker])
+        self._wake_all()
+        reason = ApiError(ErrorCode.NOT_LEADER_OR_FOLLOWER, "this node is shutting down")
+        for partition in self:
+            partition.close(reason)
+        self.open_partitions.clear()
+        if self._fetchers is not None:
+            await self._fetchers.stop()
+
+    async def _work(self) -> None:
+        while True:
+            if not await set_within(self._changed, _RETRY_SECONDS if self._unopenable else None):
+                log_.debug("opening %d logs again", len(self._unopenable))  # the disk may have been full, for example
+            self._changed.clear()
+            image = self._wanted
+            assert image is not None
+            await self._apply(image)
+            async with self._settled:
+                self._applied = image
+                self._settled.notify_all()
+            if self._wanted is image:
+                self._wake_all()
+
+    def _wake_all(self) -> None:
+        for key in tuple(self._awaited):
+            self._wake(key)
+
+    async def _apply(self, image: MetadataImage) -> None:
+        before = self._applied
+        if before is None:
+            await self._set_stray_logs_aside(image)
+        settings_changed = before is not None and image.revision(ConfigKind.BROKER) is not before.revision(
+            ConfigKind.BROKER
+        )
+        changed = image.topics.keys() if settings_changed else image.changed_topics(before)
+        if grown := changed_minima(before, image):
+            changed = dict.fromkeys([*changed, *grown]).keys()
+        for name in changed:
+            former = None if before is None else before.topics.get(name)
+            present = image.topics.get(name)
+            if former is not None and (present is None or present.id != former.id):
+                await self._remove_topic(image, former)
+        mine: list[tuple[TopicImage, PartitionImage]] = []
+        topics = [image.topics[name] for name in changed if name in image.topics]
+        for topic in topics:
+            self._deleted.pop(topic.id, None)  # it may have been undeleted
+        diskless = {each.name for each in topics if self._config_of(image, each.name).diskless_enable}
+        known = None if settings_changed or grown else before
+        partitions = (
+            (each, partition)
+            for each in topics
+            for partition in (each.partitions if each.name in diskless else _changed_partitions(known, image, each))
+        )
+        async for topic, partition in in_turns(partitions):
+            if topic.name in diskless:
+                if (leaders := self._diskless()) is not None:
+                    leaders.assign(topic, partition, self._config_of(image, topic.name))
+            elif self._node_id in partition.replicas:
+                mine.append((topic, partition))
+            else:
+                why = f"{topic.name}-{partition.index} has moved to other nodes"
+                await self._remove(topic, partition.index, ApiError(ErrorCode.NOT_LEADER_OR_FOLLOWER, why))
+        named = {(topic.id, partition.index) for topic, partition in mine} if self._unopenable else ()
+        for topic_id, index in self._unopenable:
+            holds = image.topics_by_id.get(topic_id)
+            if holds is not None and (topic_id, index) not in named:
+                mine.append((holds, holds.partitions[index]))
+        await self._ensure_all(image, mine)
+
+    async def _ensure_all(self, image: MetadataImage, mine: list[tuple[TopicImage, PartitionImage]]) -> None:
+        to_open: dict[TopicIdPartition, tuple[TopicImage, PartitionImage]] = {}
+        async for topic, partition in in_turns(mine, _ROLES_AT_ONCE):
+            key = (topic.id, partition.index)
+            known = self.find_by_id(*key)
+            if known is None or known.replica.lock.locked():
+                to_open[key] = topic, partition
+            else:
+                await self._ensure(image, topic, partition)
+        if not to_open:
+            return
+
+        async def work() -> None:
+            while to_open:
+                first = next((key for key in self._awaited if key in to_open), None) or next(iter(to_open))
+                await self._ensure(image, *to_open.pop(first))
+
+        async with asyncio.TaskGroup() as group:
+            for _ in range(min(len(to_open), _AT_ONCE)):
+                group.create_task(work(), name="open logs")
+
+    async def _ensure(self, image: MetadataImage, topic: TopicImage, wanted: PartitionImage) -> None:
+        await self._open_or_change(image, topic, wanted)
+        self._wake((topic.id, wanted.index))
+
+    async def _open_or_change(self, image: MetadataImage, topic: TopicImage, wanted: PartitionImage) -> None:
+        key, config = (topic.id, wanted.index), self._config_of(image, topic.name)
+        partition = self.find_by_id(*key)
+        if partition is not None:
+            await self._take_role(partition, wanted, config)
+            return
+        try:
+            opened = await self._logs.open(topic.id, topic.name, wanted.index, config)
+        except (ApiError, OSError) as error:
+            first_time = key not in self._unopenable
+            code = ErrorCode.NOT_LEADER_OR_FOLLOWER if is_out_of_files(error) else ErrorCode.KAFKA_STORAGE_ERROR
+            self._unopenable[key] = ApiError(code, f"{topic.name}-{wanted.index} is offline on this node: {error}")
+            self._damaged()
+            log_.log(
+                logging.ERROR if first_time else logging.DEBUG,
+                "%s-%d: log does not open, partition unavailable on this node, retrying: %s",
+                topic.name,
+                wanted.index,
+                error,
+            )
+            return
+        self._unopenable.pop(key, None)
+        opened.damage.check_epochs(wanted.leader_epoch)
+        replica = Replica(
+            opened,
+            node_id=self._node_id,
+            clock=self._clock,
+            surely_leading=self._surely_leading,
+            events=self._events,
+        )
+        partition = Partition(replica, self._clock, self._cold(topic.id, wanted.index))
+        self.opened(partition)
+        await self._take_role(partition, wanted, config)
+
+    async def _take_role(self, partition: Partition, wanted: PartitionImage, config: TopicConfig) -> None:
+        """Settings and role in one step: how many must be in sync, and how many are, are only true together."""
+        async with partition.replica.lock:
+            if partition.log.config != config:
+                self._logs.apply_config(partition.log, config)
+            if wanted.leader_epoch < partition.leader_epoch:
+                return  # `give_up_lost_leaderships` has seen a later image
+            if wanted.leader == self._node_id:
+                partition.lead(wanted)
+            else:
+                partition.follow(wanted)
+        if self._fetchers is not None:
+            self._fetchers.update(partition)
+        if partition.log.damaged is not None or partition.replica.offline:
+            self._damaged()
+
+    async def _remove_topic(self, image: MetadataImage, topic: TopicImage) -> None:
+        """Keeps the logs if the topic can be undeleted, or has been already, under another name."""
+        self._deleted |= {topic.name: None, topic.id: None}
+        while len(self._deleted) > _MOST_DELETED:
+            del self._deleted[next(iter(self._deleted))]
+        gone = ApiError(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, f"topic {topic.name} has been deleted")
+        to_keep: list[Partition] = []
+        async for index in in_turns(range(len(topic.partitions)), _ROLES_AT_ONCE):
+            if (leaders := self._diskless()) is not None:
+                leaders.remove(topic.id, index, gone)
+            if not self._may_return_here(image, topic.id, index):
+                await self._remove(topic, index, gone)
+            elif (partition := self._close(topic, index, gone)) is not None:
+                to_keep.append(partition)
+
+        async def keep() -> None:
+            while to_keep:
+                partition = to_keep.pop()
+                async with partition.replica.lock:
+                    await self._logs.keep(partition.log)
+
+        async with asyncio.TaskGroup() as group:
+            for _ in range(min(len(to_keep), _AT_ONCE)):
+                group.create_task(keep(), name="keep logs")
+
+    def _may_return_here(self, image: MetadataImage, topic_id: UUID, index: int) -> bool:
+        partition = image.partition(topic_id, index)
+        return find_kept(image, topic_id) is not None if partition is None else self._node_id in partition.replicas
+
+    async def _remove(self, topic: TopicImage, index: int, why: ApiError) -> None:
+        partition = self._close(topic, index, why)
+        if partition is not None:
+            async with partition.replica.lock:
+                await self._logs.delete(partition.log, may_return=why.code is ErrorCode.NOT_LEADER_OR_FOLLOWER)
+
+    def _close(self, topic: TopicImage, index: int, why: ApiError) -> Partition | None:
+        """Ends the service of a partition. Returns the partition if it was open; its log still is."""
+        partition = self.find_by_id(topic.id, index)
+        self._unopenable.pop((topic.id, index), None)
+        if partition is not None:
+            self.closed(partition)
+            if self._fetchers is not None:
+                self._fetchers.remove(partition)
+            partition.close(why)
+        return partition
+
+    async def _set_stray_logs_aside(self, image: MetadataImage) -> None:
+        """Logs of topics that were deleted, or of replicas that were moved elsewhere, while this node was down.
+
+        The records of diskless topics are in the object store, so what the disk has of them is deleted.
+        """
+        directories = await self._logs.on_disk()
+        copies = Counter((directory.topic_id, directory.partition) for directory in directories)
+        for directory in directories:
+            topic_id, index = directory.topic_id, directory.partition
+            if index in self._logs.kept(topic_id):
+                await self._logs.free_kept(topic_id, [index])  # the replica has begun anew since
+            known, deleted = image.topics_by_id.get(topic_id), find_kept(image, topic_id)
+            config = None if deleted is None else self._config_from(deleted.settings)
+            if known is not None:
+                config = self._config_of(image, known.name)
+            if directory.topic in self._kept:
+                continue
+            if config is None:
+                await self._logs.set_aside(directory)
+            elif config.diskless_enable:
+                await self._logs.discard(directory)
+            elif not self._may_return_here(image, topic_id, index):
+                await self._logs.set_aside(directory)
+            elif known is None or known.name != directory.topic:
+                await (
+                    self._keep(directory, config) if copies[topic_id, index] == 1 else self._logs.set_aside(directory)
+                )
+
+    async def _keep(self, directory: PartitionDirectory, config: TopicConfig) -> None:
+        """Keeps the log of a topic that was deleted while this node was down. Recovers it first, because only this
+        start knows whether the power has failed."""
+        try:
+            log = await self._logs.open(directory.topic_id, directory.topic, directory.partition, config)
+        except (ApiError, OSError) as problem:
+            log_.warning("%s: this replica of a deleted topic does not open: %s", directory.path, problem)
+            await self._logs.set_aside(directory)
+        else:
+            await self._logs.keep(log)
+
+
+def _changed_partitions(
+    before: MetadataImage | None, image: MetadataImage, topic: TopicImage
+) -> Iterable[PartitionImage]:
+    """Returns the partitions that differ from those before; all if the topic is new or has other settings."""
+    former = None if before is None else before.topics.get(topic.name)
+    if former is None or before is None or former.id != topic.id:
+        return topic.partitions
+    if topic_settings(image, topic.name) is not topic_settings(before, topic.name):
+        return topic.partitions
+    both = zip_longest(topic.partitions, former.partitions)
+    return [now for now, then in both if now is not None and now is not then]

@@ -1,0 +1,47 @@
+"""The partitions that requests can find on this node, by topic and index."""
+
+from __future__ import annotations
+
+from uuid import UUID
+
+from sprawl.broker.partitions.partition import Partition
+
+
+class OpenPartitions:
+    def __init__(self) -> None:
+        self._topics: dict[str | int, dict[int, Partition]] = {}
+        """By name, and by the number of the id, because the interpreter hashes and compares a `UUID`."""
+        self.all: dict[tuple[int, int], Partition] = {}
+        """By the number of the topic's id and the index, in the order in which they were opened."""
+
+    def of_topic(self, name: str, topic_id: UUID) -> dict[int, Partition]:
+        """Returns a topic's partitions by their index. The id counts if there is no name.
+
+        The result loses partitions that are closed later. It may lack those that are opened later."""
+        return self._topics.get(name or topic_id.int) or {}
+
+    def find(self, name: str, index: int) -> Partition | None:
+        partitions = self._topics.get(name)
+        return None if partitions is None else partitions.get(index)
+
+    def add(self, partition: Partition) -> None:
+        self.all[partition.topic_id.int, partition.index] = partition
+        for key in _keys_of(partition):
+            self._topics.setdefault(key, {})[partition.index] = partition
+
+    def remove(self, partition: Partition) -> None:
+        self.all.pop((partition.topic_id.int, partition.index), None)
+        for key in _keys_of(partition):
+            partitions = self._topics.get(key, {})
+            if partitions.get(partition.index) is partition:  # a new topic may have taken the name
+                del partitions[partition.index]
+                if not partitions:
+                    del self._topics[key]
+
+    def clear(self) -> None:
+        for partition in list(self.all.values()):
+            self.remove(partition)
+
+
+def _keys_of(partition: Partition) -> list[str | int]:
+    return [partition.topic, partition.topic_id.int]

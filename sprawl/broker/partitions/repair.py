@@ -1,0 +1,304 @@
+"""Repairs damaged replicas of this node from other replicas.
+
+First the controller is told not to count on them (`DirectoryReports`), so that others lead meanwhile. Then
+the damaged batches are fetched from other replicas (`SegmentRepair`). If that fails, the log is truncated at the
+damage, and the fetcher brings the rest. The order matters: a truncated replica that still counted as in sync could
+be elected, and other replicas would be truncated as well.
+
+A leader that is the last one in sync is repaired first, because otherwise the partition would have no leader. A
+single replica cannot be repaired. It is served up to the damage, and accepts no records until an operator accepts the
+loss (`storage/salvage.py`).
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from asyncio.tasks import sleep
+from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Iterable, Iterator
+from typing import Final
+from uuid import UUID
+
+from sprawl.base.runtime.pauses import set_within
+from sprawl.base.wire.client import ClientError
+from sprawl.broker.partitions.partition import Partition
+from sprawl.broker.partitions.replica import NO_LEADER
+from sprawl.broker.partitions.replica_reader import ReplicaReader
+from sprawl.cluster.metadata.image import LOST, OFFLINE, TopicIdPartition
+from sprawl.storage.files.segment import DamagedError, Segment
+from sprawl.storage.log.log import Log
+from sprawl.storage.log.reading import CutError
+from sprawl_protocol.errors import ApiError, ErrorCode, ProtocolError
+from sprawl_protocol.messages import (
+    AssignReplicasToDirsRequest,
+    AssignReplicasToDirsRequestDirectoryData,
+    AssignReplicasToDirsRequestTopicData,
+    AssignReplicasToDirsResponse,
+    PartitionIndex,
+)
+from sprawl_protocol.records import BatchHeader, headers
+
+log_ = logging.getLogger("sprawl.partitions.repair")
+
+_PAUSE: Final = 1.0
+"""Seconds until a failed report or repair is tried again."""
+
+
+class Repair:
+    def __init__(
+        self,
+        partitions: Callable[[], Iterable[Partition]],
+        report: Callable[[], Awaitable[bool]],
+        patching: SegmentRepair,
+    ) -> None:
+        """`report` tells the controller the state of this node's replicas, and returns False if that failed."""
+        self._partitions = partitions
+        self._report = report
+        self._patching = patching
+        self._due = asyncio.Event()
+
+    def due(self) -> None:
+        """Notes that damage was found, or that the controller's view of a replica changed."""
+        self._due.set()
+
+    async def run(self) -> None:
+        """Ends with the node."""
+        while True:
+            self._due.clear()
+            for partition in self._partitions():
+                if partition.log.damaged is not None and partition.replica.alone:
+                    partition.log.damage.update_notes(only_replica_in=partition.leader_epoch)
+            for last in [each for each in self._partitions() if _is_last(each)]:
+                await self._patching.patch(last)
+            done = await self._report() and await self._mend()
+            await set_within(self._due, None if done else _PAUSE)
+
+    async def _mend(self) -> bool:
+        """Truncates damaged replicas that no longer count. Returns False if some must be tried again."""
+        well = True
+        for partition in self._partitions():
+            if not _may_be_cut(partition) or await self._patching.patch(partition):
+                continue
+            try:
+                async with partition.replica.lock:
+                    if _may_be_cut(partition):
+                        await self._cut(partition)
+            except (ApiError, OSError) as problem:
+                log_.error("%s: not repaired yet, retrying: %s", partition, problem)
+                well = False
+        return well
+
+    async def _cut(self, partition: Partition) -> None:
+        start = partition.log.damaged_from
+        log_.warning(
+            "%s: truncated at offset %d because of damage; fetching later records from node %d",
+            partition,
+            start,
+            partition.replica.leader,
+        )
+        await partition.replica.truncate_to(start)
+
+
+def _is_last(partition: Partition) -> bool:
+    """Returns True for a damaged leader without another in-sync replica that could lead."""
+    insync = partition.replica.insync
+    return is_unreported_damage(partition) and insync is not None and len(insync.isr) == 1
+
+
+def _may_be_cut(partition: Partition) -> bool:
+    replica = partition.replica
+    return partition.log.damaged is not None and replica.lost and not partition.leading and replica.leader != NO_LEADER
+
+
+_SAID: Final = {
+    LOST: "damaged replicas, excluded until they are repaired: %s",
+    OFFLINE: "replicas that do not open, excluded until they do: %s",
+}
+_OPEN_AGAIN: Final = "replicas that are open again: %s"
+
+AskController = Callable[[AssignReplicasToDirsRequest], Awaitable[AssignReplicasToDirsResponse]]
+
+
+class DirectoryReports:
+    """Tells the controller which replicas of this node it can count on (AssignReplicasToDirs, KIP-858).
+
+    Each replica of this node is in one of three states: it is damaged (LOST), its log does not open (OFFLINE), or it is
+    in the node's directory. `cluster/controller/isr_changes.py` decides what follows from that.
+    """
+
+    def __init__(
+        self,
+        node_id: int,
+        directory: UUID,
+        partitions: Callable[[], Iterable[Partition]],
+        unopenable: Callable[[], Iterable[TopicIdPartition]],
+        ask: AskController,
+        broker_epoch: Callable[[], int],
+    ) -> None:
+        """`directory` is the id of this node's data directory. `unopenable` returns replicas that do not open, that
+        also exist elsewhere, and that the controller may still count on."""
+        self._node_id = node_id
+        self._directory = directory
+        self._partitions = partitions
+        self._unopenable = unopenable
+        self._ask = ask
+        self._broker_epoch = broker_epoch
+        self._offline = OFFLINE
+
+    async def send(self) -> bool:
+        """Reports the replicas whose state the controller does not know yet. Returns False if that failed."""
+        news: dict[UUID, dict[TopicIdPartition, str]] = {}
+        for key, name, directory in self._states():
+            news.setdefault(directory, {}).setdefault(key, name)
+        if not news:
+            return True
+        for directory, replicas in news.items():
+            log_.warning(_SAID.get(directory, _OPEN_AGAIN), ", ".join(sorted(replicas.values())))
+        request = AssignReplicasToDirsRequest(
+            broker_id=self._node_id,
+            broker_epoch=self._broker_epoch(),
+            directories=[_in_directory(directory, replicas) for directory, replicas in news.items()],
+        )
+        try:
+            answer = await self._ask(request)
+        except (ApiError, ClientError) as problem:
+            log_.warning("state of replicas not reported to the controller, retrying: %s", problem)
+            return False
+        return self._accepted(answer)
+
+    def _states(self) -> Iterator[tuple[TopicIdPartition, str, UUID]]:
+        for each in self._partitions():
+            replica, key = each.replica, (each.topic_id, each.index)
+            if is_unreported_damage(each):
+                yield key, str(each), LOST
+            elif replica.offline and each.log.damaged is None:
+                yield key, str(each), self._directory
+        for topic_id, index in self._unopenable():
+            yield (topic_id, index), f"{topic_id}-{index}", self._offline
+
+    def _accepted(self, answer: AssignReplicasToDirsResponse) -> bool:
+        refused = [(LOST, answer.error_code)] if answer.error_code else []
+        refused += [
+            (at.id, each.error_code)
+            for at in answer.directories
+            for topic in at.topics
+            for each in topic.partitions
+            if each.error_code
+        ]
+        if (OFFLINE, ErrorCode.LOG_DIR_NOT_FOUND) in refused:
+            self._offline = LOST  # a controller of an earlier release does not know the state OFFLINE
+        if refused:
+            names = ", ".join(sorted({ErrorCode(code).name for _, code in refused}))
+            log_.warning("state of replicas not accepted by the controller, retrying: %s", names)
+        return not refused
+
+
+def is_unreported_damage(partition: Partition) -> bool:
+    """Returns True if the controller still counts on a damaged replica, and another replica exists."""
+    replica = partition.replica
+    return partition.log.damaged is not None and not replica.lost and not replica.alone
+
+
+def _in_directory(directory: UUID, replicas: Iterable[TopicIdPartition]) -> AssignReplicasToDirsRequestDirectoryData:
+    topics: dict[UUID, AssignReplicasToDirsRequestTopicData] = {}
+    for topic_id, index in replicas:
+        topic = topics.setdefault(topic_id, AssignReplicasToDirsRequestTopicData(topic_id=topic_id))
+        topic.partitions.append(PartitionIndex(partition_index=index))
+    return AssignReplicasToDirsRequestDirectoryData(id=directory, topics=list(topics.values()))
+
+
+_LEAST: Final = 1
+"""Bytes to ask for: one batch comes, whatever its size. Twice as many each time that the next one is bad, too."""
+_MOST: Final = 1024 * 1024
+
+_Batches = tuple[memoryview, list[tuple[int, BatchHeader]]]
+"""Bytes, and where in them which batch begins."""
+
+
+class SegmentRepair:
+    """Repairs closed segments: fetches only their damaged batches from other replicas.
+
+    Undamaged batches stay, so that two replicas with damage at different places repair each other. A fetched batch must
+    have the leader epoch that this log has at its offset.
+    """
+
+    def __init__(self, elsewhere: ReplicaReader) -> None:
+        self._elsewhere = elsewhere
+
+    async def patch(self, partition: Partition) -> bool:
+        """Repairs the damaged batches. Returns True if the log is undamaged now."""
+        log = partition.log
+        if log.damaged is None:
+            return True
+        if log.is_cut_short:
+            return False
+        try:
+            for base in sorted(log.damaged_segments):
+                segment = log.segments[log.segments.holding(base)]
+                if (
+                    segment.base_offset != base
+                    or segment is log.segments.active
+                    or not await self._patch(partition, segment)
+                ):
+                    return False
+        except (ApiError, ProtocolError, DamagedError, OSError, ValueError, CutError) as problem:
+            log_.warning("%s: segments not repaired from other replicas: %s", partition, str(problem) or repr(problem))
+            return False
+        return log.damaged is None
+
+    async def _patch(self, partition: Partition, segment: Segment) -> bool:
+        log = partition.log
+        new = log.replacement.begin([segment])
+        try:
+            async for data, found in self._whole(partition, segment):
+                for _, header in found:
+                    new.pass_by(header, log.index, log.config.index_interval_bytes)
+                new.segment.file.append([data[at : at + header.size] for at, header in found])
+                await sleep(0)  # others have their turn
+            await new.segment.file.sync()
+            _check_markers(log, segment, new.markers)
+        except BaseException:
+            log.replacement.drop(new)
+            raise
+        return await log.replacement.swap([segment], new, heals=True)
+
+    async def _whole(self, partition: Partition, segment: Segment) -> AsyncIterator[_Batches]:
+        """Yields all batches of the segment. After a fetched batch, reading goes on at the position behind it."""
+        position, due, wanted = 0, segment.base_offset, _LEAST
+        while due < segment.next_offset:
+            try:
+                data, found = await partition.log.reader.batches_for_repair(segment, position, due)
+                wanted = _LEAST
+            except DamagedError:
+                data, found = await self._fetched(partition, segment, due, wanted)
+                wanted = min(2 * max(wanted, len(data)), _MOST)
+            yield data, found
+            position += sum(header.size for _, header in found)
+            due = found[-1][1].next_offset
+
+    async def _fetched(self, partition: Partition, segment: Segment, due: int, size: int) -> _Batches:
+        """Raises `ApiError` if no replica has the batch, `ProtocolError` if it does not fit in here."""
+        # Compaction may have removed the markers of aborted transactions here, whose records another replica still has.
+        compacted = partition.log.config.compacts and due < partition.log.index.compacted_until()
+        read = await self._elsewhere.read(partition, due, size, committed=compacted)
+        data = memoryview(read.buffers[0])
+        found = [(at, header) for at, header in headers(data) if header.base_offset < segment.next_offset]
+        for _, header in found:
+            epoch = partition.log.epochs.epoch_of(header.base_offset)
+            fits = due <= header.base_offset and header.next_offset <= segment.next_offset
+            if not fits or epoch not in (-1, header.partition_leader_epoch):
+                raise ProtocolError(f"other replicas have a different batch at offset {header.base_offset}")
+        if not found:
+            raise ProtocolError(f"no other replica has offsets {due} to {segment.next_offset}")
+        log_.warning("%s: offsets %d to %d repaired from another replica", partition, due, found[-1][1].last_offset)
+        return data, found
+
+
+def _check_markers(log: Log, segment: Segment, markers: Collection[int]) -> None:
+    """Raises `ProtocolError` if the repaired segment lacks an abort marker whose transaction has records here.
+
+    Another replica may have removed the marker, because it is compacted further.
+    """
+    for each in log.aborted_transactions(segment.base_offset, segment.next_offset):
+        if segment.base_offset <= each.last_offset < segment.next_offset and each.last_offset not in markers:
+            raise ProtocolError(f"no other replica has the transaction marker at offset {each.last_offset}")

@@ -1,0 +1,595 @@
+"""One replica of a partition: its role, and the committed part of its log.
+
+The rules:
+
+- A replica leads or follows, as the metadata image says. Only `lead` and `follow` change the role, each for one leader
+  epoch.
+- The high watermark is the least durable offset of the in-sync replicas (`insync.py`). It never goes back within a
+  leader epoch. Producers with acks=all and consumers depend only on it. It stands still while fewer than
+  min.insync.replicas are in sync (KIP-966). After a restart it begins at the one that the log has stored.
+- A producer with acks=1 gets its response while no other node can lead the partition. After a pause that is unknown.
+  The response then waits until the controller has confirmed this leader, or until the records are committed, because
+  every later leader has those.
+- Other answers from this leader's state need a proof of the leadership (`leader_proof.py`). A leader that can get no
+  proof for long is in doubt: it refuses clients, so that they look for its successor.
+- The log defines "durable" for its replica (`sprawl.durability`).
+- Nothing waits for a timer. The log wakes producers and fetches through `log_advanced`.
+
+`partition.py` has a replica and serves clients from its log.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+from dataclasses import dataclass
+from typing import Final
+
+from sprawl.base.config.topics import Durability
+from sprawl.base.runtime import Clock
+from sprawl.broker.partitions.insync import NO_ROOM, FollowerState, InSync, LatestFetch
+from sprawl.broker.partitions.unified_log import Beginning
+from sprawl.broker.partitions.waiting import Commit, WaitingRoom
+from sprawl.broker.partitions.watchers import Watchers
+from sprawl.cluster.controller.elections import HANDED_OVER_SECONDS
+from sprawl.cluster.metadata.image import PartitionImage
+from sprawl.cluster.metadata.mirrors import refuse_producer
+from sprawl.storage.log.log import Log, LogOwner
+from sprawl_protocol.errors import ApiError, ErrorCode
+
+NO_LEADER: Final = -1
+
+
+@dataclass(frozen=True, slots=True)
+class ReplicaEvents:
+    """The calls that the replicas of a node make to its services."""
+
+    unconfirmed: Callable[[Replica], None] = lambda _: None
+    """Requests wait until this node surely leads. `Replica.leadership_confirmed` answers them then."""
+    isr_due: Callable[[Replica], None] = lambda _: None
+    """The in-sync set might have to change."""
+    damaged: Callable[[], None] = lambda: None
+    """A read found damage in a log."""
+    log_changed: Callable[[Replica], None] = lambda _: None
+    """The log changed in a way that leaders and followers tell each other (`LogOwner.log_changed`)."""
+
+
+class Replica(LogOwner):
+    """Neither leads nor follows until the `PartitionManager` gives it a role."""
+
+    def __init__(
+        self,
+        log: Log,
+        *,
+        node_id: int,
+        clock: Clock,
+        surely_leading: Callable[[], bool],
+        events: ReplicaEvents | None = None,
+    ) -> None:
+        """`surely_leading` returns True if no other node can lead yet what this one leads."""
+        self.log = log
+        self.waiting = WaitingRoom(log.round)
+        self.watchers = Watchers()
+        self.high_watermark = max(log.local_start_offset, log.high_watermark)
+        """Exclusive: records below it are committed. Only this object moves it."""
+        self.leader = NO_LEADER
+        self.leader_epoch = -1
+        self.epoch_start = 0
+        """End of the log when this leader began to serve: in its epoch, or after a doubt."""
+        self.in_doubt = False
+        """True on a leader that hears neither the controller nor its in-sync replicas. It may have a successor."""
+        self.insync: InSync | None = None
+        """The leader's view of its followers; None on a follower."""
+        self.accepting: InSync | None = None
+        """The same, but also None on the leader of a mirror, which takes no records of producers, and while these are
+        held."""
+        self.may_commit = False
+        """True on a leader with enough in-sync replicas."""
+        self.holds_producers = False
+        """True while another object keeps new records, because the partition's home changes (`features/links`)."""
+        self.in_isr = False
+        """True if the last image has this replica in the ISR."""
+        self.lost = False
+        """True if the controller knows that this replica lost its data. No node counts on it, so it may be repaired."""
+        self.offline = False
+        """True if the controller believes that this log does not open."""
+        self.alone = True
+        """True if there is no other replica."""
+        self._leaves = False
+        """True if the present move removes this replica."""
+        self._adding: tuple[int, ...] = ()
+        """Replicas that the present move adds."""
+        self._alone_again = 0.0
+        """Time until which other replicas must have what producers with acks=1 get acknowledged."""
+        self._alone_end = 0
+        """End of the records that may have been acknowledged without other replicas."""
+        self.lock = asyncio.Lock()
+        """Held while the log is truncated or replaced, and while the role changes."""
+        self._node_id = node_id
+        self._clock = clock
+        self._surely_leading = surely_leading
+        self._events = events or ReplicaEvents()
+        self._closed: ApiError | None = None
+        self._announced_end = log.servable_offset
+        """End of the records that followers could read when fetches last heard of new ones."""
+        log.transactions_replicated(self.high_watermark)
+        log.owner = self
+
+    def __str__(self) -> str:
+        return str(self.log)
+
+    # -- roles ------------------------------------------------------------------------------------------------
+
+    def leads_in(self, leader_epoch: int) -> bool:
+        return self.insync is not None and self.leader_epoch == leader_epoch
+
+    def lead(self, image: PartitionImage) -> None:
+        """Leads from now on in `image.leader_epoch`, or goes on leading with other replicas or another ISR."""
+        self._note(image)
+        now, self.in_isr = self._clock.monotonic(), True
+        insync = self.insync
+        if insync is not None and image.leader_epoch == self.leader_epoch:
+            insync.assign(image.replicas, now)
+            insync.lost((*image.lost, *image.offline))
+            insync.settle(image.isr, image.partition_epoch)
+            insync.eligible = image.eligible_leader_replicas
+            self._accept()
+            self._advance()
+            self.watchers.changed()
+            if not insync.is_complete:
+                self._events.isr_due(self)
+        else:
+            assert image.leader_epoch > self.leader_epoch, "leader epochs only grow"
+            if not self.leads_in(image.leader_epoch - 1):  # otherwise no other node has led, and records only wait on
+                self.waiting.refuse(_moved(self, image.leader_epoch))
+            self.insync = InSync(self._node_id, image.replicas, image.isr, image.partition_epoch, now)
+            self.insync.eligible = image.eligible_leader_replicas
+            self.in_doubt = False
+            self._accept()
+            self.leader = self._node_id
+            self.leader_epoch = image.leader_epoch
+            self._alone_again = 0.0
+            self.epoch_start = self.log.log_end_offset
+            self.log.epochs.assign(image.leader_epoch, self.epoch_start)
+            self.high_watermark = max(self.high_watermark, self.log.local_start_offset)
+            self.log.transactions_replicated(self.high_watermark)
+            self._advance()
+            self.watchers.changed()
+
+    def hold_producers(self, hold: bool) -> None:
+        """Lets the leader take no records of producers for a while, or again."""
+        self.holds_producers = hold
+        self._accept()
+
+    def _accept(self) -> None:
+        """Decides what is the same for each batch. Follows each change of the role, the ISR or the settings."""
+        refuses = self.in_doubt or self.holds_producers or bool(self.log.config.sprawl_link)
+        self.accepting = None if refuses else self.insync
+        self.may_commit = self.has_enough_in_sync()
+
+    def follow(self, image: PartitionImage) -> None:
+        """Follows another leader, or waits while there is none."""
+        self._note(image)
+        self.in_isr = self._node_id in image.isr
+        if (image.leader, image.leader_epoch) == (self.leader, self.leader_epoch) and self.insync is None:
+            self.watchers.changed()
+            return
+        self.insync = None
+        self.in_doubt = False
+        self._accept()
+        self.leader = image.leader
+        self.leader_epoch = image.leader_epoch
+        self.waiting.refuse(_moved(self, image.leader_epoch))
+        self.watchers.changed()
+
+    def _note(self, image: PartitionImage) -> None:
+        self.lost = self._node_id in image.lost
+        self.offline = self._node_id in image.offline
+        self.alone = image.replicas == (self._node_id,)
+        self._leaves = self._node_id in image.removing_replicas
+        self._adding = image.adding_replicas
+
+    def close(self, reason: ApiError) -> None:
+        """Refuses present and later requests with `reason`, because this node no longer has the replica."""
+        self._closed = reason
+        self.insync = None
+        self._accept()
+        self.log.owner = LogOwner()
+        self.waiting.refuse(reason)
+        self.waiting.look_again()
+        self.watchers.changed()
+
+    # -- what clients may do ------------------------------------------------------------------------------------
+
+    def refuse_if_closed(self) -> None:
+        """Raises the `ApiError` with which the replica was closed."""
+        if self._closed is not None:
+            raise ApiError(self._closed.code, self._closed.message)
+
+    def takes_records(self, *, all_replicas: bool) -> bool:
+        """Returns True if producers may write here. If they wait for `all_replicas`, it must be able to commit."""
+        return self.accepting is not None and (self.may_commit or not all_replicas)
+
+    def refuse_unless_leading(self) -> None:
+        """Raises `ApiError` NOT_LEADER_OR_FOLLOWER on a follower, and on a leader in doubt."""
+        self.refuse_if_following()
+        if self.in_doubt:
+            raise unproven(self)
+
+    def refuse_if_following(self) -> None:
+        """Raises `ApiError` NOT_LEADER_OR_FOLLOWER on a follower."""
+        if self._closed is not None:
+            raise ApiError(self._closed.code, self._closed.message)
+        if self.insync is None:
+            raise ApiError(ErrorCode.NOT_LEADER_OR_FOLLOWER, f"{self} is led by node {self.leader}, not by this one")
+
+    def refuse_if_mirror(self) -> None:
+        """Raises `ApiError` if the records come from another cluster, or if that is about to change."""
+        if self.holds_producers:
+            raise ApiError(ErrorCode.LEADER_NOT_AVAILABLE, f"{self} is about to change its home: retry")
+        if self.log.config.sprawl_link:
+            raise refuse_producer(self.log.topic, self.log.config)
+
+    def refuse_if_too_few(self) -> None:
+        """Raises `ApiError` NOT_ENOUGH_REPLICAS on a leader that cannot commit records now."""
+        assert self.insync is not None, "only a leader is asked"
+        if self.may_commit:
+            return
+        if len(self.insync.isr) < self.min_isr:
+            raise ApiError(
+                ErrorCode.NOT_ENOUGH_REPLICAS,
+                f"{self} has {len(self.insync.isr)} in-sync replicas, min.insync.replicas is "
+                f"{self.log.config.min_insync_replicas}",
+            )
+        raise ApiError(
+            ErrorCode.NOT_ENOUGH_REPLICAS,
+            f"{self} has {len(self.insync.isr)} in-sync replicas, fewer than the controller requires: set the same "
+            "min.insync.replicas on all nodes",
+        )
+
+    def refuse_if_damaged(self) -> None:
+        """Raises `ApiError` if this log lost records to damage, because a follower would truncate its own."""
+        if self.log.damaged is not None:
+            raise ApiError(ErrorCode.KAFKA_STORAGE_ERROR, f"{self} is damaged here and cannot be followed")
+
+    # -- as leader ------------------------------------------------------------------------------------------
+
+    @property
+    def established(self) -> bool:
+        """Returns True if this leader knows everything that earlier leaders committed (KIP-207)."""
+        return self.insync is not None and self.high_watermark >= self.epoch_start and not self.in_doubt
+
+    def has_enough_in_sync(self) -> bool:
+        """Returns the value that `may_commit` must have."""
+        return self.insync is not None and not self.insync.eligible and len(self.insync.isr) >= self.min_isr
+
+    @property
+    def min_isr(self) -> int:
+        """min.insync.replicas, but at most the number of replicas before the present move, as in Kafka."""
+        assert self.insync is not None, "only a leader asks"
+        return min(self.log.config.min_insync_replicas, len(self.insync.followers) + 1 - len(self._adding))
+
+    def settle_when_safe(self, commit: Commit, *, all_replicas: bool) -> None:
+        """Settles the commit of appended records once they are as safe as the producer asked for: committed, or,
+        unless `all_replicas`, durable here while this node surely leads."""
+        if commit.last_offset < (self.high_watermark if all_replicas else self._safe_here):
+            commit.settle(None)
+        elif all_replicas:
+            commit.by_replicas = self.insync is not None and len(self.insync.isr) > 1
+            self.waiting.commits.append(commit)
+        else:
+            self.waiting.writes.append(commit)
+
+    def write_if_alone(self) -> None:
+        """Writes the latest batch now, if it needs only a write, and no producer waits for earlier batches.
+
+        This saves a lone producer a turn of the event loop, which is a third of its CPU time."""
+        waiting = self.waiting
+        if self.log.flusher.durability is Durability.DISK and len(waiting.commits) + len(waiting.writes) == 1:
+            self.log.write_pending()
+
+    def acknowledge_writes(self) -> None:
+        """Answers producers with acks=1, as far as that is safe now."""
+        self.waiting.written(self._safe_here)
+        if self.waiting.writes and not self.surely_leads:
+            self._events.unconfirmed(self)
+
+    def leadership_confirmed(self) -> None:
+        self.acknowledge_writes()
+        self.waiting.proven(self.has_led_until)
+        if self.waiting.proofs and not self.surely_leads:
+            self._events.unconfirmed(self)
+        self.watchers.changed()
+
+    @property
+    def _safe_here(self) -> int:
+        """Returns the offset below which the leader may answer a producer with acks=1."""
+        return self.log.durable_offset if self.surely_leads else min(self.high_watermark, self.log.durable_offset)
+
+    @property
+    def surely_leads(self) -> bool:
+        """Returns True if no other node can lead this partition yet."""
+        return self.alone or self._is_confirmed
+
+    @property
+    def _is_confirmed(self) -> bool:
+        """Returns True if the controller has left the leadership to this node, and prepares no change."""
+        if self._alone_again and self._clock.monotonic() < self._alone_again:
+            return False
+        insync = self.insync
+        may_end = insync is not None and insync.pending is not None and (self._leaves or insync.giving_up)
+        return self._surely_leading() and not may_end
+
+    def has_led_until(self, time: float) -> bool:
+        """Returns True if no successor of this leader can have acknowledged anything before `time`."""
+        return self.insync is not None and (self.surely_leads or self.insync.is_followed_after(time))
+
+    def seek_proof(self) -> None:
+        """Lets the followers fetch again at once, and the next accepted heartbeat wake the requests that wait."""
+        self._events.unconfirmed(self)
+        self.watchers.appended()
+
+    def followed_by(self, follower: int, fetch: LatestFetch) -> bool:
+        """Takes a fetch as a proof for waiting requests. Returns False if they need a later fetch of this follower."""
+        state = None if self.insync is None else self.insync.followers.get(follower)
+        if state is None:
+            return True
+        state.followed_after = max(state.followed_after, fetch.sent_after)
+        self.waiting.proven(self.has_led_until)
+        return max(self.waiting.proofs.values()) < state.followed_after
+
+    def is_deserted(self, since: float) -> bool:
+        """Returns True if a replica that may have been elected has not fetched from this leader since that time."""
+        return self.insync is not None and not self.surely_leads and self.insync.misses_candidate(since)
+
+    def set_doubt(self, in_doubt: bool) -> None:
+        """Begins or ends the doubt of a leader. Refused records stay in the log, and may still be committed."""
+        self.in_doubt = in_doubt
+        self._accept()
+        if in_doubt:
+            self.epoch_start = self.log.log_end_offset
+            self.waiting.refuse(unproven(self))
+        else:
+            self.waiting.committed(self.high_watermark, established=self.established)
+        self.watchers.changed()
+
+    def hand_over(self) -> int:
+        """Prepares another replica's leadership: for some seconds, producers get only committed records acknowledged.
+        Returns the end of those that were acknowledged before. Once they are committed, others may lead."""
+        now = self._clock.monotonic()
+        if now >= self._alone_again:
+            self._alone_end = self.log.log_end_offset
+        self._alone_again = now + HANDED_OVER_SECONDS
+        return self._alone_end
+
+    def fetched_by(self, follower: int, broker_epoch: int, offset: int, start: int = 0) -> None:
+        """Notes that a follower has everything from its `start` up to `offset`. Raises `ApiError`."""
+        self.refuse_if_following()
+        assert self.insync is not None
+        if follower not in self.insync.followers:
+            raise ApiError(
+                ErrorCode.UNKNOWN_LEADER_EPOCH,
+                f"this node does not know node {follower} as a replica of {self} yet: retry",
+            )
+        self.insync.fetched(follower, broker_epoch, offset, self.log.log_end_offset, self._clock.monotonic(), start)
+        self._advance()
+        if follower not in self.insync.isr or self.log.full or broker_epoch == NO_ROOM:
+            self._events.isr_due(self)
+
+    def has_everything(self, follower: int, session: LatestFetch) -> FollowerState | None:
+        """Lets each fetch in a follower's session count here, if the follower has all records and they are committed.
+
+        Returns None if it must go on fetching from here by name."""
+        insync = self.insync
+        if insync is None or self.high_watermark != self.log.log_end_offset or self.waiting.proofs:
+            return None
+        state = insync.followers.get(follower)
+        if state is None or state.end_offset != self.high_watermark:
+            return None
+        state.has_everything = session
+        return state
+
+    def wanted_isr(self, lag: float, eligible: Callable[[int, int], bool]) -> tuple[int, ...] | None:
+        """Returns the ISR that the controller should set; None if the present one is right."""
+        if self.insync is None or (not self.insync.followers and len(self.insync.isr) == 1):
+            return None  # asked for each partition every few seconds, of which thousands may have one replica
+        log = self.log
+        if self.insync.is_at_rest and self.high_watermark == log.log_end_offset and not log.full:
+            return None
+        wanted = self.insync.wanted(
+            high_watermark=self.high_watermark,
+            epoch_start=self.epoch_start,
+            leader_end=self.log.log_end_offset,
+            lag=lag,
+            now=self._clock.monotonic(),
+            eligible=eligible,
+        )
+        if wanted is not None:
+            isr = self.insync.isr
+            staying = tuple(each for each in wanted if each in isr)
+            # With a new member the move may end, and so this leadership.
+            may_end = self._leaves and len(staying) < len(wanted) and self.may_commit
+            if not may_end or self.high_watermark >= self.hand_over():
+                return wanted
+            return staying if len(staying) < len(isr) else None
+        return self.insync.with_room(
+            leader_end=self.log.log_end_offset, leader_is_full=self.log.full, min_isr=self.min_isr
+        )
+
+    def needs(self, follower: int) -> bool:
+        """Returns True if commits, or the end of a move, wait until a follower is in sync."""
+        return self.insync is not None and (follower in self._adding or not self.may_commit)
+
+    def expect_joining(self, eligible: Callable[[int, int], bool]) -> bool:
+        """Lets the high watermark wait for followers that are about to join the ISR. Returns whether there are any."""
+        insync = self.insync
+        if insync is None:
+            return False
+        had_some = bool(insync.joining)
+        has_some = insync.expect_joining(self._clock.monotonic(), eligible)
+        if had_some:
+            self._advance()  # one of them may have gone silent
+        return has_some
+
+    def isr_accepted(self, leader_epoch: int, partition_epoch: int) -> None:
+        """Ends a requested change if the controller had nothing to change.
+
+        A real change counts only from its metadata image on, which also has the eligible leaders and
+        min.insync.replicas of that time.
+        """
+        insync = self.insync
+        if insync is not None and leader_epoch == self.leader_epoch and partition_epoch <= insync.partition_epoch:
+            insync.pending = None
+            self._advance()
+
+    def isr_refused(self) -> None:
+        """Ends a requested change that the controller has not made. The high watermark waited for its new members."""
+        if self.insync is not None:
+            self.insync.pending, self.insync.joining = None, ()
+            self._advance()
+
+    @property
+    def lowest_local_start(self) -> int:
+        """Returns an offset below which no replica has records on its disk; 0 if a follower has not told its start."""
+        return 0 if self.insync is None else self.insync.begun_everywhere(self.log.local_start_offset)
+
+    @property
+    def low_watermark(self) -> int:
+        """Returns an offset below which no possible next leader has records."""
+        start = self.log.log_start_offset
+        return start if self.insync is None else self.insync.low_watermark(start)
+
+    async def until_deleted(self, before_offset: int) -> None:
+        """Waits until no possible next leader has records below `before_offset`. Raises `ApiError`."""
+        await self.log.start.until_stored()
+        self.refuse_unless_leading()
+        if self.low_watermark < before_offset:
+            await self.waiting.until_deleted(before_offset)
+
+    # -- as follower ----------------------------------------------------------------------------------------
+
+    @property
+    def start_for_leader(self) -> int:
+        """Returns the start offset that a follower sends with its fetches.
+
+        If the cloud tier is compacted, this is the start on disk: tombstones stay in the tier as long as a disk has
+        older records.
+        """
+        config = self.log.config
+        in_tier = config.compacts and config.remote_storage_enable
+        return (
+            max(self.log.stored_start_offset, self.log.segments[0].base_offset)
+            if in_tier
+            else self.log.stored_start_offset
+        )
+
+    def take_offsets(self, high_watermark: int, log_start_offset: int) -> None:
+        """Takes over the leader's high watermark and log start."""
+        self._raise_high_watermark(min(high_watermark, self.log.log_end_offset))
+        start = min(log_start_offset, self.high_watermark)
+        if start > self.log.stored_start_offset:
+            self.log.start.advance(start)
+
+    async def truncate_to(self, offset: int) -> None:
+        """Removes the records from `offset` on, because the leader has others. Raises `ApiError`, `OSError`."""
+        await self.log.truncation.truncate_to(offset)
+        self.waiting.look_again()
+        self.high_watermark = min(self.high_watermark, self.log.log_end_offset)
+        self.log.transactions_replicated(self.high_watermark)
+
+    async def reset_to(self, offset: int) -> None:
+        """Removes all records, because the leader's log begins at `offset`, behind them. Raises as `truncate_to`."""
+        await self.log.truncation.reset_to(offset)
+        self.waiting.look_again()
+        self.high_watermark = offset
+
+    async def begin_behind_tier(self, beginning: Beginning, log_start_offset: int) -> None:
+        """Begins where the cloud tier ends, and leaves earlier records there (KIP-405). Raises as `truncate_to`."""
+        await self.log.truncation.begin_behind_tier(
+            beginning.offset, log_start_offset, beginning.epochs, beginning.producers
+        )
+        self.waiting.look_again()
+        self.high_watermark = beginning.offset
+        self.log.transactions_replicated(self.high_watermark)
+
+    async def until_durable(self) -> None:
+        """Waits until everything appended so far is durable here. Raises `ApiError` if it will not be."""
+        target = self.log.log_end_offset
+        while self.log.durable_offset < min(target, self.log.log_end_offset):
+            self.refuse_if_closed()
+            # A full disk may have taken records back meanwhile, so that the log ends earlier.
+            await self.waiting.until_durable(min(target, self.log.log_end_offset))
+        if self.log.failed is not None:
+            raise ApiError(ErrorCode.KAFKA_STORAGE_ERROR, f"{self}: {self.log.failed}")
+
+    # -- the high watermark -----------------------------------------------------------------------------------
+
+    def _advance(self) -> None:
+        """Moves the leader's high watermark. No other method does."""
+        insync = self.insync
+        if insync is not None and self.may_commit:
+            self._raise_high_watermark(insync.committed(self.log.durable_offset))
+        if self.waiting.deletions:
+            self.waiting.deleted(self.low_watermark)
+
+    def _raise_high_watermark(self, committed: int) -> None:
+        if committed <= self.high_watermark:
+            return
+        self.high_watermark = self.log.high_watermark = committed
+        if self.log.producers.unstable.first_offset is not None:
+            self.log.transactions_replicated(committed)
+        self.watchers.committed()
+        self.waiting.committed(committed, established=self.established)
+        if self.waiting.writes:
+            self.acknowledge_writes()
+
+    def log_advanced(self) -> None:
+        """The log's durable offset moved, or the log failed."""
+        log, waiting = self.log, self.waiting
+        if log.failed is not None:
+            waiting.look_again()
+            waiting.refuse(ApiError(ErrorCode.KAFKA_STORAGE_ERROR, f"{self}: {log.failed}"))
+            return
+        if waiting.durables:
+            waiting.durable(log.durable_offset)
+        self._advance()
+        if waiting.writes:
+            self.acknowledge_writes()
+        if not self.alone and log.servable_offset != self._announced_end:
+            self.log_written()
+
+    def log_written(self) -> None:
+        """Followers may have the records, which need not be durable here yet."""
+        if not self.alone:
+            self._announced_end = self.log.servable_offset
+            self.watchers.appended()
+
+    def log_rejected(self, first_offset: int, reason: ApiError) -> None:
+        """Refuses waiting producers, because the log took back all records from `first_offset` on."""
+        self.waiting.rejected(first_offset, reason)
+        if self.insync is not None:
+            self._events.isr_due(self)
+
+    def log_damaged(self) -> None:
+        self.log_changed()
+        self._events.damaged()
+
+    def log_changed(self) -> None:
+        self._announced_end = self.log.servable_offset
+        self.watchers.changed()
+        self._events.log_changed(self)
+
+
+def unproven(replica: Replica) -> ApiError:
+    return ApiError(
+        ErrorCode.NOT_LEADER_OR_FOLLOWER,
+        f"{replica} may have a new leader, because this node hears neither the controller nor all in-sync replicas: "
+        "ask another node",
+    )
+
+
+def _moved(replica: Replica, epoch: int) -> ApiError:
+    return ApiError(
+        ErrorCode.NOT_LEADER_OR_FOLLOWER,
+        f"{replica}: a new leader was elected in epoch {epoch} before the records were committed: retry",
+    )

@@ -1,0 +1,124 @@
+"""Reads committed records of a partition from its other replicas, to repair damaged or missing ones of this node.
+
+In: a partition and an offset. Out: whole batches with right checksums, from the first replica that has them on its disk
+or in its cache of the cloud tier. The requests are those of a consumer, which a damaged replica refuses.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Callable, Iterable
+from typing import Final
+
+from sprawl.base.runtime import Buffer
+from sprawl.base.wire.client import ClientError
+from sprawl.base.wire.peers import PeerConnections
+from sprawl.broker.partitions.partition import READ_COMMITTED, Partition
+from sprawl.cluster.metadata.image import MetadataImage
+from sprawl.storage.log.reading import LogRead
+from sprawl_protocol.batches import empty_batch
+from sprawl_protocol.errors import ApiError, ErrorCode, ProtocolError
+from sprawl_protocol.messages import FetchPartition, FetchRequest, FetchResponse, FetchTopic
+from sprawl_protocol.records import check_crc, headers
+from sprawl_protocol.transaction_markers import read_marker
+
+log = logging.getLogger("sprawl.partitions.replica_reader")
+
+_LANE: Final = "mending"
+_WAIT_MS: Final = 1000
+_TIMEOUT_MARGIN: Final = 5.0
+
+
+class ReplicaReader:
+    def __init__(self, node_id: int, peers: PeerConnections, image: Callable[[], MetadataImage]) -> None:
+        self._node_id = node_id
+        self._peers = peers
+        self._image = image
+
+    async def read(self, partition: Partition, offset: int, max_bytes: int, *, committed: bool = False) -> LogRead:
+        """Returns batches from the one on that has `offset`, or else from the next one.
+
+        `committed`: with empty batches in place of those of aborted transactions. Raises `ApiError` if no replica has
+        the records.
+        """
+        image = self._image()
+        known = image.partition(partition.topic_id, partition.index)
+        others = [] if known is None else [each for each in known.replicas if each != self._node_id]
+        for node_id in others:
+            broker = image.brokers.get(node_id)
+            if broker is None or not broker.active:
+                continue
+            try:
+                found = await self._ask(node_id, partition, offset, max_bytes, committed)
+            except (ApiError, ClientError, ProtocolError) as problem:
+                log.info("%s: node %d does not have offset %d either: %s", partition, node_id, offset, problem)
+                continue
+            if found.size:
+                return found
+        raise ApiError(ErrorCode.KAFKA_STORAGE_ERROR, f"{partition}: no other replica has offset {offset}")
+
+    async def _ask(self, node_id: int, partition: Partition, offset: int, max_bytes: int, committed: bool) -> LogRead:
+        wanted = FetchPartition(
+            partition=partition.index,
+            fetch_offset=offset,
+            current_leader_epoch=-1,
+            last_fetched_epoch=-1,
+            partition_max_bytes=max_bytes,
+        )
+        request = FetchRequest(
+            max_wait_ms=_WAIT_MS,
+            min_bytes=1,
+            max_bytes=max_bytes,
+            session_id=0,
+            session_epoch=-1,
+            isolation_level=READ_COMMITTED if committed else 0,
+            topics=[FetchTopic(topic_id=partition.topic_id, partitions=[wanted])],
+        )
+        timeout = _WAIT_MS / 1000 + _TIMEOUT_MARGIN
+        answer = await self._peers.request(node_id, request, expect=FetchResponse, timeout=timeout, lane=_LANE)
+        data = answer.responses[0].partitions[0] if answer.responses else None
+        code = ErrorCode(answer.error_code if data is None else data.error_code or answer.error_code)
+        if data is None or code is not ErrorCode.NONE:
+            raise ApiError(code, f"node {node_id} answers {code.name}")
+        found = _checked(bytes(data.records or b""), offset)
+        aborted = [(each.first_offset, each.producer_id) for each in data.aborted_transactions or ()]
+        if committed and aborted:
+            found.buffers = [without_aborted(found.buffers[0], aborted)]
+            found.size = len(found.buffers[0])
+        return found
+
+
+def without_aborted(batches: Buffer, aborted: Iterable[tuple[int, int]]) -> bytearray:
+    """Puts empty batches in place of aborted ones. `aborted`: first offsets and producer ids, as in a fetch response.
+
+    Raises `ProtocolError`.
+    """
+    coming, skipped = sorted(aborted, reverse=True), set[int]()
+    out, view = bytearray(), memoryview(batches)
+    for position, header in headers(batches):
+        while coming and coming[-1][0] <= header.last_offset:
+            skipped.add(coming.pop()[1])
+        if header.is_control:
+            marker = read_marker(batches, position, header)
+            if marker is not None and not marker.commit:
+                skipped.discard(header.producer_id)
+        elif header.is_transactional and header.producer_id in skipped:
+            out += empty_batch(header.base_offset, header.next_offset, header.partition_leader_epoch)
+            continue
+        out += view[position : position + header.size]
+    return out
+
+
+def _checked(records: bytes, offset: int) -> LogRead:
+    """Raises `ProtocolError`."""
+    begin, following = len(records), offset
+    for position, header in headers(records):
+        if not check_crc(records, position, header):
+            raise ProtocolError(f"the batch at offset {header.base_offset} has a wrong checksum")
+        if header.next_offset <= offset:
+            continue
+        if header.next_offset <= following:
+            raise ProtocolError(f"a batch at offset {header.base_offset} instead of {following}")
+        begin, following = min(begin, position), header.next_offset
+    data = memoryview(records)[begin:]
+    return LogRead([data] if len(data) else [], len(data), following)

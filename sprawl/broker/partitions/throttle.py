@@ -1,0 +1,112 @@
+"""Limits the copying of replicas that are not in sync yet, so that it leaves capacity for clients (KIP-73).
+
+Takes transferred bytes and `now`, and tells if a partition has to wait. A transfer costs a pause of its own length,
+less one second. So a replica that has nearly caught up is not delayed any more, or it would never be in sync.
+
+- On the receiving node, partitions in a topic's `follower.replication.throttled.replicas` share
+  `follower.replication.throttled.rate` bytes per second. All others share `sprawl.rebuild.bytes.per.second`.
+- On the sending node, partitions in `leader.replication.throttled.replicas` share
+  `leader.replication.throttled.rate`. In-sync replicas are neither delayed nor counted. In Kafka they count, so that a
+  rate below the produced bytes would delay a copy for ever.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection
+from dataclasses import dataclass
+from typing import Final
+
+from sprawl.broker.partitions.partition import Partition
+
+_EVERY: Final = "*"
+UNLIMITED: Final = 2**63 - 1
+_ALLOWANCE: Final = 1.0
+"""Seconds that may be owed."""
+
+
+@dataclass(slots=True)
+class _Budget:
+    rate: Callable[[], int]
+    """Bytes a second. It may change at any time, and then counts for all bytes that are still owed."""
+    _owed: float = 0.0
+    """Bytes that were owed at `_spent_at`."""
+    _spent_at: float = 0.0
+
+    @property
+    def limited(self) -> bool:
+        return self.rate() != UNLIMITED
+
+    def exhausted(self, now: float) -> bool:
+        return self._owes(now) > max(self.rate(), 1) * _ALLOWANCE
+
+    def spend(self, size: int, now: float) -> None:
+        self._owed, self._spent_at = self._owes(now) + size, now
+
+    def _owes(self, now: float) -> float:
+        return max(self._owed - max(self.rate(), 1) * (now - self._spent_at), 0.0)
+
+
+class ReplicationThrottle:
+    """Limits the bytes that this node copies from others."""
+
+    def __init__(
+        self, node_id: int, rate: Callable[[], int], now: Callable[[], float], rebuild_rate: int = UNLIMITED
+    ) -> None:
+        """Bytes a second: `rate` for the replicas that a topic names, `rebuild_rate` for the others."""
+        self._node_id = node_id
+        self._now = now
+        self._named = _Budget(rate)
+        self._others = _Budget(lambda: rebuild_rate)
+
+    @property
+    def state(self) -> tuple[bool, bool]:
+        """Returns which budgets are exhausted. `holds` gives the same answers as long as this is the same."""
+        now = self._now()
+        return self._named.limited and self._named.exhausted(now), self._others.limited and self._others.exhausted(now)
+
+    def holds(self, partition: Partition) -> bool:
+        budget = self._budget_of(partition)
+        return budget is not None and budget.exhausted(self._now())
+
+    def took(self, partition: Partition, size: int) -> None:
+        budget = self._budget_of(partition)
+        if size and budget is not None:
+            budget.spend(size, self._now())
+
+    def _budget_of(self, partition: Partition) -> _Budget | None:
+        if partition.replica.in_isr:
+            return None
+        named = _names(partition.config.follower_replication_throttled_replicas, partition, self._node_id)
+        budget = self._named if named else self._others
+        return budget if budget.limited else None
+
+
+class LeaderThrottle:
+    """Limits the bytes that others copy from this node."""
+
+    def __init__(self, node_id: int, rate: Callable[[], int], now: Callable[[], float]) -> None:
+        """Bytes a second."""
+        self._node_id = node_id
+        self._now = now
+        self._budget = _Budget(rate)
+
+    def room(self, partition: Partition, follower: int) -> int:
+        """Returns the bytes that `follower` may have at once: none for now, or those of a second."""
+        if not self._counts(partition, follower):
+            return UNLIMITED
+        return 0 if self._budget.exhausted(self._now()) else max(self._budget.rate(), 1)
+
+    def gave(self, partition: Partition, follower: int, size: int) -> None:
+        if size and self._counts(partition, follower):
+            self._budget.spend(size, self._now())
+
+    def _counts(self, partition: Partition, follower: int) -> bool:
+        insync = partition.replica.insync
+        if insync is None or follower in insync.isr:
+            return False
+        throttled = partition.config.leader_replication_throttled_replicas
+        return _names(throttled, partition, self._node_id) and self._budget.limited
+
+
+def _names(throttled: Collection[str], partition: Partition, node_id: int) -> bool:
+    return _EVERY in throttled or f"{partition.index}:{node_id}" in throttled

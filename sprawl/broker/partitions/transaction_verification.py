@@ -1,0 +1,223 @@
+"""Verification of transactions with their coordinator, before a producer's first append to a partition (KIP-890).
+
+Without it, a batch that arrives late would open a transaction that no marker ends.
+
+    event                                             state of (partition, producer)
+    `TransactionGuard.admit` asks the coordinator     asked
+    the coordinator has the partition, or adds it     verified: `Partition.append` takes the batch
+    the coordinator refuses                           refused: `Partition.append` raises the reason
+    first batch appended, marker, new leader          forgotten
+
+An answer counts only for the `Verification` that was made before the question. A marker drops it, so that an answer
+from before the marker opens no transaction behind it.
+"""
+
+from __future__ import annotations
+
+from asyncio.tasks import sleep
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from dataclasses import dataclass
+from enum import Enum, auto
+from typing import TYPE_CHECKING, Final, Protocol
+from uuid import UUID
+
+from sprawl.base.config.transactions import TransactionConfig
+from sprawl.base.runtime import Clock
+from sprawl.broker.partitions.rejected_batches import earlier, is_later
+from sprawl_protocol.errors import ApiError, ErrorCode
+from sprawl_protocol.records import BatchHeader
+
+if TYPE_CHECKING:
+    from sprawl.broker.partitions.partition import Partition
+
+TopicPartition = tuple[str, int, UUID]
+"""Name of the topic, number of the partition, and id of the topic."""
+
+_MOST: Final = 10_000
+"""Producers of one partition that may wait for their first append."""
+_UNAVAILABLE: Final = frozenset(
+    {
+        ErrorCode.BROKER_NOT_AVAILABLE,
+        ErrorCode.NETWORK_EXCEPTION,
+        ErrorCode.REQUEST_TIMED_OUT,
+        ErrorCode.COORDINATOR_LOAD_IN_PROGRESS,
+        ErrorCode.COORDINATOR_NOT_AVAILABLE,
+        ErrorCode.NOT_COORDINATOR,
+    }
+)
+
+
+class TransactionVerifier(Protocol):
+    """The transaction coordinator of a transactional id, on this node or another."""
+
+    async def verify(
+        self,
+        transactional_id: str,
+        producer_id: int,
+        producer_epoch: int,
+        partitions: Sequence[TopicPartition],
+        *,
+        add: bool,
+    ) -> Mapping[TopicPartition, ErrorCode]:
+        """Returns the partitions that may not be written to, each with its error. Adds missing ones if `add`.
+
+        Raises `ApiError` if the coordinator gives no answer. Returns or raises within some seconds.
+        """
+
+
+class TransactionSupport(Enum):
+    """The protocol version of a client, by its Produce or TxnOffsetCommit request."""
+
+    VERIFIED = auto()
+    """The client adds partitions itself; the broker verifies that."""
+    VERIFIED_ABORTABLE = auto()
+    """The client also knows the error TRANSACTION_ABORTABLE."""
+    ADDED = auto()
+    """The broker adds partitions for the client (transaction version 2)."""
+
+    @classmethod
+    def of_request(cls, version: int, *, abortable_since: int, added_since: int) -> TransactionSupport:
+        if version >= added_since:
+            return cls.ADDED
+        return cls.VERIFIED_ABORTABLE if version >= abortable_since else cls.VERIFIED
+
+
+@dataclass(slots=True)
+class Verification:
+    """One producer's right to open a transaction in one partition."""
+
+    producer_epoch: int
+    lowest_sequence: int
+    """First sequence of the batches that wait. No later one may be appended before it."""
+    support: TransactionSupport
+    verified: bool = False
+    refusal: ApiError | None = None
+    """Reason of the last answer, until the next one: an earlier batch may still be on its way to `Partition.append`."""
+
+
+class Verifications:
+    """The verifications of one partition, while this node leads it."""
+
+    def __init__(self) -> None:
+        self._by_producer: dict[int, Verification] = {}
+
+    def is_verified(self, producer_id: int, epoch: int) -> bool:
+        known = self._by_producer.get(producer_id)
+        return known is not None and known.verified and known.producer_epoch == epoch
+
+    def begin(self, header: BatchHeader, support: TransactionSupport) -> Verification:
+        """Call this before the coordinator is asked."""
+        known = self._by_producer.pop(header.producer_id, None)
+        if known is None or known.producer_epoch != header.producer_epoch:
+            known = Verification(header.producer_epoch, header.base_sequence, support)
+        known.lowest_sequence = earlier(known.lowest_sequence, header.base_sequence)
+        self._by_producer[header.producer_id] = known
+        if len(self._by_producer) > _MOST:
+            del self._by_producer[next(iter(self._by_producer))]
+        return known
+
+    def check(self, header: BatchHeader, *, known: bool) -> None:
+        """Raises `ApiError` if the batch may not open a transaction. `known`: the log has batches of this producer."""
+        found = self._by_producer.get(header.producer_id)
+        if found is not None and found.refusal is not None:
+            raise ApiError(found.refusal.code, found.refusal.message)
+        if found is None or not found.verified or found.producer_epoch != header.producer_epoch:
+            raise ApiError(
+                ErrorCode.INVALID_TXN_STATE,
+                f"producer {header.producer_id} has no open transaction in this partition, and the transaction "
+                "coordinator has not confirmed a new one",
+            )
+        if known:
+            return  # the log has checked the sequence, and the lowest one here may be that of a repeated batch
+        first = found.lowest_sequence
+        overtakes = is_later(header.base_sequence, first)
+        if found.support is TransactionSupport.ADDED:
+            first, overtakes = 0, header.base_sequence > 0
+        if overtakes:
+            raise ApiError(
+                ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER,
+                f"producer {header.producer_id} sent sequence {header.base_sequence} before {first}",
+            )
+
+    def appended(self, producer_id: int) -> None:
+        """The transaction is open: the log knows it."""
+        self._by_producer.pop(producer_id, None)
+
+    def ended(self, producer_id: int, marker_epoch: int) -> None:
+        """A marker was appended. In version 2 it has the next transaction's epoch, which may be verified already."""
+        known = self._by_producer.get(producer_id)
+        if known is None or (known.support is TransactionSupport.ADDED and known.producer_epoch == marker_epoch):
+            return
+        del self._by_producer[producer_id]
+
+
+class TransactionGuard:
+    """Asks the coordinator about batches that would open a transaction."""
+
+    def __init__(self, verifier: TransactionVerifier, settings: Callable[[], TransactionConfig], clock: Clock) -> None:
+        self._verifier = verifier
+        self._settings = settings
+        self._clock = clock
+
+    async def admit(
+        self, transactional_id: str, batches: Iterable[tuple[Partition, BatchHeader]], support: TransactionSupport
+    ) -> None:
+        """Returns once the coordinator has answered for all batches, which are of one producer and epoch.
+
+        `Partition.append` then takes each of them, or refuses it with the coordinator's reason.
+        """
+        wanted = [
+            (partition, partition.verifications, partition.verifications.begin(header, support), header)
+            for partition, header in batches
+            if partition.must_verify(header)
+        ]
+        if not wanted:
+            return
+        header = wanted[0][3]
+        refused: Mapping[TopicPartition, ErrorCode] = {}
+        if support is TransactionSupport.ADDED or self._settings().transaction_partition_verification_enable:
+            partitions = [(partition.topic, partition.index, partition.topic_id) for partition, *_ in wanted]
+            refused = await self._ask(transactional_id, header, partitions, add=support is TransactionSupport.ADDED)
+        for partition, verifications, verification, header in wanted:
+            if partition.verifications is not verifications:
+                # Another leader may have ended the transaction meanwhile, so the answer may be out of date.
+                partition.verifications.begin(header, support).refusal = ApiError(
+                    ErrorCode.NOT_LEADER_OR_FOLLOWER,
+                    f"{partition}: a new leader epoch began before the transaction coordinator answered: retry",
+                )
+                continue
+            code = refused.get((partition.topic, partition.index, partition.topic_id), ErrorCode.NONE)
+            verification.verified = code is ErrorCode.NONE
+            verification.refusal = None if verification.verified else _refusal(code, support, partition)
+
+    async def _ask(
+        self, transactional_id: str, header: BatchHeader, partitions: Sequence[TopicPartition], *, add: bool
+    ) -> Mapping[TopicPartition, ErrorCode]:
+        """Adds partitions again while the coordinator ends the transaction before, because that takes little time."""
+        settings = self._settings()
+        deadline = self._clock.monotonic() + settings.add_partitions_to_txn_retry_backoff_max_ms / 1000
+        while True:
+            try:
+                refused = await self._verifier.verify(
+                    transactional_id, header.producer_id, header.producer_epoch, partitions, add=add
+                )
+            except ApiError as error:
+                refused = dict.fromkeys(partitions, error.code)
+            busy = add and ErrorCode.CONCURRENT_TRANSACTIONS in refused.values()
+            if not busy or self._clock.monotonic() >= deadline:
+                return refused
+            await sleep(settings.add_partitions_to_txn_retry_backoff_ms / 1000)
+
+
+def _refusal(code: ErrorCode, support: TransactionSupport, partition: Partition) -> ApiError:
+    """Returns the error that the client handles rightly. Old ones retry NOT_ENOUGH_REPLICAS without new metadata."""
+    told = code
+    if code in _UNAVAILABLE or (code is ErrorCode.CONCURRENT_TRANSACTIONS and support is not TransactionSupport.ADDED):
+        told = ErrorCode.NOT_ENOUGH_REPLICAS
+    elif code is ErrorCode.PRODUCER_FENCED:
+        told = ErrorCode.INVALID_PRODUCER_EPOCH
+    elif code is ErrorCode.CLUSTER_AUTHORIZATION_FAILED or (
+        code is ErrorCode.TRANSACTION_ABORTABLE and support is TransactionSupport.VERIFIED
+    ):
+        told = ErrorCode.INVALID_TXN_STATE
+    return ApiError(told, f"{partition}: the transaction coordinator refuses this partition: {code.name}")

@@ -1,0 +1,186 @@
+"""Joins the log on this node and the older records in the cloud tier to one log.
+
+In: offsets, times and leader epochs. Out: records, offsets and epochs of either part. `partition.py` decides how far a
+client may read.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from typing import Protocol
+
+from sprawl.base.runtime import FilePart
+from sprawl.storage.files.large_batches import Located
+from sprawl.storage.files.producers import ProducerStates
+from sprawl.storage.log.log import Log
+from sprawl.storage.log.reading import LogPart, LogRead
+from sprawl_protocol.errors import ApiError
+
+
+class UnifiedLog:
+    def __init__(self, log: Log, cold: RemoteLog | None) -> None:
+        self._log = log
+        self._reader = log.reader
+        self.cold = cold
+        """The part that the cloud tier has; None without a tier."""
+
+    def is_cold(self, offset: int) -> bool:
+        """Returns whether a record has left the disk."""
+        return self._cold_at(offset) is not None
+
+    def _cold_at(self, offset: int) -> RemoteLog | None:
+        cold, log = self.cold, self._log
+        return cold if cold is not None and log.log_start_offset <= offset < log.local_start_offset else None
+
+    # -- by offset ------------------------------------------------------------------------------------------------
+
+    def read_now(
+        self, offset: int, max_bytes: int, until: int, minimum_one: bool, with_aborted: bool = False
+    ) -> LogRead | None:
+        """Reads without waiting for the disk or the tier; returns None if that is not possible. Raises `ApiError`.
+
+        `with_aborted`: with the aborted transactions in what was read. They come from the tier if the records do.
+        """
+        cold = self._cold_at(offset)
+        if cold is None:
+            found = self._reader.read_now(offset, max_bytes, until, minimum_one)
+            if with_aborted and found is not None:
+                self._add_aborted(found, offset)
+            return found
+        read = cold.read_now(offset, max_bytes, until, minimum_one)
+        behind_gap = read is not None and not read.size and read.next_offset != offset
+        return None if behind_gap else read
+
+    def part_now(
+        self, offset: int, max_bytes: int, until: int, now_ms: int, minimum_one: bool, with_aborted: bool, verify: bool
+    ) -> LogPart | LogRead | None:
+        """Returns records as `LogReader.part_now` does; None if `read_now` must read them."""
+        if self._cold_at(offset) is not None:
+            return None
+        found = self._reader.part_now(offset, max_bytes, until, now_ms, minimum_one=minimum_one, verify=verify)
+        if with_aborted and found is not None:
+            self._add_aborted(found, offset)
+        return found
+
+    async def read(
+        self, offset: int, max_bytes: int, until: int, minimum_one: bool, with_aborted: bool = False
+    ) -> LogRead:
+        while True:
+            cold = self._cold_at(offset)
+            if cold is None:
+                try:
+                    found = await self._reader.read(offset, max_bytes, until, minimum_one)
+                    if with_aborted:
+                        self._add_aborted(found, offset)
+                    return found
+                except ApiError:
+                    if not self.is_cold(offset):
+                        raise
+                    continue  # it left the disk meanwhile
+            read = await cold.read(offset, max_bytes, until, minimum_one)
+            if read.size or read.next_offset == offset:
+                return read
+            offset = read.next_offset  # behind a gap
+
+    async def as_part(self, read: LogRead) -> LogPart | LogRead:
+        """Returns records that were just read as a part of a file, which needs no memory, if that is possible."""
+        part = self._reader.as_part(read)
+        if part is not None or read.place is not None or self.cold is None:
+            return part or read
+        aside = await self.cold.put_aside(read)
+        return read if aside is None else LogPart([aside], read.size, read.next_offset, read.aborted)
+
+    def _add_aborted(self, found: LogRead | LogPart, offset: int) -> None:
+        """Must follow the read in the same turn of the event loop, because retention forgets transactions."""
+        found.aborted = self._log.aborted_transactions(offset, found.next_offset)
+
+    def expect(self, offset: int, max_bytes: int) -> None:
+        """Lets the tier fetch records that will be read soon."""
+        cold = self._cold_at(offset)
+        if cold is not None:
+            cold.expect(offset, max_bytes)
+
+    # -- by time --------------------------------------------------------------------------------------------------
+
+    async def offset_for_timestamp(self, timestamp: int) -> Located | None:
+        """Returns the first record that is as new as `timestamp`. Raises `ApiError`."""
+        start = self._log.log_start_offset
+        cold = self._cold_at(start)
+        found = None if cold is None else await cold.first_at_or_after(timestamp, start)
+        return found or await self._reader.offset_for_timestamp(timestamp)
+
+    async def max_timestamp_offset(self) -> Located | None:
+        """Returns the first record with the largest timestamp."""
+        start, here = self._log.log_start_offset, await self._reader.max_timestamp_offset()
+        cold = self._cold_at(start)
+        found = None if cold is None else await cold.newest(start)
+        return found if found is not None and (here is None or found.timestamp >= here.timestamp) else here
+
+    # -- by leader epoch ------------------------------------------------------------------------------------------
+
+    def epoch_end(self, epoch: int) -> tuple[int, int]:
+        """The largest epoch not above `epoch` and the offset it ends at; (-1, -1) if there is none (KIP-101)."""
+        self._know_epochs()
+        return self._log.epochs.end_offset_for(epoch, self._log.log_end_offset)
+
+    def epoch_of(self, offset: int) -> int:
+        """The leader epoch that wrote the record at `offset`."""
+        self._know_epochs()
+        return self._log.epochs.epoch_of(offset)
+
+    def _know_epochs(self) -> None:
+        """Learns from the tier the epochs that a replica did not write itself, or has lost with its index."""
+        log, cold = self._log, self.cold
+        if cold is not None and log.log_start_offset < log.local_start_offset:
+            known = log.epochs.entries
+            if not known or known[0][1] > log.log_start_offset:
+                log.epochs.precede(entry for entry in cold.epochs if entry[1] < log.local_start_offset)
+                log.epochs.truncate_start(log.log_start_offset)
+
+
+@dataclass(frozen=True, slots=True)
+class Beginning:
+    """The place at which an empty replica may begin, and the state that belongs to it."""
+
+    offset: int
+    epochs: tuple[tuple[int, int], ...]
+    producers: ProducerStates
+
+
+class RemoteLog(Protocol):
+    """The part of one partition that is in the cloud tier, at the same offsets.
+
+    Methods may raise `ApiError`, and never block. A partition of a node without a tier has None.
+    """
+
+    @property
+    def end_offset(self) -> int:
+        """Exclusive: up to where the tier has the log. -1 if it has nothing of it."""
+
+    @property
+    def epochs(self) -> tuple[tuple[int, int], ...]:
+        """(leader epoch, start offset), ascending, of what the tier has."""
+
+    def read_now(self, offset: int, max_bytes: int, until: int, minimum_one: bool) -> LogRead | None:
+        """Reads as `read` does; returns None if the records are not in memory."""
+
+    async def read(self, offset: int, max_bytes: int, until: int, minimum_one: bool) -> LogRead:
+        """Reads as `LogReader.read` does. Returns no records if they are still on their way: ask again.
+
+        `LogRead.aborted` has the aborted transactions in what was read. The tier knows all of them for each segment,
+        because segments are copied once they are below the last stable offset (`ClosedPart.aborted`).
+        """
+
+    async def put_aside(self, read: LogRead) -> FilePart | None:
+        """Moves records that `read` has returned from memory to a disk, until they are sent; None if that fails."""
+
+    def expect(self, offset: int, max_bytes: int) -> None:
+        """Prefetches data for a read that will come soon."""
+
+    async def first_at_or_after(self, timestamp: int, from_offset: int) -> Located | None: ...
+
+    async def newest(self, from_offset: int) -> Located | None:
+        """The first of the records with the largest timestamp."""
+
+    def beginning_now(self) -> Beginning | None:
+        """Returns the end of the tier's records. None while it is being looked up."""

@@ -1,0 +1,214 @@
+"""Requests that wait for a partition: producers for a commit, others for an offset. None waits for a timer alone."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+
+from sprawl.storage.log.round import Round
+from sprawl_protocol.errors import ApiError
+
+
+class Waiter:
+    """Waits for the commits of one request, and calls `resume` once, after the last of them is settled.
+
+    A callback and not a future, because a future would add a turn of the event loop to each answer.
+    """
+
+    __slots__ = ("open_commits", "resume")
+
+    def __init__(self, resume: Callable[[], None]) -> None:
+        self.resume = resume
+        self.open_commits = 0
+
+    def expect(self, commit: Commit) -> None:
+        """Waits for one more commit, which is not settled and has no other waiter."""
+        commit.waiter = self
+        self.open_commits += 1
+
+
+class Commit:
+    """The promise that records will be committed, or refused. Settled once, by the partition."""
+
+    __slots__ = ("by_replicas", "error", "last_offset", "settled", "waiter")
+
+    def __init__(self, last_offset: int) -> None:
+        self.last_offset = last_offset
+        self.by_replicas = False
+        """True if other replicas must have the records too."""
+        self.settled = False
+        self.error: ApiError | None = None
+        self.waiter: Waiter | None = None
+
+    def settle(self, error: ApiError | None, in_round: Round | None = None) -> None:
+        """Resumes the waiter at the end of the round, or at once without a round."""
+        assert not self.settled, "a commit is settled once"
+        self.settled = True
+        self.error = error
+        waiter = self.waiter
+        if waiter is None:
+            return
+        self.waiter = None  # no cycle must be left for the garbage collector
+        waiter.open_commits -= 1
+        if waiter.open_commits:
+            return
+        if in_round is None:
+            waiter.resume()
+        else:
+            in_round.add(waiter.resume)
+
+    def when_settled(self, callback: Callable[[], None]) -> None:
+        """Takes one callback, and calls it at once if the commit is settled already."""
+        if self.settled:
+            callback()
+        else:
+            Waiter(callback).expect(self)
+
+    async def wait(self) -> None:
+        """Raises the `ApiError` it was refused with."""
+        if not self.settled:
+            waiting: asyncio.Future[None] = asyncio.get_running_loop().create_future()
+            self.when_settled(lambda: None if waiting.done() else waiting.set_result(None))
+            await waiting
+        if self.error is not None:
+            raise ApiError(self.error.code, self.error.message)
+
+
+class Appended(Commit):
+    """The commit of appended records, with their place. `base_offset` is -1 for duplicates whose place is forgotten."""
+
+    __slots__ = ("base_offset", "log_append_time_ms", "log_start_offset")
+
+    def __init__(self, base_offset: int, last_offset: int, log_append_time_ms: int, log_start_offset: int) -> None:
+        Commit.__init__(self, last_offset)
+        self.base_offset = base_offset
+        self.log_append_time_ms = log_append_time_ms
+        self.log_start_offset = log_start_offset
+
+
+class WaitingRoom:
+    """Requests that wait for one partition: of producers, a follower's own fetcher, and readers of its end.
+
+    Gets the committed, durable and refused offsets, and wakes the requests that they concern, in the order of
+    their arrival. The partition decides on these offsets.
+    """
+
+    def __init__(self, node_round: Round) -> None:
+        self._round = node_round
+        self.commits: list[Commit] = []
+        """Commits that wait for the high watermark. Empty if there are none."""
+        self.writes: list[Commit] = []
+        """Commits of producers that wait for this replica only (acks=1). Empty if there are none."""
+        self.durables: list[tuple[int, asyncio.Future[None]]] = []
+        """Requests that wait until an offset is durable here. Empty if there are none."""
+        self._established: list[asyncio.Future[None]] = []
+        self.deletions: list[tuple[int, asyncio.Future[None]]] = []
+        """Requests that wait for a deletion. Empty if there are none."""
+        self.proofs: dict[asyncio.Future[None], float] = {}
+        """Requests that wait for a proof of the leadership, with the times of their arrival."""
+
+    # -- arriving ---------------------------------------------------------------------------------------------
+
+    async def until_durable(self, offset: int) -> None:
+        """Returns when all records below `offset` are durable, or when the log has lost some of them."""
+        waiting: asyncio.Future[None] = asyncio.get_running_loop().create_future()
+        self.durables.append((offset, waiting))
+        await waiting
+
+    async def until_established(self) -> None:
+        """Raises the `ApiError` of `refuse`."""
+        waiting: asyncio.Future[None] = asyncio.get_running_loop().create_future()
+        self._established.append(waiting)
+        await waiting
+
+    async def until_deleted(self, before_offset: int) -> None:
+        """Raises the `ApiError` of `refuse`."""
+        waiting: asyncio.Future[None] = asyncio.get_running_loop().create_future()
+        self.deletions.append((before_offset, waiting))
+        await waiting
+
+    async def until_proven(self, arrived: float) -> None:
+        """Raises the `ApiError` of `refuse`."""
+        waiting: asyncio.Future[None] = asyncio.get_running_loop().create_future()
+        self.proofs[waiting] = arrived
+        waiting.add_done_callback(self._forget_proof)
+        await waiting
+
+    def _forget_proof(self, waiting: asyncio.Future[None]) -> None:
+        del self.proofs[waiting]
+
+    # -- answering --------------------------------------------------------------------------------------------
+
+    def committed(self, high_watermark: int, *, established: bool) -> None:
+        self.commits = self._settle_below(self.commits, high_watermark)
+        if established and self._established:
+            waiting, self._established = self._established, []
+            for each in waiting:
+                _wake(each)
+
+    def proven(self, has_led_until: Callable[[float], bool]) -> None:
+        for waiting, arrived in self.proofs.items():
+            if has_led_until(arrived):
+                _wake(waiting)
+
+    def durable(self, durable_offset: int) -> None:
+        while self.durables and self.durables[0][0] <= durable_offset:
+            _wake(self.durables.pop(0)[1])
+
+    def written(self, offset: int) -> None:
+        """Answers producers with acks=1 for all records below `offset`."""
+        self.writes = self._settle_below(self.writes, offset)
+
+    def _settle_below(self, waiting: list[Commit], offset: int) -> list[Commit]:
+        """Settles commits in their order, and returns those that wait on."""
+        settled = 0
+        while settled < len(waiting) and waiting[settled].last_offset < offset:
+            waiting[settled].settle(None, self._round)
+            settled += 1
+        return waiting[settled:] if settled else waiting
+
+    def deleted(self, low_watermark: int) -> None:
+        """Wakes deletions up to `low_watermark`, below which no replica has records."""
+        for before_offset, waiting in self.deletions:
+            if before_offset <= low_watermark:
+                _wake(waiting)
+        self.deletions = [each for each in self.deletions if not each[1].done()]
+
+    def rejected(self, first_offset: int, reason: ApiError) -> None:
+        """Refuses commits whose records were taken back, from `first_offset` on."""
+        self.commits = self._without_refused(self.commits, first_offset, reason)
+        self.writes = self._without_refused(self.writes, first_offset, reason)
+        self.look_again()
+
+    def _without_refused(self, waiting: list[Commit], first_offset: int, reason: ApiError) -> list[Commit]:
+        kept: list[Commit] = []
+        for commit in waiting:
+            if commit.last_offset < first_offset:
+                kept.append(commit)
+            else:
+                commit.settle(reason, self._round)
+        return kept
+
+    def look_again(self) -> None:
+        """Wakes requests that wait for durable records which may be gone."""
+        durable, self.durables = self.durables, []
+        for _, future in durable:
+            _wake(future)
+
+    def refuse(self, reason: ApiError) -> None:
+        """Refuses all requests that only a leader can answer."""
+        refused = [*self.commits, *self.writes]
+        self.commits.clear()
+        self.writes.clear()
+        for commit in refused:
+            commit.settle(reason, self._round)
+        asked = [*self._established, *self.proofs, *(waiting for _, waiting in self.deletions)]
+        self._established, self.deletions = [], []
+        for each in asked:
+            if not each.done():
+                each.set_exception(ApiError(reason.code, reason.message))
+
+
+def _wake(future: asyncio.Future[None]) -> None:
+    if not future.done():
+        future.set_result(None)

@@ -1,0 +1,96 @@
+"""Keeps the produce requests of one connection in their order while one of them waits before its append."""
+
+from __future__ import annotations
+
+import asyncio
+from asyncio.tasks import sleep
+from collections import deque
+from collections.abc import Awaitable, Callable, Generator
+from contextlib import suppress
+from typing import Any, Final, NamedTuple
+
+from sprawl.base.runtime.turns import InThread
+from sprawl_protocol.errors import ApiError
+
+Work = Callable[[], Any]
+"""Part of a check that would hold up the event loop."""
+
+
+class Wait(NamedTuple):
+    """Part of a request that waits for something else than a thread."""
+
+    begin: Callable[[], Awaitable[Any]]
+
+
+Step = Work | Wait
+
+_AT_ONCE: Final = 8
+"""Requests that are appended in one turn of the event loop: 2 ms for the largest."""
+
+
+class _Waiting(NamedTuple):
+    appending: Generator[Step, Any, None]
+    step: Step | None
+    """The first step to await, if the request has begun."""
+    done: asyncio.Future[None]
+
+
+class AppendQueue:
+    """Appends the produce requests of one connection in their order, while one of them must wait.
+
+    A request is a generator. It yields functions that take too long for the event loop, and waits, and gets their
+    results. The last step appends the records. Requests that come meanwhile wait here.
+
+    One task carries out all of them. With a task for each, which waited for the one before, requests of a bulk load
+    came faster than tasks followed each other. So nearly all of them waited, although few need a thread.
+    """
+
+    def __init__(self, in_thread: InThread) -> None:
+        self._in_thread = in_thread
+        self._waiting: deque[_Waiting] = deque()
+        self._task: asyncio.Task[None] | None = None
+
+    @property
+    def busy(self) -> bool:
+        """Returns True if a new request must wait."""
+        return self._task is not None and not self._task.done()
+
+    def add(self, appending: Generator[Step, Any, None], step: Step | None = None) -> asyncio.Future[None]:
+        """Returns a future that is done once the request is. If it is cancelled before, the records are dropped."""
+        done: asyncio.Future[None] = asyncio.get_running_loop().create_future()
+        self._waiting.append(_Waiting(appending, step, done))
+        if not self.busy:
+            self._task = asyncio.create_task(self._run(), name="append")
+        return done
+
+    async def _run(self) -> None:
+        at_once = 0
+        while self._waiting:
+            if at_once == _AT_ONCE:
+                at_once = 0
+                await sleep(0)
+            at_once += 1
+            waiting = self._waiting.popleft()
+            try:
+                await self._append(waiting)
+            except Exception as failure:  # noqa: BLE001 - the connection logs it, and answers the client
+                if not waiting.done.done():
+                    waiting.done.set_exception(failure)
+            if not waiting.done.done():
+                waiting.done.set_result(None)
+
+    async def _append(self, waiting: _Waiting) -> None:
+        appending, step, done = waiting
+        with suppress(StopIteration):
+            while not done.cancelled():
+                if step is None:
+                    step = next(appending)
+                    continue
+                result, refusal = None, None
+                try:
+                    result = await (step.begin() if isinstance(step, Wait) else self._in_thread(step))
+                except ApiError as problem:
+                    refusal = problem
+                if not done.cancelled():
+                    step = appending.send(result) if refusal is None else appending.throw(refusal)
+        appending.close()

@@ -1,0 +1,357 @@
+"""One fetch from its request to its response: it looks at the partitions that are due, waits for news, and answers.
+
+A fetch is answered once it has `min_bytes`, an error, or more than its limits let through, and else after
+`max_wait_ms`. Records come one of two ways, under the same limits. The few new ones of a reader that keeps up come
+straight from memory, without a task. All others come from `slow_reads.py`. `fetch.py` decides what a reader may get.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import struct
+from asyncio.tasks import sleep
+from collections.abc import Awaitable, Callable
+from dataclasses import dataclass
+from functools import partial
+from typing import Final
+
+from sprawl.base.runtime import Clock
+from sprawl.base.runtime.pauses import set_within
+from sprawl.base.runtime.turns import TURN
+from sprawl.base.security.access import Authorizer
+from sprawl.base.wire.dispatch import Later, RequestContext
+from sprawl.base.wire.memory import INITIAL_WINDOW, AnswerMemory
+from sprawl.broker.partitions.fetch_sessions import INITIAL_EPOCH, UNTOLD, FetchSession, Wanted
+from sprawl.broker.partitions.partition import Partition
+from sprawl.broker.partitions.throttle import LeaderThrottle
+from sprawl.broker.partitions.topic_traffic import TrafficByTopic
+from sprawl.broker.pending.read_scheduler import PASS_BYTES, ReadScheduler
+from sprawl.broker.pending.request_timeouts import RequestTimeout, RequestTimeouts
+from sprawl.broker.pending.slow_reads import SlowReads, aborted_of
+from sprawl.broker.routing.leader_hints import LeaderHints
+from sprawl.broker.routing.old_rights import OldRights
+from sprawl.broker.routing.router import NearestReplica, Router
+from sprawl.storage.log.reading import LogPart
+from sprawl_protocol.errors import ApiError, ErrorCode
+from sprawl_protocol.messages import FetchRequest, FetchResponse, PartitionData
+from sprawl_protocol.primitives import Buffer
+
+_STORAGE_ERROR_SINCE: Final = 6
+_LOOK_BYTES: Final = PASS_BYTES // TURN
+"""A look at a partition counts as so many bytes of a turn."""
+BATCH_PREFIX: Final = struct.Struct(">qI")
+"""An offset, and the size of the batch's rest. A relay gets only this of a batch that exceeds its window."""
+Work = Callable[[], Awaitable[None]]
+"""Something that must be awaited before a fetch goes on."""
+
+
+@dataclass(frozen=True, slots=True)
+class FetchServices:
+    """The parts of a node that all fetches use."""
+
+    router: Router
+    authorizer: Authorizer
+    old_rights: OldRights
+    clock: Clock
+    max_response_bytes: int
+    memory: AnswerMemory
+    read_scheduler: ReadScheduler
+    traffic: TrafficByTopic
+    nearest: NearestReplica | None
+    hints: LeaderHints | None
+    throttle: LeaderThrottle | None
+    timeouts: RequestTimeouts
+
+
+class PendingFetch(Later):
+    """Subclasses have the rules for one kind of reader."""
+
+    def __init__(
+        self, node: FetchServices, context: RequestContext, request: FetchRequest, session: FetchSession
+    ) -> None:
+        super().__init__()
+        self.node = node
+        self.context = context
+        self.request = request
+        self.session = session
+        self.max_bytes = self.most_from_memory = min(request.max_bytes, node.max_response_bytes)
+        """Limits of the response, and of one partition's records that come straight from memory."""
+        self.size = 0
+        self.with_aborted = self.is_urgent = False
+        """A fetch is urgent if the client must hear of something at once, or if the limits keep records back."""
+        self.rows: dict[Wanted, PartitionData] = {}
+        """The rows with news."""
+        self.sent_until = session.sent_until
+        """The session has another dictionary once a later request has superseded this one."""
+        self._turn_ends = PASS_BYTES
+        """Size at which other requests get their turn."""
+        self._slow: SlowReads | None = None
+        self._timeout: RequestTimeout | None = None
+        """Set while the fetch waits without a task."""
+
+    # -- what the kinds of readers decide ---------------------------------------------------------------------------
+
+    def begin_look(self) -> None:
+        """Prepares a look at all partitions that are due."""
+        raise NotImplementedError
+
+    def look_at(self, wanted: Wanted) -> Work | None:
+        """Adds the news of one partition, or returns the work that does. Raises `ApiError`.
+
+        A partition that needs a further look without a change must be made due again."""
+        raise NotImplementedError
+
+    def new_slow_reads(self) -> SlowReads:
+        raise NotImplementedError
+
+    def count_slow_read(self, partition: Partition, size: int, *, is_first: bool) -> None:
+        self.count_read(partition, size, is_first=is_first)
+
+    def count_read(self, partition: Partition, size: int, *, is_first: bool) -> None:
+        partition.bytes_out += size
+        partition.reads += is_first
+
+    # -- looking and waiting ----------------------------------------------------------------------------------------
+
+    def begin(self) -> FetchResponse | Awaitable[FetchResponse] | Later:
+        wait_ms = self.request.max_wait_ms
+        outcome = self._proceed(wait_ms <= 0 or not self.session.partitions)
+        if outcome is not None:
+            return outcome
+        self._timeout = self.node.timeouts.start(wait_ms / 1000, self._time_out)
+        return self
+
+    def cancel(self) -> None:
+        if self._timeout is not None:
+            self._timeout.cancel()
+            self._timeout = None
+            self._abandon()
+
+    def _time_out(self) -> None:
+        self._resume(is_last=True)
+
+    def _resume(self, is_last: bool = False) -> None:
+        timeout = self._timeout
+        if timeout is None:
+            return
+        try:
+            outcome = self._proceed(is_last)
+        except Exception as problem:  # noqa: BLE001 - the connection logs it
+            self._abandon()
+            outcome = _failed(problem)
+        if outcome is not None:
+            timeout.cancel()
+            self._timeout = None
+            self.settle(outcome)
+
+    def _proceed(self, is_last: bool) -> FetchResponse | Awaitable[FetchResponse] | None:
+        """Looks at the partitions that are due. Returns None if the fetch waits for news, but never if `is_last`."""
+        session = self.session
+        if session.sent_until is not self.sent_until:
+            return FetchResponse(session_id=session.id)
+        if session.due:
+            self.begin_look()
+            due = session.take_due()
+            work = self._look(due)
+            if work is not None:
+                return self._proceed_slowly(due, work, session.latest_fetch.at + self.request.max_wait_ms / 1000)
+        if is_last or self.size >= self.request.min_bytes or self.size >= self.max_bytes or self.is_urgent:
+            return self._respond()
+        self._turn_ends = self.size + PASS_BYTES
+        if self.size:
+            self._hold_memory()
+        session.resume = self._resume
+        if session.has_news:
+            asyncio.get_running_loop().call_soon(self._resume)
+        return None
+
+    async def _proceed_slowly(self, due: list[Wanted], first_work: Work, deadline: float) -> FetchResponse:
+        """Goes on in a task, which the client's quota of time is charged for."""
+        session, news = self.session, asyncio.Event()
+        enough = min(self.request.min_bytes, self.max_bytes)
+        work: Work | None = first_work
+        is_last = False
+        try:
+            while True:
+                slow = self._hold_memory()
+                if work is not None:
+                    await work()
+                elif is_last or self.size >= enough or self.is_urgent or slow.waited_in_vain:
+                    break
+                elif not session.has_news:
+                    session.resume = news.set
+                    await set_within(news, deadline - self.node.clock.monotonic())
+                    news.clear()
+                    self._turn_ends = self.size + PASS_BYTES
+                    is_last = not session.has_news
+                if session.sent_until is not self.sent_until:
+                    return FetchResponse(session_id=session.id)
+                is_last = is_last or self.node.clock.monotonic() >= deadline
+                if work is None:
+                    self.begin_look()
+                    due = session.take_due()
+                work = self._look(due)
+            if slow.is_behind:
+                await self.node.read_scheduler.reader_may()  # to send old records takes as long as to read them
+            return self._respond() if session.sent_until is self.sent_until else FetchResponse(session_id=session.id)
+        finally:
+            self._abandon()
+
+    def _look(self, due: list[Wanted]) -> Work | None:
+        """Looks at partitions until none is left, one must be read slowly, or other requests must have their turn."""
+        while due:
+            self._turn_ends -= _LOOK_BYTES
+            if self.size >= self._turn_ends:
+                return self._give_turn
+            wanted = due.pop()
+            try:
+                work = self.look_at(wanted)
+                if work is not None:
+                    return work
+            except ApiError as error:
+                self.refuse(wanted, error.code)
+        return None
+
+    async def _give_turn(self) -> None:
+        await sleep(0)
+        self._turn_ends = self.size + PASS_BYTES
+
+    def _hold_memory(self) -> SlowReads:
+        """Counts the records that were read from memory, because the fetch keeps them while it waits."""
+        slow = self._slow = self._slow or self.new_slow_reads()
+        slow.hold(self.size)
+        return slow
+
+    # -- reading ----------------------------------------------------------------------------------------------------
+
+    def read(self, wanted: Wanted, partition: Partition, until: int) -> Work | None:
+        """Adds the records from the client's position up to `until`, or returns the work that adds some of them."""
+        log, place = partition.log, wanted.place
+        room = min(place.partition_max_bytes, self.max_bytes - self.size, self.most_from_memory)
+        if self.size >= self.max_bytes > 0 and wanted not in self.sent_until:
+            self.session.due[wanted] = False
+            self.is_urgent = True
+            self.tell_state(wanted, partition)
+            return None
+        records = log.tail.newest(place.fetch_offset, until, room)
+        if records is None or place.fetch_offset < log.log_start_offset or wanted in self.sent_until:
+            return partial(self.read_slowly, wanted, partition, until, self.max_bytes)
+        row = self._put_row(wanted, partition, records)
+        if self.with_aborted:
+            row.aborted_transactions = aborted_of(log.aborted_transactions(place.fetch_offset, until))
+        self.sent_until[wanted] = until
+        size = len(records)
+        self.size += size
+        wanted.topic.traffic.bytes_out += size
+        self.count_read(partition, size, is_first=True)
+        return None
+
+    async def read_slowly(self, wanted: Wanted, partition: Partition, until: int, max_bytes: int) -> None:
+        """Adds records behind those that the fetch has, as far as its limits and `max_bytes` let through."""
+        session, slow = self.session, self._hold_memory()
+        if session.sent_until is not self.sent_until:
+            return
+        offset = self.sent_until.get(wanted, wanted.place.fetch_offset)
+        gathered = slow.gathered_of(wanted, self.rows.get(wanted))
+        room = min(wanted.place.partition_max_bytes - gathered.size, self.max_bytes - self.size, max_bytes)
+        if self.context.has_window and not gathered.size and room < min(self.size, wanted.place.partition_max_bytes):
+            self.max_bytes = self.size  # for the small rest of a piece, the partition would lose a whole turn
+            room = 0
+        if offset != until and (room > 0 or not self.size):
+            try:
+                read = await slow.read(partition, offset, until, room, self.size)
+            except ApiError as error:
+                if session.sent_until is self.sent_until:
+                    self.refuse(wanted, error.code)
+                return
+            if session.sent_until is not self.sent_until:
+                return
+            if self.context.has_window and read.size > max(self.request.max_bytes, INITIAL_WINDOW):
+                self._put_row(wanted, partition, BATCH_PREFIX.pack(offset, read.size - BATCH_PREFIX.size))
+                self.size = self.max_bytes  # so that this batch stays first in line
+            elif read.next_offset > offset:  # also behind a gap without records
+                wanted.topic.traffic.bytes_out += read.size
+                self.count_slow_read(partition, read.size, is_first=wanted not in self.sent_until)
+                gathered.add(read.buffers, read.size, aborted_of(read.aborted))
+                self._put_row(wanted, partition, b"")
+                offset = self.sent_until[wanted] = min(read.next_offset, until)
+                self.size += read.size
+                if isinstance(read, LogPart):  # the kernel sends it
+                    self._turn_ends += read.size
+            if self.context.has_window and offset != until and self.size and room < wanted.place.partition_max_bytes:
+                self.max_bytes = self.size  # to search all other logs for a batch that fits takes longer than a piece
+        if offset != until:
+            session.due[wanted] = False
+            self.is_urgent = self.is_urgent or self.size > 0  # waiting would not bring the rest
+        self.tell_state(wanted, partition)
+
+    # -- rows and the response --------------------------------------------------------------------------------------
+
+    def tell_state(self, wanted: Wanted, partition: Partition) -> None:
+        """Adds a row without new records, unless the client knows the partition's state."""
+        if (
+            partition.replica.high_watermark != wanted.told_high_watermark
+            or partition.log.log_start_offset != wanted.told_log_start
+        ):
+            if wanted in self.sent_until:
+                self._hold_memory().gathered_of(wanted, self.rows[wanted])
+            self._put_row(wanted, partition, b"")
+
+    def _put_row(self, wanted: Wanted, partition: Partition, records: Buffer) -> PartitionData:
+        wanted.idle_row = None
+        wanted.told_high_watermark = high_watermark = partition.replica.high_watermark
+        wanted.told_log_start = log_start = partition.log.log_start_offset
+        self.rows[wanted] = row = PartitionData(
+            partition_index=wanted.place.partition,
+            high_watermark=high_watermark,
+            last_stable_offset=partition.log.last_stable_offset(high_watermark),
+            log_start_offset=log_start,
+            records=records,
+        )
+        return row
+
+    def put_verdict(self, wanted: Wanted, error: ErrorCode = ErrorCode.NONE) -> PartitionData:
+        """Returns a row in place of the partition's records. Each look repeats it while its cause lasts."""
+        self.sent_until.pop(wanted, None)
+        if self._slow is not None:
+            self._slow.gathered.pop(wanted, None)
+        self.session.due[wanted] = False
+        if wanted.partition is None:
+            row = self.rows[wanted] = PartitionData(partition_index=wanted.place.partition)
+        else:
+            row = self._put_row(wanted, wanted.partition, b"")
+        if error is not ErrorCode.NONE:
+            row.error_code = int(error)
+            row.high_watermark = wanted.told_high_watermark = UNTOLD
+        return row
+
+    def refuse(self, wanted: Wanted, error: ErrorCode) -> None:
+        """Answers at once, with an error. Old clients get one that they retry in place of KAFKA_STORAGE_ERROR."""
+        if error is ErrorCode.KAFKA_STORAGE_ERROR and self.context.api_version < _STORAGE_ERROR_SINCE:
+            error = ErrorCode.NOT_LEADER_OR_FOLLOWER
+        self.put_verdict(wanted, error)
+        wanted.topic.traffic.failed_fetches += 1
+        self.is_urgent = True
+
+    def _respond(self) -> FetchResponse:
+        if self._slow is not None:
+            self._slow.finish(self.rows)
+        if self.is_urgent:
+            self.session.move_served_to_end()
+        is_full = self.request.session_epoch <= INITIAL_EPOCH
+        self.session.answered_at = self.node.clock.monotonic()
+        response = self.session.respond(self.rows, self.context.api_version, is_full=is_full)
+        if self.is_urgent and self.node.hints is not None:
+            self.node.hints.add_to_fetch(self.context, response)
+        return response
+
+    def _abandon(self) -> None:
+        """Frees the session and the memory of a fetch that ends without its response."""
+        if self.session.sent_until is self.sent_until and self.session.is_answering:
+            self.session.withdraw()
+        if self._slow is not None:
+            self._slow.held.clear()
+
+
+async def _failed(problem: Exception) -> FetchResponse:
+    raise problem

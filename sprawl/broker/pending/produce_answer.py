@@ -1,0 +1,139 @@
+"""The answer to one produce request. It waits for the commits of all batches, and is then built in one piece."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from sprawl.base.wire.dispatch import Hangup, Later, RequestContext
+from sprawl.broker.partitions.waiting import Appended, Waiter
+from sprawl.broker.pending.read_scheduler import ReadScheduler
+from sprawl.broker.pending.request_timeouts import RequestTimeout, RequestTimeouts
+from sprawl.broker.routing.leader_hints import LeaderHints
+from sprawl_protocol.errors import ApiError, ErrorCode, RecordsRefused
+from sprawl_protocol.messages import (
+    BatchIndexAndErrorMessage,
+    PartitionProduceResponse,
+    ProduceRequest,
+    ProduceResponse,
+    TopicProduceResponse,
+)
+
+_TIMED_OUT: Final = ApiError(
+    ErrorCode.REQUEST_TIMED_OUT, "the records were appended, but not replicated within the request's timeout"
+)
+_SHORTEST_TIMEOUT: Final = 0.05
+"""Seconds. Replicas get them also if a request names no timeout, because each retry of it would append again."""
+
+
+class ProduceAnswer(Later):
+    __slots__ = ("_context", "_hints", "_read_scheduler", "_request", "_request_timeouts", "_timeout", "batches")
+
+    def __init__(
+        self,
+        context: RequestContext,
+        request: ProduceRequest,
+        request_timeouts: RequestTimeouts,
+        read_scheduler: ReadScheduler,
+        hints: LeaderHints | None,
+    ) -> None:
+        Later.__init__(self)
+        self._context = context
+        self._request = request
+        self._request_timeouts = request_timeouts
+        self._read_scheduler = read_scheduler
+        self._hints = hints
+        self.batches: list[Appended] = []
+        """The outcome of each batch, in the order of the request."""
+        self._timeout: RequestTimeout | None = None
+
+    def refuse_batch(self, error: ApiError) -> None:
+        error.__traceback__ = error.__context__ = None  # their frames would keep this answer in a cycle
+        refused = Appended(-1, -1, -1, -1)
+        refused.settle(error)
+        self.batches.append(refused)
+
+    def outcome(self) -> ProduceResponse | Later | None:
+        """Returns the answer, once all batches are appended or refused. Raises `Hangup`."""
+        if self._request.acks == 0:
+            self._hang_up_on_refusal()
+            return None
+        self._read_scheduler.producer_waits()
+        waiter = Waiter(self._finish)
+        by_replicas = False
+        for batch in self.batches:
+            if not batch.settled:
+                waiter.expect(batch)
+                by_replicas = by_replicas or batch.by_replicas
+        if not waiter.open_commits:
+            return self._response()
+        if by_replicas:
+            seconds = max(self._request.timeout_ms / 1000, _SHORTEST_TIMEOUT)
+            self._timeout = self._request_timeouts.start(seconds, self._give_up)
+        return self
+
+    def _give_up(self) -> None:
+        """Answers at the request's timeout, which is only for other replicas."""
+        if any(not batch.settled and not batch.by_replicas for batch in self.batches):
+            self._timeout = self._request_timeouts.start(_SHORTEST_TIMEOUT, self._give_up)  # for this node's part
+        else:
+            self._finish()
+
+    def _finish(self) -> None:
+        if self._timeout is not None:
+            self._timeout.cancel()
+        if not self.settled:
+            self.settle(self._response())
+
+    def _response(self) -> ProduceResponse:
+        self._read_scheduler.producer_answered()
+        topics: list[TopicProduceResponse] = []
+        has_errors = False
+        at = 0
+        for topic in self._request.topic_data:
+            rows: list[PartitionProduceResponse] = []
+            for data in topic.partition_data:
+                batch = self.batches[at]
+                at += 1
+                if batch.settled and batch.error is None:
+                    row = PartitionProduceResponse(
+                        index=data.index,
+                        base_offset=batch.base_offset,
+                        log_append_time_ms=batch.log_append_time_ms,
+                        log_start_offset=batch.log_start_offset,
+                    )
+                else:
+                    has_errors = True
+                    row = _refusal(data.index, batch.error or _TIMED_OUT)
+                rows.append(row)
+            topics.append(TopicProduceResponse(name=topic.name, topic_id=topic.topic_id, partition_responses=rows))
+        response = ProduceResponse(responses=topics)
+        if has_errors and self._hints is not None:
+            self._hints.add_to_produce(self._context, response)
+        connection = self._context.connection
+        if has_errors and connection is not None and connection.passed_on:  # the node at the relay's other end mutes
+            response.throttle_time_ms = int(connection.mute_seconds * 1000)
+            connection.mute_seconds = 0.0
+        return response
+
+    def _hang_up_on_refusal(self) -> None:
+        """Closes the connection after a refusal with acks=0, because such a client expects no answer."""
+        batches = iter(self.batches)
+        for topic in self._request.topic_data:
+            for data in topic.partition_data:
+                if (error := next(batches).error) is not None:
+                    raise Hangup(
+                        f"produced to {topic.name or topic.topic_id}-{data.index} with acks=0 and was refused: "
+                        f"{error.code.name}: {error.message}"
+                    )
+
+
+def _refusal(index: int, error: ApiError) -> PartitionProduceResponse:
+    row = PartitionProduceResponse(
+        index=index, error_code=int(error.code), error_message=error.message or None, base_offset=-1
+    )
+    if isinstance(error, RecordsRefused):
+        row.record_errors = [
+            BatchIndexAndErrorMessage(batch_index=at, batch_index_error_message=error.reasons.get(at))
+            for at in error.wrong
+        ]
+    return row

@@ -1,0 +1,183 @@
+"""Reads all records of a fetch but a few new ones in memory: backlogs, large batches, files and the cloud tier.
+
+Such a read may wait for a disk, for the tier, for memory, or for producers to pause. Followers wait only for the disk,
+because producers may wait for their fetch.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable
+from typing import Final
+
+from sprawl.base.runtime import FilePart
+from sprawl.base.wire.dispatch import RequestContext
+from sprawl.base.wire.memory import MEMORY_SECONDS, AnswerMemory, AnswerRecords
+from sprawl.broker.partitions.fetch_sessions import Wanted
+from sprawl.broker.partitions.partition import Partition
+from sprawl.broker.pending.read_scheduler import PASS_BYTES, ReadScheduler
+from sprawl.storage.files.transactions import TransactionIndexEntry
+from sprawl.storage.log.reading import LogPart, LogRead
+from sprawl_protocol.messages import AbortedTransaction, PartitionData
+from sprawl_protocol.primitives import Buffer
+
+MUCH: Final = 64 * 1024
+"""Bytes that are worth sending as a part of a file, or waiting for memory."""
+
+
+class GatheredRecords:
+    """The records of one partition that come in several buffers, or as a part of a file."""
+
+    __slots__ = ("_aborted", "_buffers", "size")
+
+    def __init__(self) -> None:
+        self.size = 0
+        self._buffers: list[Buffer | FilePart] = []
+        self._aborted: dict[tuple[int, int], AbortedTransaction] = {}
+
+    def add(self, buffers: Iterable[Buffer | FilePart], size: int, aborted: Iterable[AbortedTransaction]) -> None:
+        self._buffers += buffers
+        self.size += size
+        for transaction in aborted:
+            self._aborted[transaction.producer_id, transaction.first_offset] = transaction
+
+    def put_into(self, row: PartitionData) -> None:
+        row.aborted_transactions = list(self._aborted.values())
+        if len(self._buffers) == 1:
+            # The connection sends a part of a file unread. The protocol package has no type for it.
+            setattr(row, "records", self._buffers[0])  # noqa: B010
+        else:
+            row.records = b"".join([part if isinstance(part, Buffer) else part.read() for part in self._buffers])
+
+
+def aborted_of(entries: Iterable[TransactionIndexEntry]) -> list[AbortedTransaction]:
+    return [AbortedTransaction(producer_id=entry.producer_id, first_offset=entry.first_offset) for entry in entries]
+
+
+class SlowReads:
+    """The slow reads of one fetch, and the memory that the fetch holds while it waits."""
+
+    def __init__(
+        self,
+        memory: AnswerMemory,
+        scheduler: ReadScheduler,
+        connection: RequestContext | None = None,
+        expect_cold: Callable[[], None] | None = None,
+        *,
+        by_follower: bool = False,
+        with_aborted: bool = False,
+        is_piece: bool = False,
+    ) -> None:
+        """`expect_cold` is called before the first wait for the cloud tier.
+
+        `is_piece`: another node holds memory for this fetch, which therefore must not wait for memory here."""
+        self.held = AnswerRecords(memory)
+        """Parts of files take no memory."""
+        self.gathered: dict[Wanted, GatheredRecords] = {}
+        self.waited_in_vain = False
+        """True if the cloud tier did not answer in time, or no memory was free. Neither is waited for again."""
+        self.is_behind = False
+        """True if a consumer got many records, and there are more."""
+        self._memory = memory
+        self._scheduler = scheduler
+        self._connection = connection
+        self._expect_cold = expect_cold
+        self._by_follower = by_follower
+        self._with_aborted = with_aborted
+        self._is_piece = is_piece
+        self._size_in_files = 0
+        self._gives_way_from = 0
+        """Size of the response from which on producers go first again. Many small partitions give way together."""
+
+    def hold(self, size: int) -> None:
+        """Counts the memory of a response that has `size` bytes by now."""
+        self.held.add(max(size - self._size_in_files - self.held.size, 0))
+
+    def gathered_of(self, wanted: Wanted, row: PartitionData | None) -> GatheredRecords:
+        """Returns the records of a partition. They begin with those of its `row`, which may be replaced then."""
+        gathered = self.gathered.get(wanted)
+        if gathered is None:
+            gathered = self.gathered[wanted] = GatheredRecords()
+            if row is not None and row.records:
+                gathered.add([row.records], len(row.records), row.aborted_transactions or ())
+        return gathered
+
+    def finish(self, rows: dict[Wanted, PartitionData]) -> None:
+        for wanted, gathered in self.gathered.items():
+            if gathered.size:
+                gathered.put_into(rows[wanted])
+        self.held.clear()
+
+    async def read(self, partition: Partition, offset: int, until: int, room: int, size: int) -> LogRead | LogPart:
+        """Returns up to `room` bytes for a response that has `size` bytes, or its first batch. Raises `ApiError`."""
+        read: LogRead | LogPart | None
+        try:
+            if self._by_follower:
+                read = await partition.read(offset, room, until, not size)
+            else:
+                read = self._part_of_file(partition, offset, until, room, not size)
+                read = read or await self._read_for_consumer(partition, offset, until, room, size)
+                self.is_behind = self.is_behind or (read.next_offset < until and read.size >= MUCH)
+            if isinstance(read, LogRead):
+                self.held.add(read.size)
+            else:
+                self._size_in_files += read.size
+            return read
+        finally:
+            self.held.end_reservation()
+
+    def _part_of_file(
+        self, partition: Partition, offset: int, until: int, room: int, minimum_one: bool
+    ) -> LogPart | LogRead | None:
+        """Returns records as a part of their file, if the connection can send files and the part is large enough.
+
+        While memory is short, more fetches get files, because a file takes no memory."""
+        connection, short = self._connection, self._memory.short
+        if connection is None or connection.takes_files is None:
+            return None
+        if not short and (room < MUCH or connection.certificate_hash):
+            return None  # to encrypt records from memory takes less time
+        part = partition.part_now(offset, room, until, minimum_one, self._with_aborted, verify=short and minimum_one)
+        if part is None or not part.size or (isinstance(part, LogPart) and not self._takes_files()):
+            return None
+        return part
+
+    async def _read_for_consumer(
+        self, partition: Partition, offset: int, until: int, limit: int, size: int
+    ) -> LogRead | LogPart:
+        memory, minimum_one, with_aborted = self._memory, not size, self._with_aborted
+        nothing = LogRead([], 0, offset)
+        room = limit if self._is_piece else min(limit, memory.room)
+        if room <= 0 and not minimum_one:
+            return nothing
+        gives_way = room >= MUCH and size >= self._gives_way_from and not partition.log.reader.in_memory(offset)
+        if gives_way:
+            self._gives_way_from = size + PASS_BYTES
+            await self._scheduler.reader_may()
+        if memory.exhausted and not self._is_piece:  # small batches are always sent
+            now = partition.read_now(offset, min(limit, MUCH), until, False, with_aborted)
+            if now is not None and now.next_offset > offset:
+                return now
+        elif (now := partition.read_now(offset, room, until, minimum_one, with_aborted)) is not None:
+            return now
+        is_cold = partition.whole_log.is_cold(offset)
+        if is_cold and self.waited_in_vain:
+            return nothing  # wait for the tier only once; the client requests the rest again
+        if is_cold and self._expect_cold is not None:
+            self._expect_cold()
+            self._expect_cold = None
+        largest = partition.log.config.max_message_bytes if minimum_one else 0
+        if not (self._is_piece or await self.held.reserve(max(room, largest), MEMORY_SECONDS)):
+            self.waited_in_vain = True
+            return nothing
+        loaded = await partition.read(offset, room, until, minimum_one, with_aborted)
+        self.waited_in_vain = self.waited_in_vain or (is_cold and loaded.next_offset <= offset)
+        read: LogRead | LogPart = loaded
+        if loaded.size >= MUCH and memory.short and self._takes_files():
+            read = await partition.whole_log.as_part(loaded)
+        if gives_way:
+            await self._scheduler.reader_may()
+        return read
+
+    def _takes_files(self) -> bool:
+        takes_files = None if self._connection is None else self._connection.takes_files
+        return takes_files is not None and takes_files()

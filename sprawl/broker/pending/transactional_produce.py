@@ -1,0 +1,132 @@
+"""Transactional produce requests: they wait while the transaction coordinator is asked about new partitions (KIP-890).
+
+A later request of the same producer waits behind an earlier one, so that its batches stay in their order. Requests of
+other producers pass, also on the same connection.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Sequence
+from typing import Final
+
+from sprawl.base.security.access import Authorizer, Operation, topic
+from sprawl.base.security.reserved_names import check_transactional_id
+from sprawl.base.wire.dispatch import Hangup, Outcome, RequestContext, answer_of
+from sprawl.broker.partitions.partition import Partition
+from sprawl.broker.partitions.transaction_verification import TransactionGuard, TransactionSupport
+from sprawl.broker.routing.router import Router
+from sprawl_protocol.batches import TRANSACTIONAL
+from sprawl_protocol.errors import ApiError, ErrorCode, ProtocolError
+from sprawl_protocol.message import Response
+from sprawl_protocol.messages import PartitionProduceData, ProduceRequest, TopicProduceData
+from sprawl_protocol.records import BatchHeader, read_header
+
+Batches = Sequence[tuple[Partition, BatchHeader]]
+
+_ABORTABLE_SINCE: Final = 11
+_ADDED_SINCE: Final = 12
+
+
+class TransactionalProduce:
+    def __init__(self, router: Router, authorizer: Authorizer, guard: TransactionGuard | None) -> None:
+        """Without a `guard`, partitions refuse to open transactions, because there is no coordinator to ask."""
+        self._router = router
+        self._authorizer = authorizer
+        self._guard = guard
+        self._newest: dict[int, asyncio.Task[Outcome]] = {}
+        """Last waiting request of each producer id, until its batches are appended."""
+
+    def produce(self, context: RequestContext, request: ProduceRequest, append: Callable[[], Outcome]) -> Outcome:
+        """Calls `append` once the coordinator has answered, or at once if it need not be asked. Raises `ApiError`."""
+        try:
+            batches = self._transactional_batches(context, request)
+        except ApiError as refusal:
+            if request.acks == 0:
+                raise Hangup(f"produced with acks=0 and was refused: {refusal.code.name}: {refusal.message}") from None
+            raise
+        if not batches or self._guard is None:
+            return append()
+        producer_id = batches[0][1].producer_id
+        before = self._newest.get(producer_id)
+        if before is None and not any(partition.must_verify(header) for partition, header in batches):
+            return append()
+        support = TransactionSupport.of_request(
+            context.api_version, abortable_since=_ABORTABLE_SINCE, added_since=_ADDED_SINCE
+        )
+        waiting = asyncio.create_task(
+            self._admit(self._guard, before, request.transactional_id or "", batches, support, append),
+            name="verify transaction",
+        )
+        self._newest[producer_id] = waiting
+        waiting.add_done_callback(lambda done: self._done(producer_id, done))
+        return self._answer(waiting, request.acks)
+
+    def _transactional_batches(self, context: RequestContext, request: ProduceRequest) -> Batches:
+        """Returns those batches that may be appended. `append` refuses the others. Raises `ApiError`."""
+        name = request.transactional_id or ""
+        sent = [
+            (topic_data, data, header)
+            for topic_data in request.topic_data
+            for data in topic_data.partition_data
+            if (header := _header_of(data)) is not None
+        ]
+        if not sent:
+            return []
+        check_transactional_id(self._authorizer, context, name)
+        found = [
+            (partition, header)
+            for topic_data, data, header in sent
+            if (partition := self._partition(context, topic_data, data)) is not None
+        ]
+        producers = {(header.producer_id, header.producer_epoch) for _, header in found}
+        if len(producers) > 1:
+            raise ApiError(
+                ErrorCode.INVALID_PRODUCER_ID_MAPPING,
+                f"the request has batches of {len(producers)} producers, but one transactional id",
+            )
+        return found
+
+    def _partition(
+        self, context: RequestContext, topic_data: TopicProduceData, data: PartitionProduceData
+    ) -> Partition | None:
+        """Returns None if this client may not write to it here."""
+        name = self._router.topic_name(topic_data.name, topic_data.topic_id)
+        if not name or not self._authorizer.authorize(context, Operation.WRITE, topic(name)):
+            return None
+        try:
+            return self._router.find(topic_data.name, topic_data.topic_id, data.index)
+        except ApiError:
+            return None
+
+    async def _admit(
+        self,
+        guard: TransactionGuard,
+        before: asyncio.Task[Outcome] | None,
+        transactional_id: str,
+        batches: Batches,
+        support: TransactionSupport,
+        append: Callable[[], Outcome],
+    ) -> Outcome:
+        if before is not None:
+            await asyncio.wait({before})
+        await guard.admit(transactional_id, batches, support)
+        return append()
+
+    async def _answer(self, waiting: asyncio.Task[Outcome], acks: int) -> Response | None:
+        """Answers once the records are appended. If the client disconnects, its records are dropped, except with
+        acks=0."""
+        return await answer_of(await (asyncio.shield(waiting) if acks == 0 else waiting))
+
+    def _done(self, producer_id: int, done: asyncio.Task[Outcome]) -> None:
+        if self._newest.get(producer_id) is done:
+            del self._newest[producer_id]
+
+
+def _header_of(data: PartitionProduceData) -> BatchHeader | None:
+    """Returns None unless the batch is transactional. `append` refuses a damaged one."""
+    try:
+        header = read_header(data.records or b"")
+    except ProtocolError:
+        return None
+    return header if header.attributes & TRANSACTIONAL and header.producer_id >= 0 else None

@@ -1,0 +1,130 @@
+"""Limits of connections, from the present settings and quotas."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import math
+from collections.abc import Callable, Mapping
+from typing import Final
+
+from sprawl.base.config.broker import BrokerConfig
+from sprawl.base.config.quotas import OPEN_FILES, UNLIMITED, counts_by_host, usual_address
+from sprawl.base.runtime import Runtime
+from sprawl.base.runtime.tasks import cancel_all
+from sprawl.broker.quotas.client_quotas import ClientQuotas
+from sprawl.broker.quotas.rates import WindowedRate, Windows
+
+log = logging.getLogger("sprawl.quotas.connection_rules")
+_LOOK_AGAIN_SECONDS: Final = 60.0
+
+
+class ConnectionRules:
+    """Implements `sprawl.base.wire.admission.AdmissionRules`."""
+
+    def __init__(
+        self, static: BrokerConfig, present: Callable[[], BrokerConfig], quotas: ClientQuotas, runtime: Runtime
+    ) -> None:
+        """`static` holds the settings of the start, `present` returns those with later changes."""
+        self._present = present
+        self._quotas = quotas
+        self._now = runtime.clock.monotonic
+        windows = Windows(static.quota_window_num, static.quota_window_size_seconds)
+        self._all = WindowedRate(windows)
+        self._by_listener = {endpoint.name: WindowedRate(windows) for endpoint in static.all_endpoints}
+        self._most = static.max_connections if static.sources.get("max.connections") == OPEN_FILES else UNLIMITED
+        self._hosts = HostAddresses(runtime)
+        self.of_address("")  # looks up the hosts with limits of their own, before clients come
+
+    async def close(self) -> None:
+        await self._hosts.close()
+
+    @property
+    def total(self) -> float:
+        return min(self._present().max_connections, self._most)
+
+    @property
+    def total_source(self) -> str:
+        if self._most <= self._present().max_connections:
+            return "half of the open files that the system allows (ulimit -n, or LimitNOFILE of systemd)"
+        return "max.connections"
+
+    @property
+    def pace(self) -> object:
+        config = self._present()
+        own = [(name, limits.max_connection_creation_rate) for name, limits in config.listener_limits.items()]
+        return config.max_connection_creation_rate, own, self._quotas.limits
+
+    def of_listener(self, listener: str) -> float:
+        limits = self._present().listener_limits.get(listener)
+        return UNLIMITED if limits is None else limits.max_connections
+
+    def of_address(self, address: str) -> float:
+        config = self._present()
+        overrides = counts_by_host(config.max_connections_per_ip_overrides)
+        own = self._own_limit(overrides, usual_address(address) or address) if overrides else None
+        return config.max_connections_per_ip if own is None else own
+
+    def _own_limit(self, overrides: Mapping[str, int], address: str) -> int | None:
+        if address in overrides:
+            return overrides[address]
+        hosts = [host for host in overrides if usual_address(host) is None]
+        return next((overrides[host] for host in hosts if address in self._hosts.of(host)), None)
+
+    def excess_of_address(self, address: str) -> float:
+        return self._quotas.charge_connection(address, self._now())
+
+    def excess_of_listener(self, listener: str) -> float:
+        config, now = self._present(), self._now()
+        limits = config.listener_limits.get(listener)
+        excess = _charged(self._all, config.max_connection_creation_rate, now)
+        if limits is None:
+            return excess
+        return max(excess, _charged(self._by_listener[listener], limits.max_connection_creation_rate, now))
+
+
+def _charged(rate: WindowedRate, most: int, now: float) -> float:
+    if most == UNLIMITED:
+        return 0.0
+    rate.add(1, now)
+    return rate.excess_seconds(most, now)
+
+
+class HostAddresses:
+    """Finds the addresses of hosts that limits name, in the background: no connection waits for a DNS server."""
+
+    def __init__(self, runtime: Runtime) -> None:
+        self._network = runtime.network
+        self._now = runtime.clock.monotonic
+        self._found: dict[str, frozenset[str]] = {}
+        self._asked: dict[str, float] = {}
+        self._missing: set[str] = set()
+        """Names without an address. Each is logged once."""
+        self._searches: set[asyncio.Task[None]] = set()
+
+    def of(self, name: str) -> frozenset[str]:
+        """Returns the addresses that are known at present. Looks them up again if the last lookup is old."""
+        if self._now() - self._asked.get(name, -math.inf) >= _LOOK_AGAIN_SECONDS:
+            self._asked[name] = self._now()
+            search = asyncio.get_running_loop().create_task(self._search(name), name=f"addresses of {name}")
+            self._searches.add(search)
+            search.add_done_callback(self._searches.discard)
+        return self._found.get(name, frozenset())
+
+    async def _search(self, name: str) -> None:
+        try:
+            self._found[name] = await self._network.addresses(name)
+            self._missing.discard(name)
+        except OSError as problem:
+            if name in self._missing:
+                return
+            self._missing.add(name)
+            log.warning(
+                "max.connections.per.ip.overrides: no address found for host %s (%s); its limit does not apply; "
+                "correct the name, or give its address",
+                name,
+                problem,
+            )
+
+    async def close(self) -> None:
+        await cancel_all(self._searches)

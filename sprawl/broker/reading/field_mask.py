@@ -1,0 +1,77 @@
+"""Hides fields of records before anybody searches or sees them.
+
+A record whose fields cannot be told apart, because it is no JSON and has no known schema, loses the whole part.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field
+from typing import Any, Final
+
+from sprawl.base.config.http_settings import MaskedField
+from sprawl.base.schemas.exact_json import write_json
+from sprawl.base.schemas.framing import RecordPart
+from sprawl.broker.reading.loaded_codecs import LoadedCodecs
+from sprawl.broker.reading.mask_rules import HIDDEN
+from sprawl.broker.reading.record_fields import FieldsOfRecord
+from sprawl_protocol.records import Record
+
+
+@dataclass(slots=True)
+class MaskedRecord(Record):
+    """A copy without the fields that its reader may not see."""
+
+    problems: Mapping[RecordPart, str] = field(default_factory=dict)
+    """Parts that are hidden as a whole only because they could not be decoded, with the reasons."""
+
+
+class FieldMask:
+    def __init__(self, fields: Sequence[MaskedField]) -> None:
+        self._by_part = {part: [each.steps for each in fields if each.part == part] for part in RecordPart}
+        self._headers = [each.steps for each in fields if each.part == "headers"]
+        self.hides_key: Final = bool(self._by_part[RecordPart.KEY])
+
+    def masked(self, record: Record, codecs: LoadedCodecs | None) -> Record:
+        """Returns a copy without the fields. `codecs`: None without a schema registry. Raises `SchemaNeeded`."""
+        fields = FieldsOfRecord(record, codecs=codecs)
+        parts: dict[str, Any] = {"key": record.key, "value": record.value}
+        headers = [(name, HIDDEN.encode() if self._hides_header(name) else value) for name, value in record.headers]
+        for part, hidden in self._by_part.items():
+            if hidden and parts[part] is not None:
+                text = HIDDEN if () in hidden else _text(fields.field(part), hidden)
+                parts[part] = text.encode(errors="replace")
+                headers = [each for each in headers if each[0] != part.header]
+        return MaskedRecord(record.offset, record.timestamp, parts["key"], parts["value"], headers, fields.problems)
+
+    def _hides_header(self, name: str) -> bool:
+        return any(not steps or ".".join(steps) == name for steps in self._headers)
+
+
+def _text(value: Any, hidden: Sequence[Sequence[str]]) -> str:
+    is_bytes = isinstance(value, dict) and set(value) == {"base64"}
+    if not isinstance(value, (dict, list)) or is_bytes:
+        return HIDDEN
+    try:
+        for steps in hidden:
+            _hide(value, steps)
+        return write_json(value)
+    except RecursionError:
+        return HIDDEN
+
+
+def _hide(value: Any, steps: Sequence[str]) -> None:
+    """Hides a field in place. A name behind a list stands for all its items.
+
+    Avro's unions name the type of a value: `{"Card": {"number": "41"}}`. Such an only name may be left out of a path.
+    """
+    if isinstance(value, list):
+        for each in value:
+            _hide(each, steps)
+    elif isinstance(value, dict) and steps[0] in value:
+        if len(steps) == 1:
+            value[steps[0]] = HIDDEN
+        else:
+            _hide(value[steps[0]], steps[1:])
+    elif isinstance(value, dict) and len(value) == 1:
+        _hide(next(iter(value.values())), steps)

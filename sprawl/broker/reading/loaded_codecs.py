@@ -1,0 +1,63 @@
+"""Decodes records without I/O, in a thread or in the process of a query, by the codecs that are loaded.
+
+A missing codec raises `SchemaNeeded`. The caller loads the codec, and goes through the records again.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from sprawl.base.schemas.compiled import Decoded, SchemaCodec
+from sprawl.base.schemas.errors import RegistryError, SchemaError, UnknownSchema
+from sprawl.base.schemas.framing import RecordPart, SchemaId, SchemaName, headers_of, unframe
+from sprawl.base.schemas.topic_subjects import TopicPart
+from sprawl.broker.reading.subjects import schema_topic
+from sprawl_protocol.records import Record
+
+_MOST_FAILURES: Final = 100
+"""Schemas that cannot be had, after which no more are asked for. Binary data can look like thousands of ids."""
+
+
+class SchemaNeeded(Exception):
+    def __init__(self, schema: SchemaId, subject: TopicPart) -> None:
+        super().__init__(f"the codec of schema {schema} is not loaded")
+        self.schema = schema
+        self.subject = subject
+
+
+class LoadedCodecs:
+    def __init__(self, topic: str) -> None:
+        self._topic = topic
+        self._codecs: dict[tuple[TopicPart, SchemaId], SchemaCodec | SchemaError] = {}
+        """By topic and part, too, because each context of a registry has its own ids."""
+        self._failures: list[SchemaError] = []
+
+    def add(self, subject: TopicPart, schema: SchemaId, codec: SchemaCodec | SchemaError) -> None:
+        """Takes a codec, or the reason why the schema has none."""
+        self._codecs[subject, schema] = codec
+        if isinstance(codec, SchemaError):
+            self._failures.append(codec)
+
+    def codec(self, part: RecordPart, schema: SchemaId, record: Record | None = None) -> SchemaCodec:
+        """`record` may be a dead letter with the subjects of another topic. Raises `SchemaNeeded`, `SchemaError`."""
+        subject = TopicPart(self._topic if record is None else schema_topic(self._topic, record), part)
+        codec = self._codecs.get((subject, schema))
+        if codec is None and len(self._failures) >= _MOST_FAILURES:
+            kind = UnknownSchema if isinstance(self._failures[-1], UnknownSchema) else RegistryError
+            raise kind(f"schema {schema} was not looked up, because {_MOST_FAILURES} others cannot be had")
+        if codec is None:
+            raise SchemaNeeded(schema, subject)
+        if isinstance(codec, SchemaError):
+            raise type(codec)(str(codec))
+        return codec
+
+    def decode(self, record: Record, part: RecordPart) -> Decoded:
+        """Raises `SchemaNeeded`, `NotFramed` if the part names no schema, and `SchemaError`."""
+        framed = unframe(part, bytes(getattr(record, part)), headers_of(record))
+        value, message = self.codec(part, framed.schema, record).decode(framed)
+        return Decoded(value, SchemaName(framed.schema, message))
+
+
+def is_undecided(problem: SchemaError) -> bool:
+    """Returns True if the registry may have the schema, but does not tell it now."""
+    return isinstance(problem, RegistryError) and not isinstance(problem, UnknownSchema)

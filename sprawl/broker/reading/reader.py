@@ -1,0 +1,201 @@
+"""Reads the records of one topic for one request: fetches within the user's quota, hides fields, and decodes.
+
+    reader = RecordReader("orders", schemas, mask=mask, quota=quota, in_thread=runtime.in_thread)
+    data = await reader.fetch(cluster, partition, leader, offset)
+    page = await reader.page(reader.batches(data, offset), most_bytes, most_records)
+    contents = await reader.contents(records)
+
+The work on records is pure, and runs in a thread. `run` repeats it until it has the schemas and rights that it needs.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import math
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from functools import partial
+from typing import Final, TypeVar
+
+from sprawl.base.client.topic_client import FETCHED_BYTES, BrokerRequests, Leader, fetch_of
+from sprawl.base.runtime.turns import InThread, rest, without_thread
+from sprawl.base.schemas.compiled import CompiledSchemas, Decoded, SchemaCodec
+from sprawl.base.schemas.errors import RegistryError, SchemaError
+from sprawl.base.schemas.framing import RecordPart
+from sprawl.broker.reading.batches import StoredBatches
+from sprawl.broker.reading.budget import LARGEST_RECORD, ReadBudget, detached, size_of
+from sprawl.broker.reading.cursor import within_quota
+from sprawl.broker.reading.field_mask import MaskedRecord
+from sprawl.broker.reading.left_out import LeftOut, LeftOutCause
+from sprawl.broker.reading.loaded_codecs import LoadedCodecs, SchemaNeeded
+from sprawl.broker.reading.quota import ReadQuota
+from sprawl.broker.reading.topic_mask import OriginNeeded, TopicMask
+from sprawl_protocol.messages import PartitionData
+from sprawl_protocol.primitives import INT64_MAX
+from sprawl_protocol.records import Record
+
+T = TypeVar("T")
+RecordContents = dict[RecordPart, Decoded | SchemaError]
+
+_REST_RECORDS: Final = 50
+_REST_BYTES: Final = 64 * 1024
+"""Records and bytes between two rests of a thread: about a millisecond."""
+_SHORT_BYTES: Final = 16 * 1024
+
+
+class RecordReader:
+    def __init__(
+        self,
+        topic: str,
+        schemas: CompiledSchemas | None = None,
+        *,
+        mask: TopicMask | None,
+        quota: ReadQuota | None,
+        in_thread: InThread = without_thread,
+        largest: int = LARGEST_RECORD,
+        schema_seconds: float = math.inf,
+    ) -> None:
+        """`schemas`: None without a registry. `schema_seconds`: time at the registry after which the reader asks for no
+        further schemas."""
+        self.topic: Final = topic
+        self.codecs: Final = None if schemas is None else LoadedCodecs(topic)
+        self.mask: Final = mask
+        self.quota: Final = quota
+        self._schemas = schemas
+        self._in_thread = in_thread
+        self._largest = largest
+        self._schema_seconds = schema_seconds
+        self._waited = 0.0
+        self._working = asyncio.Lock()
+        """Held during work on records, so that the memory of several partitions does not add up."""
+
+    async def fetch(
+        self,
+        cluster: BrokerRequests,
+        partition: int,
+        leader: int,
+        offset: int,
+        *,
+        wait_ms: int = 0,
+        most_bytes: int = FETCHED_BYTES,
+    ) -> PartitionData:
+        """Returns the committed batches at exactly this offset, or an error; `TopicCursor` reads onwards.
+
+        Raises `QuotaUsedUp`, and what `cluster` raises."""
+        part = self.topic, partition
+        fetch = partial(fetch_of, cluster, {part: Leader(leader)}, {part: offset}, wait_ms=wait_ms)
+        fetched = await within_quota(self.quota, most_bytes, lambda room: fetch(partition_bytes=room))
+        return fetched[part]
+
+    def most_bytes(self, wanted: int) -> int:
+        """Returns the size of a fetch or an answer that the user's quota allows."""
+        return wanted if self.quota is None else self.quota.most_bytes(wanted)
+
+    def batches(self, data: PartitionData, start: int, end: int = INT64_MAX) -> StoredBatches:
+        return StoredBatches.fetched(data, start, end, self._largest)
+
+    def masked(self, record: Record) -> Record:
+        """Returns the record as the user may see it. Only for work in `run`."""
+        return record if self.mask is None else self.mask.masked(record, self.codecs)
+
+    def hides_key_of(self, record: Record) -> bool:
+        """Returns True if the user may neither see the record's key nor search for it. Only for work in `run`."""
+        return self.mask is not None and self.mask.hides_key_of(record)
+
+    def visible(self, records: Iterable[Record | LeftOut]) -> Iterator[Record | LeftOut]:
+        """Does the same for many records, and lets the event loop go on in between."""
+        for record in resting(records):
+            yield record if isinstance(record, LeftOut) else self.masked(record)
+
+    async def page(self, batches: StoredBatches, most_bytes: int, most_records: int) -> list[Record | LeftOut]:
+        """Returns the first visible records that fit into an answer. Raises `ProtocolError`."""
+
+        def read() -> list[Record | LeftOut]:
+            budget = ReadBudget(self.most_bytes(most_bytes), most_records)
+            return list(map(detached, budget.fitting(self.visible(batches.records()))))
+
+        return await self.run(read, is_short=batches.is_short)
+
+    async def within(self, records: Sequence[Record | LeftOut], budget: ReadBudget) -> list[Record | LeftOut]:
+        """Returns each of these records as the user may see it, or a `LeftOut` if it does not fit into the budget."""
+        shown: list[Record | LeftOut] = []
+
+        def read() -> None:
+            for record in self.visible(records[len(shown) :]):
+                size = size_of(record)
+                if not budget.take(size):
+                    problem = f"this answer has no room for its {size:,} bytes: ask for fewer records"
+                    record = LeftOut(
+                        record.offset, record.offset + 1, record.timestamp, LeftOutCause.TOO_LARGE, problem
+                    )
+                shown.append(record)
+
+        await self.run(read, is_short=self.mask is None and len(records) <= _REST_RECORDS)
+        return shown
+
+    async def contents(self, records: Sequence[Record], keep: Callable[[RecordContents], T]) -> list[T]:
+        """Decodes keys and values. A part that cannot be decoded has the reason. `keep` takes the contents of one
+        record at a time, because decoded values are much larger than their bytes."""
+        kept: list[T] = []
+
+        def decode() -> None:
+            for record in resting(records[len(kept) :]):
+                kept.append(keep(self._contents_of(record)))  # noqa: PERF401 - a repetition goes on from here
+
+        await self.run(decode, is_short=len(records) <= _REST_RECORDS and sum(map(size_of, records)) <= _SHORT_BYTES)
+        return kept
+
+    def _contents_of(self, record: Record) -> RecordContents:
+        """Raises `SchemaNeeded`."""
+        contents: RecordContents = {}
+        problems = record.problems if isinstance(record, MaskedRecord) else {}
+        for part in RecordPart:
+            if part in problems:
+                contents[part] = SchemaError(f"hidden as a whole, because its fields are not known: {problems[part]}")
+            elif self.codecs is not None and getattr(record, part) is not None:
+                try:
+                    contents[part] = self.codecs.decode(record, part)
+                except SchemaError as problem:
+                    contents[part] = problem.with_traceback(None)  # the frames have the decoded values
+        return contents
+
+    async def run(self, work: Callable[[], T], *, is_short: bool = False) -> T:
+        """Repeats pure work on records until it has the codecs and the rights that it needs. A thread does the work
+        unless it is short."""
+        async with self._working:
+            while True:
+                try:
+                    result: T = work() if is_short else await self._in_thread(work)
+                except SchemaNeeded as needed:
+                    assert self.codecs is not None, "they have asked for the schema"
+                    self.codecs.add(needed.subject, needed.schema, await self._codec(needed))
+                except OriginNeeded as needed:
+                    needed.mask.judge(needed.origins)
+                else:
+                    return result
+
+    async def _codec(self, needed: SchemaNeeded) -> SchemaCodec | SchemaError:
+        assert self._schemas is not None, "only a reader with a registry has codecs"
+        if self._waited > self._schema_seconds:
+            return RegistryError(
+                f"schema {needed.schema} is not loaded yet, because the registry has taken more than "
+                f"{self._schema_seconds:g} s for other schemas: try again"
+            )
+        now = asyncio.get_running_loop().time
+        began = now()
+        try:
+            return await self._schemas.codec(needed.schema, needed.subject)
+        except SchemaError as problem:
+            return problem
+        finally:
+            self._waited += now() - began
+
+
+def resting(records: Iterable[T]) -> Iterator[T]:
+    """Yields records in a thread, and lets the event loop go on every millisecond or so."""
+    size = 0
+    for count, record in enumerate(records, 1):
+        yield record
+        size += len(record.value or b"") if isinstance(record, Record) else 0
+        if count % _REST_RECORDS == 0 or size > _REST_BYTES:
+            size = 0
+            rest()

@@ -1,0 +1,150 @@
+"""Recognizes one key in all its forms: as it was typed, and as any schema of the registry encodes it.
+
+The records name their schemas, so no subject, strategy or version has to be guessed.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Collection, Iterator
+from contextlib import suppress
+from typing import Any, Final
+
+from sprawl.base.schemas.compiled import SchemaCodec
+from sprawl.base.schemas.errors import SchemaError
+from sprawl.base.schemas.exact_json import exact_number
+from sprawl.base.schemas.framing import Framed, RecordPart, SchemaId, headers_of, unframe
+from sprawl.base.schemas.json_schema import JsonSchemaCodec
+from sprawl.broker.reading.batches import BatchPiece
+from sprawl.broker.reading.loaded_codecs import LoadedCodecs, is_undecided
+from sprawl_protocol.errors import ProtocolError
+from sprawl_protocol.keyed_records import keyed_records
+from sprawl_protocol.records import Record
+
+_KEY: Final = RecordPart.KEY
+_ID_BYTES: Final = 5
+"""A byte 0, and an id of four bytes."""
+_MAX_SCANNED_FORMS: Final = 16
+"""Each form costs a scan of the piece. With more forms, it is cheaper to look up the key of every record."""
+
+
+class WantedKey:
+    """The methods raise `SchemaNeeded`."""
+
+    def __init__(self, typed: bytes, codecs: LoadedCodecs | None, forms: Collection[bytes] = ()) -> None:
+        """`forms`: other bytes that are known to be this key."""
+        self.typed: Final = typed
+        self._forms = frozenset((typed, *forms))
+        self._unknown_schemas: set[SchemaId] = set()
+        self._has_seen_plain_keys = False
+        self._codecs = codecs
+        self._meanings: list[Any] | None = None
+        self._encodings: dict[SchemaId, set[bytes]] = {}
+        self.problem = ""
+        """Reason why some keys with a schema could not be compared."""
+
+    @property
+    def fits_no_key(self) -> bool:
+        """Returns True if all keys so far have a schema, and none of these schemas can encode this key."""
+        has_others = self._has_seen_plain_keys or self._unknown_schemas or self.problem
+        return bool(self._encodings) and not has_others and not any(self._encodings.values())
+
+    def framed(self) -> Iterator[bytes]:
+        """Yields the key behind the id of each schema so far."""
+        for schema, encodings in self._encodings.items():
+            if isinstance(schema, int):
+                yield from (schema.to_bytes(_ID_BYTES) + encoding for encoding in encodings)
+
+    def doubts(self) -> Iterator[str]:
+        """Yields the reasons why keys so far may be this one, although they were not recognized."""
+        if self.problem:
+            yield f"keys with a schema were not compared: {self.problem}"
+        known = {int.from_bytes(form[:_ID_BYTES]) for form in self._forms}
+        is_text = self.typed.decode(errors="surrogateescape").isprintable()
+        if is_text and (unknown := self._unknown_schemas - known):
+            yield (
+                f"some keys are binary, or have schema {min(map(str, unknown))}, which the nodes do not know: "
+                "give the key's bytes in base64, or set sprawl.schema.registry.url"
+            )
+
+    def may_be_in(self, piece: BatchPiece) -> bool:
+        """Returns False if no record of the piece has the key, without an object for each record."""
+        if len(self._forms) > _MAX_SCANNED_FORMS or piece.may_have(self._forms):
+            return True
+        if self._codecs is None:
+            return False
+        content = bytes(piece.content)
+        try:
+            fronts = {key[:_ID_BYTES] for some in keyed_records(content, piece.count) for key in some.keys if key}
+        except ProtocolError:
+            return True  # the walk names the damage
+        if _KEY.header.encode() in content or any(front[0] == 1 for front in fronts):  # by a GUID
+            return True
+        self._has_seen_plain_keys |= any(front[0] or len(front) < _ID_BYTES for front in fronts)
+        for front in sorted(front for front in fronts if front[0] == 0 and len(front) == _ID_BYTES):
+            schema = int.from_bytes(front)
+            codec = self._codec(schema)
+            if isinstance(codec, JsonSchemaCodec):
+                return True
+            if codec is not None and piece.may_have(front + data for data in self._encoded(schema, codec)):
+                return True
+        return False
+
+    def is_key_of(self, record: Record) -> bool:
+        if record.key is None or bytes(record.key) in self._forms:
+            return record.key is not None
+        try:
+            framed = unframe(_KEY, bytes(record.key), headers_of(record))
+            codec = self._codec(framed.schema)
+            if isinstance(codec, JsonSchemaCodec):  # JSON has many spellings
+                self._encoded(framed.schema, codec)  # for `fits_no_key` and `framed`
+                return without_nulls(codec.decode(framed)[0]) in self._values()
+        except SchemaError:  # the key is only bytes
+            self._has_seen_plain_keys = True
+            return False
+        return codec is not None and _encoding_of(framed) in self._encoded(framed.schema, codec)
+
+    def _codec(self, schema: SchemaId) -> SchemaCodec | None:
+        try:
+            return None if self._codecs is None else self._codecs.codec(_KEY, schema)
+        except SchemaError as problem:
+            if is_undecided(problem):
+                self.problem = str(problem)
+            else:
+                self._unknown_schemas.add(schema)
+            return None
+
+    def _encoded(self, schema: SchemaId, codec: SchemaCodec) -> set[bytes]:
+        """Returns the key as each message of the schema has it, without the id."""
+        if schema not in self._encodings:
+            encodings = set()
+            for value in self._values():
+                for message in ("", *codec.record_names()):
+                    with suppress(SchemaError, UnicodeEncodeError):  # the key is of another type
+                        encodings.add(b"".join(codec.encode(value, message)))
+            self._encodings[schema] = encodings
+        return self._encodings[schema]
+
+    def _values(self) -> list[Any]:
+        """Returns the values that the typed bytes may stand for: text, JSON, or a key with a schema."""
+        if self._meanings is None:
+            text = self.typed.decode(errors="replace")
+            values: list[Any] = [text]
+            with suppress(ValueError, RecursionError):
+                values.append(json.loads(text, parse_float=exact_number))
+            if self._codecs is not None:
+                with suppress(SchemaError):
+                    values.append(self._codecs.decode(Record(0, 0, self.typed, None), _KEY).value)
+            self._meanings = [*values, *map(without_nulls, values)]
+        return self._meanings
+
+
+def without_nulls(value: Any) -> Any:
+    """Leaves out fields that are null, because an earlier version of the schema may lack them."""
+    if not isinstance(value, dict):
+        return value
+    return {name: without_nulls(inner) for name, inner in value.items() if inner is not None}
+
+
+def _encoding_of(framed: Framed) -> bytes:
+    return (framed.header or b"") + framed.data

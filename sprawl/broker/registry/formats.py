@@ -1,0 +1,127 @@
+"""The three formats of schemas: parses a schema, and compares it with older ones as its compatibility level demands.
+
+Each format has a module of its own, which is imported with the first schema of that format.
+"""
+
+from __future__ import annotations
+
+from abc import ABC, abstractmethod
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from functools import lru_cache
+from typing import Final
+
+from sprawl.base.schemas.errors import SchemaError, needs_extra
+from sprawl.broker.registry.stored_records import RegisteredSchema
+
+FORMATS: Final = ("JSON", "PROTOBUF", "AVRO")
+LEVELS: Final = (
+    "NONE",
+    "BACKWARD",
+    "BACKWARD_TRANSITIVE",
+    "FORWARD",
+    "FORWARD_TRANSITIVE",
+    "FULL",
+    "FULL_TRANSITIVE",
+)
+_SHOWN: Final = 10 * 1024
+"""Longest text of an older schema that an answer contains."""
+_KEPT: Final = {4_000: 1000, 16_000: 250, 64_000: 60, 1_000_000: 4}
+"""Number of schemas that stay parsed, by their longest text. Each letter takes up to 20 bytes, so each line 80 MB."""
+
+
+class ParsedSchema(ABC):
+    text: str
+    """The schema as registries keep it. Equal schemas have equal texts, whatever their blanks."""
+
+    @abstractmethod
+    def normalized(self) -> str:
+        """Returns the schema without differences that do not matter, such as the order of attributes."""
+
+    @abstractmethod
+    def fields(self) -> Iterable[str]:
+        """Returns the names of the fields that a record has."""
+
+    def missing_types(self) -> Sequence[str]:
+        """Returns the types that neither the schema nor its references have. Registries take Protobuf schemas with
+        some, unless they check fields."""
+        return ()
+
+    @abstractmethod
+    def problems_reading(self, writer: ParsedSchema, *, lenient: bool = False) -> list[str]:
+        """Returns the reasons why records of another schema cannot be read by this one.
+
+        `lenient`: JSON Schemas may add and remove properties whatever the other schema says about further ones. `%s`
+        stands for the reading schema, `new` or `old`, and then for the writing one."""
+
+    def equals(self, other: ParsedSchema) -> bool:
+        """Returns True if both say the same, however they are written."""
+        return self.text == other.text
+
+    def resembles(self, other: ParsedSchema) -> bool:
+        """Returns True if a producer that cannot register this schema may use the id of the other one."""
+        return self.equals(other)
+
+    def formatted(self, style: str) -> str:
+        """Returns the schema in a form that a client asks for. Forms that the format does not have change nothing."""
+        return self.text
+
+
+def parse_schema(kind: str, text: str, references: Mapping[str, str], *, new: bool = False) -> ParsedSchema:
+    """`references` are schemas by the name that this one has for them, in the order of their dependencies.
+
+    `new`: refuses mistakes that registered schemas may have. Raises `SchemaError`.
+    """
+    kept = next((_CACHES[longest] for longest in _KEPT if len(text) <= longest), _parsed)
+    return kept(kind, text, tuple(references.items()), new)
+
+
+def _parsed(kind: str, text: str, references: tuple[tuple[str, str], ...], new: bool) -> ParsedSchema:
+    match kind:
+        case "AVRO":
+            from sprawl.broker.registry.avro_format import ParsedAvro
+
+            return ParsedAvro(text, dict(references), new=new)
+        case "JSON":
+            from sprawl.broker.registry.json_format import ParsedJsonSchema
+
+            return ParsedJsonSchema(text, dict(references), new=new)
+        case "PROTOBUF":
+            with needs_extra("Protobuf"):
+                from sprawl.broker.registry.protobuf_format import ParsedProtobuf
+            return ParsedProtobuf(text, dict(references), new=new)
+    raise SchemaError(f"Invalid schema type {kind}")
+
+
+_CACHES: Final = {longest: lru_cache(count)(_parsed) for longest, count in _KEPT.items()}
+
+
+def compatibility_problems(
+    level: str,
+    kind: str,
+    new: ParsedSchema,
+    older: Sequence[RegisteredSchema],
+    parse: Callable[[RegisteredSchema], ParsedSchema],
+    *,
+    lenient: bool,
+) -> list[str]:
+    """Returns the reasons against a new schema. `older` begins with the oldest version. Raises `SchemaError`."""
+    direction = level.removesuffix("_TRANSITIVE")
+    if direction == "NONE":
+        return []
+    for former in reversed(older if level != direction else older[-1:]):
+        if former.kind != kind:
+            return ["Incompatible because of different schema type"]
+        old = parse(former)
+        problems: list[str] = []
+        if direction in ("FORWARD", "FULL"):
+            problems += _named(old.problems_reading(new, lenient=lenient), "old", "new")
+        if direction in ("BACKWARD", "FULL"):
+            problems += _named(new.problems_reading(old, lenient=lenient), "new", "old")
+        if problems:
+            shown = old.text if len(old.text) <= _SHOWN else f"<truncated> {old.text[:_SHOWN]}..."
+            return [*problems, f"{{oldSchemaVersion: {former.version}}}", f"{{oldSchema: '{shown}'}}"]
+    return []
+
+
+def _named(problems: list[str], reader: str, writer: str) -> list[str]:
+    return [problem.replace("%s", reader, 1).replace("%s", writer, 1) for problem in problems]

@@ -1,0 +1,182 @@
+"""The registry of a node: answers every request for the whole cluster.
+
+The node that leads `_schemas` keeps the state and decides. Other nodes pass requests on to it, with the user, and its
+authorizer checks the access. A node imports the registry's code with the first request.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from asyncio.tasks import sleep
+from collections.abc import Awaitable, Callable
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, Final
+
+from sprawl.base.contract.schemas import ASK_REGISTRY, RestRequest, RestResponse
+from sprawl.base.runtime.late_imports import import_in_thread
+from sprawl.base.runtime.turns import InThread
+from sprawl.base.security.access import NODE, Authorizer, Principal, Requester
+from sprawl.base.wire.client import ClientError, ConnectionLostError, NotConnectedError, TimedOutError
+from sprawl.broker.internal_topics.common_topic import CommonTopic, TopicDependencies
+from sprawl.broker.internal_topics.keyed_log import KeyedLog
+from sprawl.broker.registry.audited_changes import NoteAct, audit_change
+from sprawl.broker.routing.router import Router
+from sprawl.cluster.metadata.image import SCHEMAS_TOPIC
+from sprawl_protocol.errors import ApiError, ErrorCode
+
+if TYPE_CHECKING:
+    from sprawl.base.runtime.http_get import HttpAnswer
+    from sprawl.broker.registry.leader import RegistryLeader
+    from sprawl.cluster.calls.node_calls import NodeCalls
+
+_FORBIDDEN: Final = 403
+_SECONDS: Final = 10.0
+"""Until the topic must have a leader that can be reached. Serializers of clients wait for longer."""
+_PAUSE: Final = 0.1
+"""Seconds between two tries."""
+_MOVED: Final = (
+    ErrorCode.NOT_LEADER_OR_FOLLOWER,
+    ErrorCode.LEADER_NOT_AVAILABLE,
+    ErrorCode.UNKNOWN_TOPIC_OR_PARTITION,
+    ErrorCode.BROKER_NOT_AVAILABLE,
+)
+"""Refusals because another node leads, or the leader is starting. A change that was in doubt is decided again."""
+_LOOKS: Final = 0.5
+"""Seconds between two looks whether the asked node still leads."""
+
+
+class RegistryService:
+    def __init__(
+        self,
+        dependencies: TopicDependencies,
+        router: Router,
+        authorizer: Authorizer,
+        in_thread: InThread,
+        calls: NodeCalls,
+        note_act: NoteAct,
+        back_up: Callable[[], Awaitable[None]] | None = None,
+    ) -> None:
+        """`back_up` puts new schemas into the cluster's backup."""
+        self._back_up = back_up
+        self._note_act = note_act
+        self._quorum = dependencies.quorum
+        self._topic = CommonTopic(SCHEMAS_TOPIC, dependencies, {"cleanup.policy": "compact"})
+        self._log = KeyedLog(SCHEMAS_TOPIC, router, dependencies.clock)
+        self._clock = dependencies.clock
+        self._authorizer = authorizer
+        self._in_thread = in_thread
+        self._calls = calls
+        self._leader: RegistryLeader | None = None
+
+    @property
+    def has_schemas(self) -> bool:
+        """True once a schema was registered."""
+        return self._topic.exists
+
+    async def answer(self, requester: Requester, request: RestRequest) -> RestResponse:
+        """Answers a request here, or passes it on.
+
+        Raises `ApiError`, `ClientError` if the leader of `_schemas` cannot be asked.
+        """
+        until = self._clock.monotonic() + _SECONDS
+        while True:
+            leader = self._leading_node()
+            problem: Exception = ApiError(
+                ErrorCode.LEADER_NOT_AVAILABLE, f"{SCHEMAS_TOPIC} has no leader: start the nodes that have its replicas"
+            )
+            try:
+                if leader in (None, self._quorum.node_id):
+                    return await self.serve(requester, request)
+                if leader >= 0:
+                    return await self._ask_leader(leader, requester, request)
+            except ApiError as refusal:
+                if refusal.code not in _MOVED:
+                    raise
+            except ClientError as lost:
+                if not _may_repeat(request, lost):
+                    raise
+                problem = lost
+            if self._clock.monotonic() >= until:
+                raise problem
+            await sleep(_PAUSE)
+
+    async def serve(self, requester: Requester, request: RestRequest) -> RestResponse:
+        """Answers on the node that leads `_schemas`, or on any node while the topic does not exist. Raises
+        `ApiError`."""
+        if self._leader is None:
+            await import_in_thread(self._in_thread, "sprawl.broker.registry.leader")
+            from sprawl.broker.registry.leader import RegistryLeader  # takes 40 ms
+
+            self._leader = self._leader or RegistryLeader(
+                self._log, self._topic, self._quorum, self._authorizer, self._in_thread
+            )
+        answer = await self._leader.answer(requester, request)
+        audit_change(self._note_act, requester, request, answer)
+        if self._back_up is not None and request.method == "POST":
+            await self._back_up()  # before the client writes records with the id, which a restore may have
+        return answer
+
+    async def _ask_leader(self, leader: int, requester: Requester, request: RestRequest) -> RestResponse:
+        """Does not wait for a node that has lost its leadership: it may be gone."""
+        asking = asyncio.ensure_future(self._calls.ask_node(leader, ASK_REGISTRY, request, requester))
+        try:
+            while not (await asyncio.wait({asking}, timeout=_LOOKS))[0]:
+                if self._leading_node() != leader:
+                    raise ApiError(ErrorCode.NOT_LEADER_OR_FOLLOWER)
+            return asking.result()
+        finally:
+            asking.cancel()
+
+    def _leading_node(self) -> int | None:
+        """Returns None while the topic does not exist, and -1 while it has no leader."""
+        topic = self._quorum.image.topics.get(SCHEMAS_TOPIC)
+        return None if topic is None else topic.partitions[0].leader
+
+
+def _may_repeat(request: RestRequest, problem: ClientError) -> bool:
+    """Returns True if a leader that has died may be asked again. Only deletions answer differently the second time."""
+    if isinstance(problem, ConnectionLostError):
+        return request.method != "DELETE" and not isinstance(problem, TimedOutError)
+    return isinstance(problem, NotConnectedError)
+
+
+@dataclass(frozen=True, slots=True)
+class RegistryCaller:
+    """The caller of a request, for the authorizer."""
+
+    principal: Principal
+    client_host: str = ""
+    listener: str = ""
+
+
+class OwnRegistry:
+    """A `RegistryAddress`."""
+
+    name: Final = "of this cluster"
+
+    def __init__(self, registry: RegistryService, node_id: int) -> None:
+        self._registry = registry
+        self._node = RegistryCaller(Principal(NODE, str(node_id)))
+        """Asks for schemas on behalf of a user whose right to read the records was checked."""
+
+    @property
+    def has_schemas(self) -> bool:
+        return self._registry.has_schemas
+
+    async def admits(self, user: Requester, target: str) -> bool:
+        """Returns False if the user may see no subject that has the schema. Raises `ApiError`, `ClientError`."""
+        return (await self._ask(user, target)).status != _FORBIDDEN
+
+    async def get(self, target: str) -> HttpAnswer:
+        """Raises `OSError`."""
+        from sprawl.base.runtime.http_get import HttpAnswer
+
+        try:
+            answer = await self._ask(self._node, target)
+        except (ApiError, ClientError) as problem:
+            raise OSError(str(problem)) from None
+        return HttpAnswer(answer.status, answer.body.encode())
+
+    async def _ask(self, user: Requester, target: str) -> RestResponse:
+        path, _, query = target.partition("?")
+        return await self._registry.answer(user, RestRequest("GET", path, query))

@@ -1,0 +1,38 @@
+"""Decides what a user may do with a subject, by the cluster's own access control lists.
+
+`orders-value` and `orders-key` belong to the topic `orders`: who may write records there may register their schemas.
+Other subjects are treated as topics of their own names. Global settings belong to the cluster.
+"""
+
+from __future__ import annotations
+
+import re
+from typing import Final
+
+from sprawl.base.security.access import CLUSTER, Authorizer, Operation, Requester, Resource, topic, word
+from sprawl.broker.registry.refusals import RegistryRefusal
+from sprawl.broker.registry.subject_name import SubjectName
+
+_PART: Final = re.compile("-(key|value)$")
+
+
+class SubjectAccess:
+    def __init__(self, authorizer: Authorizer, requester: Requester) -> None:
+        self._authorizer = authorizer
+        self._requester = requester
+
+    def allows(self, operation: Operation, subject: str) -> bool:
+        """Asks about an item of a list."""
+        return self._authorizer.authorize(self._requester, operation, _resource(subject), quiet=True)
+
+    def require(self, operation: Operation, subject: str | None) -> None:
+        """`subject` None: all subjects. Raises `RegistryRefusal`."""
+        resource = _resource(subject)
+        if not self._authorizer.authorize(self._requester, operation, resource):
+            user = self._requester.principal
+            raise RegistryRefusal(40301, f"{user} is denied {word(operation)} on {resource}")
+
+
+def _resource(subject: str | None) -> Resource:
+    name = "" if subject is None else SubjectName.of(subject).name
+    return topic(_PART.sub("", name)) if name else CLUSTER

@@ -1,0 +1,91 @@
+"""Knows what this node cannot serve because it does not reach other nodes, and sends its clients on.
+
+`sprawl/node/wiring/network_feature.py` keeps it up to date. An isolated node has stale metadata, and clients prefer it
+to all other nodes, because their connection is open and idle. So the node
+
+1. names no leader for the partitions that it doubts;
+2. closes the connection of a client that keeps asking;
+3. refuses that client's new connections for some seconds, if it serves no partition, because librdkafka connects
+   again at once.
+
+The node stays in its own list of brokers, because it may be the only survivor. librdkafka forgets a broker that the
+list lacks, and may then try the dead ones for ever.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+from typing import Final, TypeVar
+from uuid import UUID
+
+from sprawl.base.wire.dispatch import Handler, Hangup, Outcome, RequestContext
+from sprawl.cluster.metadata.image import TopicIdPartition, TopicImage
+from sprawl.cluster.metadata.records import NO_LEADER
+from sprawl_protocol.message import Request, Response
+
+R = TypeVar("R", bound=Response)
+_ASKING_SECONDS: Final = 2.0
+"""Time for which a connection gets the answers of an isolated node. A tool's single question needs less."""
+_AWAY_SECONDS: Final = 10.0
+_ASK_ANOTHER_NODE: Final = "this node is isolated, so the client must ask another one"
+_OWN_TOOL: Final = "sprawl-admin"
+"""Client id of operators, who ask an isolated node on purpose."""
+
+
+class Isolation:
+    def __init__(self) -> None:
+        self.is_isolated = False
+        """True if this node has long had no lease, or cannot pass requests on to a leader."""
+        self.serves_nothing = False
+        """True if this node is isolated, and doubts all its leaderships."""
+        self.doubted: frozenset[TopicIdPartition] = frozenset()
+        """Partitions that this node leads in doubt (`Replica.in_doubt`)."""
+        self.unreachable: dict[int, float] = {}
+        """Brokers that do not answer this node's probes, each with the time of the first failure."""
+        self._sent_on: dict[tuple[str, str], float] = {}
+        """Hosts and ids of clients, each with the time until which this node refuses it. The earliest first."""
+        self._subscribers: list[Callable[[UUID, int], None]] = []
+
+    def on_doubt(self, subscriber: Callable[[UUID, int], None]) -> None:
+        """Calls back with each partition whose doubt begins."""
+        self._subscribers.append(subscriber)
+
+    def doubt_began(self, topic_id: UUID, index: int) -> None:
+        for subscriber in self._subscribers:
+            subscriber(topic_id, index)
+
+    def leader_of(self, topic: TopicImage, index: int) -> int:
+        """Returns the leader to which clients should go; NO_LEADER if this node knows none."""
+        return NO_LEADER if self.doubted and (topic.id, index) in self.doubted else topic.partitions[index].leader
+
+    def admit(self, handler: Handler, context: RequestContext, request: Request) -> Outcome:
+        """Lets `handler` answer the first request of a connection. Raises `Hangup` for a client that was sent on."""
+        if self.serves_nothing and context.peer is None:
+            now = asyncio.get_running_loop().time()
+            if now < self._sent_on.get((context.client_host, context.client_id), now):
+                raise Hangup(_ASK_ANOTHER_NODE)
+        return handler(context, request)
+
+    def send_on(self, context: RequestContext, answer: R) -> R:
+        """Returns the answer to a client that looks for a leader or a coordinator.
+
+        Raises `Hangup` with the answer if the client should ask another node."""
+        connection = context.connection
+        if connection is None or connection.peer is not None or context.client_id == _OWN_TOOL:
+            return answer
+        now = asyncio.get_running_loop().time()
+        if not self.is_isolated:
+            connection.sent_on_at = None
+        elif connection.sent_on_at is None:
+            connection.sent_on_at = now + _ASKING_SECONDS
+        elif now >= connection.sent_on_at:
+            self._keep_away(context.client_host, context.client_id, now)
+            raise Hangup(_ASK_ANOTHER_NODE, answer)
+        return answer
+
+    def _keep_away(self, host: str, client_id: str, now: float) -> None:
+        sent_on = self._sent_on
+        while sent_on and sent_on[earliest := next(iter(sent_on))] <= now:
+            del sent_on[earliest]
+        sent_on.setdefault((host, client_id), now + _AWAY_SECONDS)

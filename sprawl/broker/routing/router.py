@@ -1,0 +1,194 @@
+"""Finds the partition that serves a request on this node, or the reason why this node cannot serve it.
+
+Returns a `Partition` that this node leads or, for consumers, follows. Raises `ApiError` with the code that makes a
+client refresh its metadata, retry or give up. `NearestReplica` names a better replica for a consumer.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Mapping
+from typing import Final
+from uuid import UUID
+
+from sprawl.broker.partitions.manager import PartitionManager
+from sprawl.broker.partitions.partition import Partition
+from sprawl.cluster.gossip.digest import Digest
+from sprawl.cluster.metadata.image import MetadataImage, TopicImage
+from sprawl_protocol.errors import ApiError, ErrorCode
+
+_METADATA_SECONDS: Final = 0.2
+"""Longest time for which a request waits for metadata that its client may have got from another node."""
+_BUSY_CPU: Final = (0.75, 0.9)
+"""Part of its one core. The node is overloaded from the second mark on, and recovers below the first."""
+_BUSY_LAG_MS: Final = (100.0, 250.0)
+"""Delay of its event loop."""
+
+
+class NotYetServed(ApiError):
+    """This node is about to lead the partition, or may have to learn of it. `find_once_open` waits for both."""
+
+
+class Router:
+    def __init__(
+        self,
+        node_id: int,
+        partitions: PartitionManager,
+        image: Callable[[], MetadataImage],
+        may_lag: Callable[[], bool],
+    ) -> None:
+        """`may_lag` returns True if other nodes may have newer metadata."""
+        self._node_id = node_id
+        self._partitions = partitions
+        self.open_partitions = partitions.open_partitions
+        self._image = image
+        self._may_lag = may_lag
+
+    def leader(self, topic: str, index: int) -> Partition:
+        partition = self._partitions.find(topic, index)
+        if partition is not None and partition.leading:
+            return partition
+        known = self._image().topics.get(topic)
+        if known is None:
+            raise self._unknown(topic, ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, f"topic {topic!r} does not exist")
+        raise self._why_not_here(known, index)
+
+    def leader_by_id(self, topic_id: UUID, index: int) -> Partition:
+        partition = self._partitions.find_by_id(topic_id, index)
+        if partition is not None and partition.leading:
+            return partition
+        known = self._image().topics_by_id.get(topic_id)
+        if known is None:
+            raise self._unknown(topic_id, ErrorCode.UNKNOWN_TOPIC_ID, f"topic id {topic_id} does not exist")
+        raise self._why_not_here(known, index)
+
+    def find(self, topic: str, topic_id: UUID, index: int) -> Partition:
+        """Finds a partition by topic name if it is given, else by id. Requests carry one or the other, by version."""
+        partition = self._partitions.find(topic, index) if topic else self._partitions.find_by_id(topic_id, index)
+        if partition is not None and partition.replica.insync is not None:
+            return partition
+        return self.leader(topic, index) if topic else self.leader_by_id(topic_id, index)
+
+    async def find_once_open(self, topic: str, topic_id: UUID, index: int, began: float, seconds: float) -> Partition:
+        """Returns as `find`, but waits for a partition that was just created, or that this node is about to lead.
+
+        Waits at most `seconds` since `began`, the arrival of the request by the event loop's clock."""
+        try:
+            return self.find(topic, topic_id, index)
+        except NotYetServed:
+            clock = asyncio.get_running_loop().time
+            left = began + min(seconds, _METADATA_SECONDS) - clock()
+            known = await self._partitions.until_told(lambda: self._topic_with(topic, topic_id, index), left)
+            if known is not None:
+                await self._partitions.until_open(known.id, index, began + seconds - clock())
+            return self.find(topic, topic_id, index)
+
+    def _topic_with(self, topic: str, topic_id: UUID, index: int) -> TopicImage | None:
+        image = self._image()
+        known = image.topics.get(topic) if topic else image.topics_by_id.get(topic_id)
+        return known if known is not None and index < len(known.partitions) else None
+
+    def replica(self, topic: str, topic_id: UUID, index: int, *, whole: bool = True) -> Partition:
+        """Returns the leader if it is on this node, else a follower that consumers may read from (KIP-392).
+
+        Without `whole`, also returns a damaged follower, whose readable committed records are still correct.
+        """
+        partition = self.local(topic, topic_id, index)
+        if partition is None or partition.leading:
+            return self.find(topic, topic_id, index)
+        if whole:
+            partition.refuse_unless_readable()
+        return partition
+
+    def local(self, topic: str, topic_id: UUID, index: int) -> Partition | None:
+        """Returns this node's replica in any role, if it has one."""
+        return self._partitions.find(topic, index) if topic else self._partitions.find_by_id(topic_id, index)
+
+    def topic_name(self, topic: str, topic_id: UUID) -> str:
+        """Returns the topic name to authorize against; empty if the id is unknown."""
+        if topic:
+            return topic
+        known = self._image().topics_by_id.get(topic_id)
+        return known.name if known is not None else ""
+
+    def _unknown(self, topic: str | UUID, code: ErrorCode, message: str) -> ApiError:
+        """No request waits for a deleted topic, because that would hold up the producer's records for other topics."""
+        may_come = self._may_lag() and not self._partitions.was_deleted(topic)
+        return NotYetServed(code, message) if may_come else ApiError(code, message)
+
+    def _why_not_here(self, topic: TopicImage, index: int) -> ApiError:
+        if not 0 <= index < len(topic.partitions):
+            return self._unknown(
+                topic.id,
+                ErrorCode.UNKNOWN_TOPIC_OR_PARTITION,
+                f"topic {topic.name!r} has partitions 0 to {len(topic.partitions) - 1}, not {index}",
+            )
+        reason = self._partitions.why_not_here(topic.id, index)
+        if reason is not None:
+            return reason
+        leader = topic.partitions[index].leader
+        if leader == self._node_id:
+            return NotYetServed(ErrorCode.NOT_LEADER_OR_FOLLOWER, f"{topic.name}-{index} is still opening: try again")
+        return ApiError(ErrorCode.NOT_LEADER_OR_FOLLOWER, f"{topic.name}-{index} is led by node {leader}")
+
+
+class NearestReplica:
+    """Chooses the replica that a consumer should read from: preferably one in its own rack (KIP-392).
+
+    Returns an in-sync follower that has the wanted offset, or None for the leader. Among several followers in the rack,
+    the one with the highest end offset wins. Overloaded nodes (`Congestion`) are avoided. Another replica in the
+    rack is preferred, then the leader, unless the leader is overloaded too.
+
+    Used only with `sprawl.routing=direct`. Behind one address for all nodes, a consumer cannot choose a replica. It
+    would reach different replicas without knowing, and could take an offset that one of them lacks for an offset that
+    does not exist.
+    """
+
+    def __init__(self, node_id: int, image: Callable[[], MetadataImage], congested: Callable[[int], bool]) -> None:
+        """`congested` returns True for an overloaded node."""
+        self._node_id = node_id
+        self._image = image
+        self._congested = congested
+
+    def of(self, partition: Partition, rack: str, offset: int) -> int | None:
+        """Returns None for this node, the leader. `rack` is the consumer's rack, or empty if it sent none."""
+        brokers, insync = self._image().brokers, partition.replica.insync
+        if not rack or insync is None:
+            return None
+        me, busy = brokers.get(self._node_id), self._congested(self._node_id)
+        here = me is not None and me.rack == rack
+        if here and not busy:
+            return None
+        best, most = None, (False, offset - 1)
+        for follower, state in sorted(insync.followers.items()):
+            broker = brokers.get(follower)
+            near = broker is not None and broker.active and broker.rack == rack
+            if not near or follower not in insync.isr or state.end_offset < offset:
+                continue
+            rank = not self._congested(follower), state.end_offset
+            if rank > most:
+                best, most = follower, rank
+        eased, _ = most
+        return best if eased or (busy and not here) else None
+
+
+class Congestion:
+    """Detects overloaded nodes from their gossip digests.
+
+    A node without a digest does not count as overloaded. Each limit has two marks, and a node between them keeps its
+    state, so that consumers do not alternate between replicas.
+    """
+
+    def __init__(self, digests: Callable[[], Mapping[int, Digest]]) -> None:
+        self._digests = digests
+        self._congested: set[int] = set()
+
+    def of(self, node: int) -> bool:
+        digest = self._digests().get(node)
+        known = () if digest is None else ((digest.cpu, _BUSY_CPU), (digest.loop_lag_ms, _BUSY_LAG_MS))
+        known_loads = [(value, marks) for value, marks in known if value is not None]
+        if any(value >= most for value, (_, most) in known_loads):
+            self._congested.add(node)
+        elif all(value < least for value, (least, _) in known_loads):
+            self._congested.discard(node)
+        return node in self._congested

@@ -1,0 +1,268 @@
+"""Sends archived records of a share group to the group's dead-letter queue, an ordinary topic (KIP-1191).
+
+A queue that does not take them is tried five times. After that the records are archived without a dead letter, so that
+the group can continue. `lost` counts them.
+"""
+
+from __future__ import annotations
+
+import logging
+from asyncio.tasks import sleep
+from collections import deque
+from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
+from functools import partial
+from typing import Final, NamedTuple, Protocol
+
+from sprawl.base.client.topic_client import TopicClient
+from sprawl.base.config.broker import BrokerConfig
+from sprawl.base.config.share_groups import DEAD_LETTER_QUEUE
+from sprawl.base.config.topics import TopicConfig
+from sprawl.base.runtime.turns import InThread, without_thread
+from sprawl.base.wire.client import ClientError
+from sprawl.broker.internal_topics.common_topic import NodeLane, TopicDependencies
+from sprawl.broker.partitions.delayed_records import AFTER
+from sprawl.broker.partitions.partition import Partition
+from sprawl.broker.reading.batches import StoredBatches
+from sprawl.broker.reading.budget import ReadBudget, detached
+from sprawl.broker.share.record_states import DeadLetters
+from sprawl.cluster.controller.topic_changes import DEFAULT
+from sprawl.cluster.metadata.image import MetadataImage
+from sprawl.cluster.metadata.own_settings import OwnGroupSettings, group_settings
+from sprawl_protocol.errors import ApiError, ErrorCode
+from sprawl_protocol.primitives import Buffer
+from sprawl_protocol.records import Record, build_batch
+
+log: Final = logging.getLogger("sprawl.share.dead_letter_queue")
+
+_COPY: Final = "errors.deadletterqueue.copy.record.enable"
+_PAUSES: Final = (1.0, 2.0, 4.0, 8.0)
+"""Seconds before each further attempt."""
+_TIMEOUT: Final = 10.0
+_RECENT_SECONDS: Final = 900.0
+_COPIED_BYTES: Final = 1024 * 1024
+"""Limits the records that are copied at once."""
+
+
+class SendLetters(Protocol):
+    async def send(self, group_id: str, partition: Partition, letters: DeadLetters) -> None:
+        """Returns once the queue has the records, or has refused them for good."""
+        ...
+
+
+class DeadLetterQueue:
+    def __init__(
+        self,
+        dependencies: TopicDependencies,
+        config: Callable[[], BrokerConfig],
+        topic_config: Callable[[MetadataImage, str], TopicConfig],
+        in_thread: InThread = without_thread,
+    ) -> None:
+        """`config` returns the present settings of the broker. `topic_config` may raise `ApiError`."""
+        self.lost = 0
+        """Number of records without a dead letter since the node started."""
+        self._losses: deque[tuple[float, int]] = deque()
+        """Time and number of records of each loss, up to `_RECENT_SECONDS` ago."""
+        self._dependencies = dependencies
+        self._cluster = NodeLane(dependencies, "dead letters", _TIMEOUT)
+        self._config = config
+        self._in_thread = in_thread
+        self._topic_config = topic_config
+
+    async def send(self, group_id: str, partition: Partition, letters: DeadLetters) -> None:
+        """Implements `SendLetters`."""
+        origin = LetterOrigin(group_id, partition.topic, partition.index)
+        position = letters.first
+        own = group_settings(self._image, group_id)
+        try:
+            name, topic = await self._queue(group_id, own)
+            while position < letters.end:
+                originals: Mapping[int, Record] = {}
+                end = letters.end
+                if own.get(_COPY, False):
+                    try:
+                        originals, end = await _read(partition, position, letters.end, self._in_thread)
+                    except ApiError as problem:
+                        log.warning("%s: dead letters without key and value: %s", partition, problem.message)
+                part = letters._replace(first=position, end=end)
+                now_ms = self._dependencies.clock.agreed_ms()
+                for batch in letter_batches(
+                    origin, part, originals, now_ms, topic.max_message_bytes, _demanded_headers(topic)
+                ):
+                    await self._insist(name, partial(self._produce, name, partition.index, batch))
+                    position += len(batch)
+        except ApiError as refusal:
+            self._lose(letters.end - position)
+            log.error(
+                "group %s: records %d to %d of %s-%d archived without a dead letter: %s",
+                group_id,
+                position,
+                letters.end - 1,
+                partition.topic,
+                partition.index,
+                refusal.message,
+            )
+
+    def _lose(self, records: int) -> None:
+        self.lost += records
+        self._losses.append((self._dependencies.clock.monotonic(), records))
+
+    def lost_recently(self) -> int:
+        """Returns the number of records without a dead letter in the last 15 minutes."""
+        oldest = self._dependencies.clock.monotonic() - _RECENT_SECONDS
+        while self._losses and self._losses[0][0] < oldest:
+            self._losses.popleft()
+        return sum(records for _, records in self._losses)
+
+    @property
+    def _image(self) -> MetadataImage:
+        return self._dependencies.quorum.image
+
+    async def _queue(self, group_id: str, own: OwnGroupSettings) -> tuple[str, TopicConfig]:
+        """Returns the topic of a group's letters, and its settings. Raises `ApiError`."""
+        config, name = self._config(), own.get(DEAD_LETTER_QUEUE, "")
+        prefix = config.errors_deadletterqueue_topic_name_prefix
+        creates = config.errors_deadletterqueue_auto_create_topics_enable
+        check_queue_name(group_id, name, prefix)
+        if creates:
+            await self._insist(name, lambda: self._create(name, config))
+        topic = self._topic_config(self._image, name) if name in self._image.topics else None
+        return name, check_queue(group_id, name, prefix, topic)
+
+    async def _create(self, name: str, config: BrokerConfig) -> None:
+        """Raises `ApiError`, also if another partition's letters create the topic at this moment."""
+        if name not in self._image.topics:
+            named = max(min(config.default_replication_factor, len(self._image.brokers)), 1)
+            replicas = named if config.names_replicas else DEFAULT
+            settings = {"errors.deadletterqueue.group.enable": "true", "message.timestamp.type": "CreateTime"}
+            await self._dependencies.any_controller.make_topic(name, config.num_partitions, replicas, settings)
+
+    async def _insist(self, name: str, attempt: Callable[[], Awaitable[None]]) -> None:
+        """Raises `ApiError` after the last attempt."""
+        for pause in (*_PAUSES, None):
+            try:
+                await attempt()
+            except (ApiError, ClientError) as problem:
+                if pause is None:
+                    code = problem.code if isinstance(problem, ApiError) else ErrorCode.NETWORK_EXCEPTION
+                    raise ApiError(
+                        code, f"{name} did not accept them in {len(_PAUSES) + 1} attempts: {problem}"
+                    ) from None
+                log.warning("dead-letter queue %s: attempt failed, retrying in %g s: %s", name, pause, problem)
+                await sleep(pause)
+            else:
+                return
+
+    async def _produce(self, name: str, source: int, batch: list[Record]) -> None:
+        """Raises `ApiError`, `ClientError`."""
+        topic = TopicClient(self._cluster, name)
+        await topic.find()
+        await topic.write(source % len(topic.leaders), build_batch(batch))
+
+
+async def _read(partition: Partition, first: int, end: int, in_thread: InThread) -> tuple[dict[int, Record], int]:
+    """Reads records from the log or the cloud tier. Returns them, and the offset up to which it has looked.
+
+    Leaves out records that cannot be read. Raises `ApiError`.
+    """
+    first = max(first, partition.log.log_start_offset)
+    if first >= end:
+        return {}, end  # deleted by retention
+    read = await partition.read(first, _COPIED_BYTES, partition.high_watermark, minimum_one=True)
+    batches = StoredBatches(b"".join(read.buffers), first, end)
+    copies = await in_thread(lambda: list(map(detached, ReadBudget(_COPIED_BYTES).fitting(batches.records()))))
+    originals = {record.offset: record for record in copies if isinstance(record, Record)}
+    return originals, copies[-1].offset + 1 if copies else min(max(read.next_offset, first + 1), end)
+
+
+_BATCH_OVERHEAD: Final = 61
+_RECORD_OVERHEAD: Final = 32
+"""More than the lengths and times of a record take."""
+
+_NOT_COPIED: Final = Record(0, 0, None, None)
+
+
+class LetterOrigin(NamedTuple):
+    group_id: str
+    topic: str
+    partition: int
+
+
+def check_queue_name(group_id: str, name: str, prefix: str) -> None:
+    """Raises `ApiError` if no topic of this name can be the group's dead-letter queue.
+
+    A group's settings can be changed by users who may not write to every topic. These rules keep them from that.
+    """
+    if not name:
+        raise _refusal(group_id, name, f"{DEAD_LETTER_QUEUE} is not set")
+    if name.startswith("__"):
+        raise _refusal(group_id, name, "is an internal topic")
+    if not name.startswith(prefix):
+        raise _refusal(group_id, name, f"does not begin with {DEAD_LETTER_QUEUE}.prefix ({prefix!r})")
+
+
+def check_queue(group_id: str, name: str, prefix: str, topic: TopicConfig | None) -> TopicConfig:
+    """Returns the topic. Raises `ApiError` if the group may not write to it, or if it does not exist (None)."""
+    check_queue_name(group_id, name, prefix)
+    if topic is None:
+        raise _refusal(group_id, name, "does not exist: create it")
+    if not topic.errors_deadletterqueue_group_enable:
+        raise _refusal(group_id, name, "does not allow it: set errors.deadletterqueue.group.enable=true on the topic")
+    return topic
+
+
+def _refusal(group_id: str, name: str, problem: str) -> ApiError:
+    return ApiError(ErrorCode.INVALID_CONFIG, f"dead-letter queue {name!r} of group {group_id!r} {problem}")
+
+
+def _demanded_headers(queue: TopicConfig) -> list[tuple[str, bytes]]:
+    """A delay topic without a fixed delay refuses records that do not say when they are due."""
+    return [(AFTER, b"0")] if queue.sprawl_deliver_to and not queue.sprawl_deliver_after_ms else []
+
+
+def letter_batches(
+    origin: LetterOrigin,
+    letters: DeadLetters,
+    originals: Mapping[int, Record],
+    now_ms: int,
+    max_bytes: int,
+    demanded: Sequence[tuple[str, bytes]] = (),
+) -> Iterator[list[Record]]:
+    """Yields the records in batches of at most `max_bytes`. `originals` are the failed records that are to be copied.
+
+    A record that is too large for the queue is not copied: its letter still says where it is.
+    """
+    batch: list[Record] = []
+    size = _BATCH_OVERHEAD
+    for offset in range(letters.first, letters.end):
+        original = originals.get(offset, _NOT_COPIED)
+        reasons = [*_headers(origin, letters, offset), *demanded]
+        letter = Record(0, now_ms, original.key, original.value, [*original.headers, *reasons])
+        cost = _size_of(letter)
+        if _BATCH_OVERHEAD + cost > max_bytes:
+            letter = Record(0, now_ms, None, None, reasons)
+            cost = _size_of(letter)
+        if batch and size + cost > max_bytes:
+            yield batch
+            batch, size = [], _BATCH_OVERHEAD
+        letter.offset = len(batch)
+        batch.append(letter)
+        size += cost
+    if batch:
+        yield batch
+
+
+def _headers(origin: LetterOrigin, letters: DeadLetters, offset: int) -> list[tuple[str, Buffer | None]]:
+    values = {
+        "topic": origin.topic,
+        "partition": origin.partition,
+        "offset": offset,
+        "group": origin.group_id,
+        "delivery.count": letters.deliveries,
+        "message": letters.reason,
+    }
+    return [(f"__dlq.errors.{name}", str(value).encode()) for name, value in values.items()]
+
+
+def _size_of(record: Record) -> int:
+    headers = sum(len(name.encode(errors="replace")) + len(value or b"") + 10 for name, value in record.headers)
+    return _RECORD_OVERHEAD + len(record.key or b"") + len(record.value or b"") + headers

@@ -1,0 +1,197 @@
+"""Decides which records of a share partition may go to a member now, for groups with an order by key or with pauses.
+
+Each unfinished record that the queue knows
+- is with a member,
+- or may go,
+- or pauses after a delivery that failed,
+- or waits for an earlier record of its key.
+
+A record frees its key when its end is stored, so that no crash brings it back behind the next one.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Container, Iterable, Mapping, Sequence
+from heapq import heapify, heappop, heappush
+from math import inf
+from typing import Final
+from zlib import crc32
+
+from sprawl.broker.share.key_order import KeyOrder
+from sprawl.broker.share.record_states import KeyOrderMode, QueueSettings, ReleasePause
+
+MOST_RUNS: Final = 100_000
+"""Runs of neighbours in the backlogs of all keys (1.6 MB). Beyond that, the broker reads no further records."""
+_MANY_WAITING: Final = 9_000
+"""Waiting records from which on a busy key is reported, as in `deploy/prometheus/rules.yaml`."""
+_BUSY_PART: Final = 10
+"""A key is busy if it has more than this part of the waiting records. A backlog of many keys holds up no consumer."""
+_SPREAD: Final = 0.2
+"""Pauses are up to this part longer or shorter, so that failed records do not all come back at once."""
+
+
+class DeliveryQueue:
+    """All times are milliseconds of the monotonic clock."""
+
+    def __init__(self, settings: QueueSettings, held: Collection[int]) -> None:
+        """`held`: the records that members have, at any time."""
+        self.settings: Final = settings
+        self.order: Final = KeyOrder()
+        self._held = held
+        self._in_batches: Final = settings.order is KeyOrderMode.BATCH
+        self._ready: list[int] = []
+        """Records that may go. Those that were added last may be out of order."""
+        self._early: dict[int, int] = {}
+        """Records that members got before the queue began, although an earlier one of the key was unfinished. Each key
+        waits for all of them."""
+        self._ends: list[tuple[float, int]] = []
+        """A heap of pauses. Those of records that have ended meanwhile are still there."""
+        self._paused: dict[int, float] = {}
+        """Records that may go from a time on."""
+
+    # Questions
+
+    @property
+    def ready(self) -> Sequence[int]:
+        """Returns the records that may go, in no order."""
+        return self._ready
+
+    @property
+    def room(self) -> int:
+        """Returns the number of further records that surely may wait for their keys."""
+        return MOST_RUNS - self.order.backlog_runs
+
+    @property
+    def is_full(self) -> bool:
+        """Returns whether so many records wait for their keys that the broker reads no further ones."""
+        return self.room <= 0
+
+    def busy_record(self) -> int | None:
+        """Returns the first record of a key for which many records wait."""
+        order = self.order
+        first = order.busiest() if order.waiting >= _MANY_WAITING else None
+        return first if first is not None and order.waiting_for(first) * _BUSY_PART > order.waiting else None
+
+    @property
+    def pauses(self) -> Mapping[int, float]:
+        """Returns the end of each pause, by offset."""
+        return self._paused
+
+    @property
+    def wake_at_ms(self) -> float:
+        return self._ends[0][0] if self._ends else inf
+
+    def next(self, count: int, *, failed: Container[int]) -> list[int]:
+        """Returns the next records that may go to one member, in order: at most `count` of them.
+
+        `failed`: records that were delivered before. They go without the later records of their key, because clients
+        hand these to the application although the earlier record fails again.
+        """
+        self._ready.sort()
+        firsts = self._ready[:count]
+        if not self._in_batches or not self.order.waiting or not firsts:
+            return firsts
+        candidates = [(offset, 0) for offset in firsts]
+        chosen: list[int] = []
+        while candidates and len(chosen) < count:
+            offset, place = heappop(candidates)
+            chosen.append(offset)
+            chain = self.order.chain_of(offset)
+            if offset not in failed and place + 1 < len(chain) and chain[place + 1] not in self._held:
+                heappush(candidates, (chain[place + 1], place + 1))
+        return chosen
+
+    # Changes
+
+    def add(self, first: int, keys: Sequence[int | None]) -> None:
+        """Adds records that were never delivered, behind all others."""
+        self._ready += self.order.add(first, keys)
+
+    def add_delivered(self, offset: int, key: int | None, deliveries: int, now_ms: float) -> None:
+        """Adds a record behind all others that members have, or had before."""
+        is_first = bool(self.order.add(offset, [key]))
+        if offset not in self._held:
+            if is_first:
+                self._release(offset, deliveries, now_ms)
+        elif key is not None and not is_first:
+            self.order.chain_all(key)
+            self._early[offset] = key
+            self._withdraw({self.order.first_of(key)})
+
+    def taken(self, offsets: Sequence[int]) -> None:
+        """A member has got records that `next` has named."""
+        if self._ready[: len(offsets)] == offsets:
+            del self._ready[: len(offsets)]
+        else:
+            self._withdraw(frozenset(offsets))
+
+    def released(self, offsets: Iterable[int], deliveries: int, now_ms: float) -> None:
+        """Members have the records no longer, and others may get them. They pause if they have `deliveries`."""
+        for offset in offsets:
+            if self._early:
+                self._settle_early(offset)
+            if not self.order.is_waiting(offset):
+                self._release(offset, deliveries, now_ms)
+
+    def ended(self, offsets: Sequence[int]) -> None:
+        """The records are finished, and this is stored. Or the log does not have them any more."""
+        freed = self.order.remove(offsets)
+        if not self._early and not self._in_batches:
+            self._ready += freed
+            return
+        for offset in freed:
+            self._offer(offset)
+        for offset in offsets:
+            self._settle_early(offset)
+
+    def lost(self, offsets: Sequence[int]) -> None:
+        """The log does not have the records any more, and no member has them."""
+        self._withdraw(frozenset(offsets))
+        for offset in offsets:
+            self._paused.pop(offset, None)
+        self._ends = [(end_ms, offset) for end_ms, offset in self._ends if offset in self._paused]
+        heapify(self._ends)
+        self.ended(offsets)
+
+    def resume(self, now_ms: float) -> None:
+        """Ends the pauses that are over."""
+        while self._ends and self._ends[0][0] <= now_ms:
+            _, offset = heappop(self._ends)
+            del self._paused[offset]
+            self._offer(offset)
+
+    # Parts of changes
+
+    def _release(self, offset: int, deliveries: int, now_ms: float) -> None:
+        pause = self.settings.pause
+        if pause is None or not deliveries:
+            self._offer(offset)
+        else:
+            self._paused[offset] = end_ms = now_ms + _length_of(pause, offset, deliveries)
+            heappush(self._ends, (end_ms, offset))
+
+    def _offer(self, offset: int) -> None:
+        """Offers the first record of a key, unless a member has one of them."""
+        if offset in self._held or (self._early and self.order.key_of(offset) in self._early.values()):
+            return
+        self._ready.append(offset)
+
+    def _settle_early(self, offset: int) -> None:
+        key = self._early.pop(offset, None)
+        if key is None:
+            return
+        first = self.order.first_of(key)
+        if first is not None and first != offset and first not in self._paused and first not in self._ready:
+            self._offer(first)
+
+    def _withdraw(self, offsets: Collection[int | None]) -> None:
+        self._ready = [offset for offset in self._ready if offset not in offsets]
+
+
+def _length_of(pause: ReleasePause, offset: int, deliveries: int) -> float:
+    """Returns milliseconds. The same delivery of a record always gets the same part of the spread."""
+    length = float(pause.ms)
+    if pause.grows:
+        length = min(length * 2 ** min(deliveries - 1, 32), pause.max_ms)
+    drawn = crc32(b"%d %d" % (offset, deliveries)) / 2**32
+    return min(length * (1 - _SPREAD + 2 * _SPREAD * drawn), pause.max_ms)

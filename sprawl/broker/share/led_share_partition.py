@@ -1,0 +1,427 @@
+"""A share partition on the leader of its partition: loads its state, stores changes, and ends locks.
+
+`SharePartition` decides. Changes are stored in their order, and all that wait for the last write travel together.
+Fetches that found nothing wait here for records that members release.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Callable, Iterable, Sequence
+from math import isinf
+from typing import TYPE_CHECKING, Final
+
+from sprawl.base.contract.client_facts import LONGEST_NAME, ClientFact, ClientFactKind
+from sprawl.base.contract.deliveries import WaitingRecord
+from sprawl.base.reporting.client_journal import ClientJournal
+from sprawl.base.runtime import Clock
+from sprawl.base.runtime.turns import InThread, without_thread
+from sprawl.broker.partitions.partition import Partition
+from sprawl.broker.partitions.watchers import Watchers
+from sprawl.broker.reading.mask_rules import MaskRules
+from sprawl.broker.share.dead_letter_queue import SendLetters
+from sprawl.broker.share.open_delivery import AcquiredRange, FetchedRecords
+from sprawl.broker.share.partition_state import UNKNOWN_OFFSET, SharePartitionKey, StateUpdate, change_batches
+from sprawl.broker.share.queued_share_partition import OutOfOrderError, QueuedSharePartition
+from sprawl.broker.share.record_states import (
+    Acknowledgement,
+    DeadLetters,
+    DeliverySettings,
+    RecordStateBatch,
+    StateWrite,
+)
+from sprawl.broker.share.settings import OffsetReset, ResetPoint, ShareSettings
+from sprawl.broker.share.share_partition import DeliverySummary, SharePartition
+from sprawl.broker.share.state_client import ShareStateClient
+from sprawl.broker.share.waiting_records import StuckKey, waiting_records
+from sprawl_protocol.errors import ApiError, ErrorCode
+
+if TYPE_CHECKING:
+    from sprawl.broker.share.queue_reading import QueueReader
+
+log: Final = logging.getLogger("sprawl.share.led_share_partition")
+
+_CHANGED: Final = frozenset({ErrorCode.FENCED_LEADER_EPOCH, ErrorCode.FENCED_STATE_EPOCH, ErrorCode.INVALID_REQUEST})
+"""Errors that mean that another leader or an administrator has changed or deleted the state."""
+_PAUSE: Final = 1.0
+"""Seconds before releases that were not stored are stored again."""
+
+_Entry = tuple[StateWrite, asyncio.Future[None] | None]
+"""A write, and the acknowledgement that waits for it. Releases have none, because they hold already."""
+
+
+class LedSharePartition:
+    def __init__(
+        self,
+        key: SharePartitionKey,
+        partition: Partition,
+        states: ShareStateClient,
+        dead_letters: SendLetters,
+        settings: Callable[[], ShareSettings],
+        clock: Clock,
+        drop: Callable[[LedSharePartition], None],
+        journal: ClientJournal,
+    ) -> None:
+        """`drop` is called if another leader or an administrator has changed the state: it must be loaded again."""
+        self.key: Final = key
+        self.partition: Final = partition
+        self.leader_epoch: Final = partition.leader_epoch
+        self._states = states
+        self._dead_letters = dead_letters
+        self._settings = settings
+        self._clock = clock
+        self._drop = drop
+        self._journal = journal
+        self._records: SharePartition | QueuedSharePartition | None = None
+        self._state_epoch = 0
+        self._stored: tuple[RecordStateBatch, ...] = ()
+        """The ranges that the share coordinator has. Only groups with a queue add their writes, to limit the size."""
+        self._refusal: ApiError | None = None
+        """Set once the share partition is not served any more."""
+        self.watchers = Watchers()
+        self._queue: list[_Entry] = []
+        self._unstored: list[StateWrite] = []
+        """Releases that the share coordinator did not take. Each further write has them too."""
+        self._timer: asyncio.TimerHandle | None = None
+        self._retry: asyncio.TimerHandle | None = None
+        self._loading = asyncio.create_task(self._load(), name=f"share partition {key}: loading")
+        self._loading.add_done_callback(self._loading_ended)
+        self._writing: asyncio.Task[None] | None = None
+        self._sending: set[asyncio.Task[None]] = set()
+        self.reader: QueueReader | None = None
+        """Reads the log if the group has a queue."""
+
+    # Lifecycle
+
+    async def _load(self) -> None:
+        """Raises `ApiError`."""
+        await self.partition.until_established()
+        state = await self._states.read(self.key, self.leader_epoch)
+        start = state.start_offset
+        if start == UNKNOWN_OFFSET:
+            start = await self._first_offset(self._settings().reset)
+            # Stored at once: otherwise the next leader would choose again, and skip what came since.
+            await self._states.write(self.key, state.state_epoch, StateUpdate(self.leader_epoch, start))
+        self._state_epoch = state.state_epoch
+        self._stored = state.batches
+        records = self._records = SharePartition(self._delivery_settings, start, state.batches)
+        self._send_letters(records.unsent_dead_letters())
+
+    def _loading_ended(self, loading: asyncio.Task[None]) -> None:
+        """Wakes the fetches. `loaded` raises the problem if there is one."""
+        if not loading.cancelled():
+            loading.exception()
+        self.watchers.changed()
+
+    @property
+    def is_loading(self) -> bool:
+        return not self._loading.done()
+
+    @property
+    def is_loaded(self) -> bool:
+        """Returns False while the state is being loaded, and if that has failed."""
+        return self._records is not None
+
+    @property
+    def is_stored(self) -> bool:
+        """Returns whether the share coordinator has all that the next leader would need."""
+        return self._loading.done() and self._writing is None and not self._unstored and not self._sending
+
+    async def _first_offset(self, reset: OffsetReset) -> int:
+        if reset.point is ResetPoint.EARLIEST:
+            return self.partition.log.log_start_offset
+        if reset.point is ResetPoint.BY_DURATION:
+            first = await self.partition.whole_log.offset_for_timestamp(self._clock.wall_ms() - reset.duration_ms)
+            if first is not None:
+                return first[0]
+        return self.partition.high_watermark
+
+    async def loaded(self) -> None:
+        """Waits until the state is loaded. Raises `ApiError`, also if this node does not serve it any more."""
+        if self._records is None:
+            await asyncio.wait({self._loading})
+            if self._refusal is None:
+                try:
+                    self._loading.result()
+                except ApiError:
+                    self._drop(self)  # the next request tries again
+                    raise
+        if self._refusal is not None:
+            raise self._refusal
+        if not self.partition.leading or self.partition.leader_epoch != self.leader_epoch:
+            raise ApiError(ErrorCode.NOT_LEADER_OR_FOLLOWER, f"{self.partition} has another leader now: try again")
+
+    def stop(self, refusal: ApiError) -> None:
+        """Answers all waiting requests with `refusal`."""
+        if self._refusal is not None:
+            return
+        self._refusal = refusal
+        for task in (self._loading, self._writing, *self._sending):
+            if task is not None:
+                task.cancel()
+        for timer in (self._timer, self._retry):
+            if timer is not None:
+                timer.cancel()
+        if self.reader is not None:
+            self.reader.stop()
+        _refuse(self._queue, refusal)
+        self._queue.clear()
+        self.watchers.changed()
+
+    # Deliveries
+
+    @property
+    def records(self) -> SharePartition | QueuedSharePartition:
+        assert self._records is not None, "the share partition is loaded"
+        return self._records
+
+    def locked_records(self) -> int:
+        return 0 if self._records is None else self._records.locked_records()
+
+    @property
+    def has_locks_or_pauses(self) -> bool:
+        records = self._records
+        is_paused = isinstance(records, QueuedSharePartition) and bool(records.queue.pauses)
+        return is_paused or self.locked_records() > 0
+
+    @property
+    def stuck(self) -> StuckKey | None:
+        """Returns the key that holds up many records of the partition."""
+        records = self._records
+        if not isinstance(records, QueuedSharePartition) or (offset := records.blocking_record()) is None:
+            return None
+        return StuckKey(offset, records.queue.order.waiting_for(offset))
+
+    def summary(self) -> DeliverySummary | None:
+        """Returns None while the state is being loaded."""
+        return None if self._records is None else self._records.summary(self._now_ms())
+
+    def next_offset(self) -> int | None:
+        """Returns the offset from which to read for a member; None if too many records are in delivery."""
+        records = self.records
+        if not isinstance(records, SharePartition):
+            if self._settings().delivery.queue is not None:
+                return None
+            records = SharePartition.with_states(self._delivery_settings, records.states, records.deleted_before)
+            self._records = records
+        log_start = self.partition.log.log_start_offset
+        if log_start > records.start_offset:
+            records.log_start_moved(log_start)
+        return records.next_offset()
+
+    async def waiting(self, most: int, masks: MaskRules, in_thread: InThread = without_thread) -> list[WaitingRecord]:
+        """Returns the oldest records that wait for their keys, or pause. Raises `ApiError`."""
+        if self._records is None or self._refusal is not None or not self.records.has_queue:
+            return []
+
+        records = self.queued()
+        if records is None:
+            return []
+        return await waiting_records(self.partition, records, most, self._now_ms(), masks, in_thread)
+
+    def acquire(
+        self, member_id: str, fetched: FetchedRecords, *, max_records: int, batch_size: int, exact: bool
+    ) -> list[AcquiredRange]:
+        records = self.records
+        if not isinstance(records, SharePartition):
+            return []  # the settings have changed while the log was read
+        acquired = records.acquire(
+            member_id, fetched, max_records=max_records, batch_size=batch_size, exact=exact, now_ms=self._now_ms()
+        )
+        self.arm()
+        return acquired
+
+    def queued(self) -> QueuedSharePartition | None:
+        """Returns the share partition with a queue, or None if the group's settings ask for none.
+
+        The queue begins anew if they have changed.
+        """
+        settings, records = self._settings().delivery.queue, self.records
+        if settings is None:
+            return None
+
+        if not isinstance(records, QueuedSharePartition) or records.queue.settings != settings:
+            records = self._records = QueuedSharePartition(records, settings, self._delivery_settings, self._now_ms)
+            records.stored_ranges = len(self._stored)
+        log_start = self.partition.log.log_start_offset
+        if log_start > records.deleted_before:
+            records.log_start_moved(log_start)
+        return records
+
+    def _delivery_settings(self) -> DeliverySettings:
+        return self._settings().delivery
+
+    def holds_up_others(self, member_id: str) -> bool:
+        """Returns whether records wait for one that the member has not acknowledged."""
+        records = self._records
+        if records is None or isinstance(records, SharePartition):
+            return False
+        return records.holds_up_others(member_id)
+
+    # Acknowledgements
+
+    async def acknowledge(self, member_id: str, acknowledgements: Sequence[Acknowledgement]) -> None:
+        """Returns once the new states are replicated. Raises `ApiError`."""
+        try:
+            write = self.records.acknowledge(member_id, acknowledgements, self._now_ms())
+        except OutOfOrderError as refusal:
+            self.watchers.changed()  # records were taken back
+            if refusal.write is not None:
+                await self._store(refusal.write)
+            raise
+        if write is not None:
+            await self._store(write)
+
+    def release_member(self, member_id: str, *, closes: bool) -> None:
+        """Releases the records of a member that has gone."""
+        if self._records is not None and self._refusal is None:
+            self._store_behind(self._records.release_member(member_id, closes=closes))
+
+    # Locks
+
+    def arm(self) -> None:
+        """Sets the timer for the next end of a lock or pause."""
+        if self._timer is not None:
+            self._timer.cancel()
+            self._timer = None
+        wake_at_ms = self.records.wake_at_ms
+        if not isinf(wake_at_ms) and self._refusal is None:
+            delay = max(wake_at_ms - self._now_ms(), 0.0) / 1000
+            self._timer = asyncio.get_running_loop().call_later(delay, self._expire)
+
+    def _expire(self) -> None:
+        self._store_behind(self.records.expire(self._now_ms()))
+        if self.records.has_queue:
+            self.watchers.changed()  # a pause may have ended
+        self.arm()
+
+    def _now_ms(self) -> float:
+        return self._clock.monotonic() * 1000
+
+    # Writes
+
+    def store_start(self) -> None:
+        """Stores a start offset that has passed transaction markers, so that they do not count as the group's lag."""
+        self._store_behind(StateWrite())
+
+    def _store_behind(self, write: StateWrite | None) -> None:
+        """Stores states that hold already, because nobody must wait for records that were released."""
+        if write is not None and self._refusal is None:
+            self._queue.append((write, None))
+            self._begin_to_write()
+            self.watchers.changed()
+
+    def _store(self, write: StateWrite) -> asyncio.Future[None]:
+        stored: asyncio.Future[None] = asyncio.get_running_loop().create_future()
+        if self._refusal is not None:
+            stored.set_exception(self._refusal)
+            return stored
+        self._queue.append((write, stored))
+        self._begin_to_write()
+        return stored
+
+    def _begin_to_write(self) -> None:
+        if self._writing is None:
+            self._writing = asyncio.create_task(self._write_all(), name=f"share partition {self.key}: storing")
+
+    async def _write_all(self) -> None:
+        while self._queue or self._unstored:
+            entries, self._queue = self._queue, []
+            try:
+                problem = await self._write([write for write, _ in entries])
+            except asyncio.CancelledError:
+                _refuse(entries, self._refusal)
+                raise
+            for write, stored in entries:
+                if write.released and (stored is None or problem is None):
+                    self._note_releases(write)
+                if stored is None and problem is not None:
+                    self._unstored.append(write)
+                    continue
+                self._send_letters(self._settle(write, problem))
+                if stored is None or stored.done():  # done: the request was cancelled
+                    continue
+                if problem is None:
+                    stored.set_result(None)
+                else:
+                    stored.set_exception(problem)
+            if problem is not None and self.records.has_queue:
+                self._refuse_followers(problem)
+            self.arm()
+            self.watchers.changed()
+            if problem is not None and problem.code in _CHANGED:
+                self._writing = None  # so that `drop` does not cancel this task
+                self._drop(self)
+                return
+            if self._unstored and not self._queue:
+                self._write_later()
+                break
+        self._writing = None
+
+    def _note_releases(self, write: StateWrite) -> None:
+        given_up = ClientFactKind.DEAD_LETTERED if write.dead_letters else ClientFactKind.DROPPED
+        for kind, count in ((ClientFactKind.RELEASED, write.released), (given_up, write.given_up)):
+            if count:
+                self._journal.note(
+                    ClientFact(kind, None, self.key.group_id[:LONGEST_NAME], self.partition.topic), count
+                )
+
+    def _refuse_followers(self, problem: ApiError) -> None:
+        """Records may end only because earlier ones of their keys were about to end, which has failed."""
+        waiting, self._queue = self._queue, []
+        for write, stored in waiting:
+            if stored is None:
+                self._queue.append((write, None))
+            else:
+                self.records.not_written(write)
+                _refuse([(write, stored)], problem)
+
+    def _write_later(self) -> None:
+        if self._retry is not None:
+            self._retry.cancel()
+        self._retry = asyncio.get_running_loop().call_later(_PAUSE, self._begin_to_write)
+
+    async def _write(self, writes: Sequence[StateWrite]) -> ApiError | None:
+        unstored = tuple(self._unstored)
+        earlier = [batch for write in unstored for batch in write.batches]
+        update = StateUpdate(
+            self.leader_epoch,
+            self.records.start_offset,
+            self.records.finished_records(writes),
+            batches=(*earlier, *(batch for write in writes for batch in write.batches)),
+        )
+        try:
+            await self._states.write(self.key, self._state_epoch, update)
+        except ApiError as refusal:
+            log.warning("share partition %s: state not stored: %s", self.key, refusal.message)
+            return refusal
+        if isinstance(self._records, QueuedSharePartition):
+            self._stored = change_batches(self._stored, update.batches, update.start_offset)
+            self._records.stored_ranges = len(self._stored)
+        del self._unstored[: len(unstored)]
+        for write in unstored:
+            self._send_letters(self.records.written(write))
+        return None
+
+    def _settle(self, write: StateWrite, problem: ApiError | None) -> list[DeadLetters]:
+        return self.records.written(write) if problem is None else self.records.not_written(write)
+
+    # Dead letters
+
+    def _send_letters(self, letters: Iterable[DeadLetters]) -> None:
+        for run in letters:
+            task = asyncio.create_task(self._send(run), name=f"share partition {self.key}: dead letters")
+            self._sending.add(task)
+            task.add_done_callback(self._sending.discard)
+
+    async def _send(self, letters: DeadLetters) -> None:
+        """The next leader sends the letters again if this node stops before it has stored that they were sent."""
+        await self._dead_letters.send(self.key.group_id, self.partition, letters)
+        self._store_behind(self.records.dead_letters_sent(letters))
+
+
+def _refuse(entries: Iterable[_Entry], refusal: ApiError | None) -> None:
+    for _, stored in entries:
+        if stored is not None and not stored.done():
+            stored.set_exception(refusal or ApiError(ErrorCode.NOT_LEADER_OR_FOLLOWER, "this node is stopping"))

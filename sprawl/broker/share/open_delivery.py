@@ -1,0 +1,172 @@
+"""Takes available records for one member until the delivery has enough.
+
+Poison records: a record that makes its consumer crash raises the delivery counts of all records that it is delivered
+with. So from half the limit on, each delivery has half as many records as the last one, and the last attempt has a
+single record. Such a delivery holds no records that were delivered less often.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_left
+from collections.abc import Iterable, Sequence
+from dataclasses import dataclass
+from typing import Final, NamedTuple
+
+from sprawl.broker.share.offset_ranges import OffsetRanges
+from sprawl.broker.share.record_states import NEW, Delivery, DeliverySettings, RecordState, RecordStatus
+from sprawl.broker.share.transitions import RecordEvent, state_after
+from sprawl.storage.files.transactions import TransactionIndexEntry
+from sprawl_protocol.batches import BatchHeader
+
+_LEAST_THROTTLED: Final = 2
+"""Records that were delivered less often are never held back."""
+
+
+class AcquiredRange(NamedTuple):
+    first: int
+    end: int
+    """The offset after the last one."""
+    deliveries: int
+
+    # Names in `ShareFetchResponse`, which so has these objects instead of copies.
+    @property
+    def first_offset(self) -> int:
+        return self.first
+
+    @property
+    def last_offset(self) -> int:
+        return self.end - 1
+
+    @property
+    def delivery_count(self) -> int:
+        return self.deliveries
+
+
+class OpenDelivery:
+    def __init__(
+        self,
+        records: OffsetRanges[RecordStatus],
+        settings: DeliverySettings,
+        fetched: FetchedRecords,
+        member_id: str,
+        max_records: int,
+        *,
+        exact: bool,
+        locked_until_ms: float,
+    ) -> None:
+        """Changes `records`. Unless `exact`, may exceed `max_records` to the end of a batch in the log."""
+        self.acquired: Final[list[AcquiredRange]] = []
+        self._records = records
+        self._fetched = fetched
+        self._delivery = Delivery(member_id, began_ms=locked_until_ms - settings.lock_ms)
+        self._most = max_records
+        self._exact = exact
+        self._locked_until_ms = locked_until_ms
+        self._max_locks = settings.max_locks
+        self._limit = settings.delivery_limit
+        self._throttled_from = max(_LEAST_THROTTLED, (settings.delivery_limit + 1) // 2)
+        self._throttled = False
+
+    def take(self, first: int, end: int) -> bool:
+        """Takes available records from `first` up to `end`. Returns False if the delivery is complete."""
+        known_until = self._records.end
+        for run in list(self._records.between(first, end)):
+            if run.value.state is RecordState.AVAILABLE and not self._acquire(*run, self._most):
+                return False
+        if end <= known_until:
+            return True
+        return self._acquire(max(first, known_until), end, NEW, self._max_locks - (known_until - self._records.start))
+
+    def _acquire(self, first: int, end: int, status: RecordStatus, room: int) -> bool:
+        """Returns False if it has not taken all."""
+        throttled = status.deliveries >= self._throttled_from
+        if self._delivery.size and throttled != self._throttled:
+            return False
+        self._throttled = throttled
+        if throttled:
+            self._most = min(self._most, self._most_with(status))
+        room = min(room, self._most - self._delivery.size)
+        if room <= 0:
+            return False
+        until = first + room
+        if until < end and not self._exact and not throttled:
+            until = self._fetched.end_of_batch(until)
+        until = min(until, end)
+        deliveries = status.deliveries + 1
+        state = state_after(status.state, RecordEvent.ACQUIRE)
+        acquired = RecordStatus(state, deliveries, self._delivery, self._locked_until_ms)
+        self._records.put(first, until, acquired)
+        self._delivery.size += until - first
+        if self.acquired and self.acquired[-1][1:] == (first, deliveries):
+            first = self.acquired.pop().first
+        self.acquired.append(AcquiredRange(first, until, deliveries))
+        return until == end
+
+    def _most_with(self, status: RecordStatus) -> int:
+        """Returns the greatest size of a delivery that has a throttled record."""
+        if status.last is None or (status.deliveries >= self._limit - 1 and self._limit > _LEAST_THROTTLED):
+            return 1
+        return max(status.last.size // 2, 1)
+
+
+@dataclass(frozen=True, slots=True)
+class FetchedRecords:
+    """The records that a read of the log returned, for a share partition: offsets, but no contents."""
+
+    first: int
+    """The offset from which the log was read. Records that are missing from here on are gone."""
+    spans: Sequence[tuple[int, int]]
+    """First offset and end of each run of batches with records for members, in order."""
+    batch_ends: Sequence[int]
+    """The offset after each batch of the log, in order."""
+
+    @property
+    def end(self) -> int:
+        return self.batch_ends[-1] if self.batch_ends else self.first
+
+    def before(self, end: int) -> FetchedRecords:
+        """Returns these records as if the log had been read only up to `end`."""
+        if end >= self.end:
+            return self
+        spans = [(first, min(behind, end)) for first, behind in self.spans if first < end]
+        return FetchedRecords(self.first, spans, [*(behind for behind in self.batch_ends if behind < end), end])
+
+    def end_of_batch(self, end: int) -> int:
+        """Returns the end of the batch that holds the record before `end`."""
+        place = bisect_left(self.batch_ends, end)
+        return self.batch_ends[place] if place < len(self.batch_ends) else end
+
+
+def describe_fetched(
+    first: int, end: int, headers: Iterable[BatchHeader], aborted: Iterable[TransactionIndexEntry] = ()
+) -> FetchedRecords:
+    """Leaves out the records of the `aborted` transactions. The log was read up to `end`.
+
+    Members get transaction markers, as in Kafka: clients acknowledge their offsets as gaps.
+    """
+    by_producer: dict[int, list[TransactionIndexEntry]] = {}
+    for transaction in aborted:
+        by_producer.setdefault(transaction.producer_id, []).append(transaction)
+    spans: list[tuple[int, int]] = []
+    ends: list[int] = []
+    for header in headers:
+        begins, ends_at = max(header.base_offset, first), header.next_offset
+        if ends_at <= first:
+            continue
+        ends.append(ends_at)
+        if header.is_transactional and not header.is_control and _is_aborted(header, by_producer):
+            continue
+        if spans and spans[-1][1] == begins:
+            spans[-1] = (spans[-1][0], ends_at)
+        else:
+            spans.append((begins, ends_at))
+    if end > (ends[-1] if ends else first):
+        ends.append(end)  # the log has nothing more up to there
+    return FetchedRecords(first, spans, ends)
+
+
+def _is_aborted(header: BatchHeader, by_producer: dict[int, list[TransactionIndexEntry]]) -> bool:
+    return any(
+        transaction.first_offset <= header.base_offset <= transaction.last_offset
+        for transaction in by_producer.get(header.producer_id, ())
+    )

@@ -1,0 +1,447 @@
+"""Reads the log for share groups whose records wait for each other, and acquires those that may go.
+
+The queue learns the keys of new records until enough of them may go. These are scattered over many batches, and most
+batches go to members in several parts. So the reader keeps the last used batches with the places of their records. An
+answer has whole batches, or if it needs less than half of a batch, another one with only the delivered records.
+
+Behind a busy key, the next record that may go can be far away. A task reads on in that case, and no fetch waits for it.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from array import array
+from asyncio.tasks import sleep
+from bisect import bisect_left, bisect_right, insort
+from collections.abc import Awaitable, Callable, Iterable, Sequence
+from contextlib import suppress
+from dataclasses import dataclass
+from functools import partial
+from typing import Final
+
+from sprawl.broker.partitions.leader_proof import LeaderProof
+from sprawl.broker.partitions.partition import READ_COMMITTED
+from sprawl.broker.reading.batches import BatchPiece, pieces_of
+from sprawl.broker.reading.budget import LARGEST_RECORD
+from sprawl.broker.reading.left_out import LeftOut, LeftOutCause
+from sprawl.broker.share.key_order import hashes_of
+from sprawl.broker.share.led_share_partition import LedSharePartition
+from sprawl.broker.share.open_delivery import describe_fetched
+from sprawl.broker.share.queued_share_partition import KeyedRun, QueuedSharePartition, runs_of
+from sprawl.broker.share.reading import Delivered, DeliveryLimits
+from sprawl.broker.share.record_states import KeyOrderMode
+from sprawl.storage.files.large_batches import InThread, look_inside
+from sprawl.storage.log.reading import LogRead
+from sprawl_protocol.batches import HEADER_SIZE, BatchHeader, with_records
+from sprawl_protocol.compression import TooLargeError
+from sprawl_protocol.errors import ApiError, ErrorCode, ProtocolError
+from sprawl_protocol.keyed_records import KeyedRecords, keyed_records
+from sprawl_protocol.primitives import INT64_MAX, Buffer
+from sprawl_protocol.records import headers
+
+log: Final = logging.getLogger("sprawl.share.queue_reading")
+
+_PIECE_BYTES: Final = 64 * 1024
+_AGAIN_BYTES: Final = 8 * 1024
+_KEPT_BYTES: Final = 2 * 1024 * 1024
+"""Size of the batches that are kept for a share partition."""
+_KEPT_RATIO: Final = 16
+"""A batch that expands more is kept only as it is stored."""
+_COMPACTED_SECONDS: Final = 0.5
+_MOST_LAID_OUT: Final = 50_000
+"""Records whose places are kept, also without their batches."""
+_MOST_READS: Final = 16
+"""Reads of forgotten batches for one answer."""
+_NOTHING: Final = memoryview(b"")
+
+
+@dataclass(eq=False, slots=True)
+class OpenBatch:
+    """A batch and the places of its records."""
+
+    header: BatchHeader
+    whole: memoryview
+    content: memoryview
+    """The decompressed records. Empty for a batch that expands too much to keep them."""
+    begins: array[int]
+    """The start of each record in the content, and the end of the last one."""
+    offsets: array[int] | None
+    """Offset of each record, less that of the batch. None if compaction has removed no record."""
+    runs: Sequence[KeyedRun] = ()
+    """The keys, until the queue knows them."""
+
+    @property
+    def size(self) -> int:
+        return len(self.whole) + (len(self.content) if self.header.codec_number else 0)
+
+    def with_only(self, offsets: Sequence[int]) -> Buffer:
+        """Returns the batch, or one with only these records if they have less than half of its bytes."""
+        if len(offsets) == self.header.record_count or not self.content:
+            return self.whole
+        base, begins, content = self.header.base_offset, self.begins, self.content
+        if self.offsets is None:
+            parts = [content[begins[first - base] : begins[end - base]] for first, end in runs_of(offsets)]
+        else:
+            places = [bisect_left(self.offsets, offset - base) for offset in offsets]
+            parts = [content[begins[place] : begins[place + 1]] for place in places]
+        if 2 * sum(map(len, parts)) >= self.header.size:
+            return self.whole
+        return with_records(self.whole, self.header, parts, len(offsets))
+
+    def size_of(self, offset: int) -> int:
+        """Returns the decompressed bytes of a record."""
+        delta = offset - self.header.base_offset
+        place = delta if self.offsets is None else bisect_left(self.offsets, delta)
+        return self.begins[place + 1] - self.begins[place]
+
+    def first_from(self, offset: int) -> int:
+        """Returns the first record from an offset on, or the end of the batch."""
+        base = self.header.base_offset
+        if self.offsets is None:
+            return max(offset, base)
+        index = bisect_left(self.offsets, offset - base)
+        return base + self.offsets[index] if index < len(self.offsets) else self.header.next_offset
+
+
+class KeptBatches:
+    """The batches that were used last. Those beyond `_KEPT_BYTES` have only the places of their records."""
+
+    def __init__(self) -> None:
+        self._in_order: list[OpenBatch] = []
+        self._by_use: dict[OpenBatch, None] = {}
+        self._with_content: dict[OpenBatch, None] = {}
+        """Also in the order of their last use."""
+        self._bytes = 0
+        self._records = 0
+
+    def find(self, offset: int) -> OpenBatch | None:
+        place = bisect_right(self._in_order, offset, key=_base_offset)
+        if not place or offset >= (batch := self._in_order[place - 1]).header.next_offset:
+            return None
+        for batches in (self._by_use, self._with_content):
+            if batch in batches:
+                batches[batch] = batches.pop(batch)
+        return batch
+
+    def add(self, batches: Iterable[OpenBatch]) -> None:
+        """Adds or replaces batches. The last one is kept whole, however large it is."""
+        for batch in batches:
+            if (earlier := self.find(batch.header.base_offset)) is not None:
+                self._forget(earlier)
+            batch.runs = ()
+            insort(self._in_order, batch, key=_base_offset)
+            self._by_use[batch] = self._with_content[batch] = None
+            self._bytes += batch.size
+            self._records += batch.header.record_count
+        while self._records > _MOST_LAID_OUT and len(self._by_use) > 1:
+            self._forget(next(iter(self._by_use)))
+        while self._bytes > _KEPT_BYTES and len(self._with_content) > 1:
+            self._drop_content(next(iter(self._with_content)))
+
+    def forget_before(self, offset: int) -> None:
+        while self._in_order and self._in_order[0].header.next_offset <= offset:
+            self._forget(self._in_order[0])
+
+    def _forget(self, batch: OpenBatch) -> None:
+        del self._in_order[bisect_left(self._in_order, _base_offset(batch), key=_base_offset)]
+        del self._by_use[batch]
+        self._records -= batch.header.record_count
+        if batch in self._with_content:
+            self._drop_content(batch)
+
+    def _drop_content(self, batch: OpenBatch) -> None:
+        del self._with_content[batch]
+        self._bytes -= batch.size
+        batch.whole = batch.content = _NOTHING
+
+
+class QueueReader:
+    def __init__(
+        self,
+        share: LedSharePartition,
+        reader_may: Callable[[], Awaitable[None]],
+        in_thread: InThread,
+    ) -> None:
+        """`reader_may` lets producers go first: it is awaited before each read of old records."""
+        self._share = share
+        self._reader_may = reader_may
+        self._in_thread = in_thread
+        self._learning: Final = asyncio.Lock()
+        """Held while the queue learns the keys of records."""
+        self._kept = KeptBatches()
+        self._reading_on: asyncio.Task[None] | None = None
+        """Looks for records behind those of busy keys."""
+        self._watching: asyncio.Task[None] | None = None
+        """Looks for paused records that compaction has removed."""
+
+    async def deliver(self, member_id: str, limits: DeliveryLimits) -> Delivered:
+        """Returns nothing if no record may go. Exceeds `max_bytes` for a single batch. Raises `ApiError`, also if
+        another node may lead the partition."""
+        share = self._share
+        proof = LeaderProof(share.partition.replica)
+        self._watch_pauses()
+        records = await self._learned(limits.max_records)
+        most_reads = _MOST_READS
+        while records is not None and (offsets := records.next_records(limits.max_records)):
+            delivered, reads = await self._gather(records, offsets, limits, most_reads)
+            if delivered.size > limits.max_bytes and not limits.minimum_one:
+                break
+            offsets = offsets[: delivered.records]
+            has_waited = bool(reads) or not proof.holds
+            await proof.wait()
+            are_next = not has_waited or records.next_records(len(offsets)) == offsets
+            if offsets and share.records is records and are_next:
+                delivered.acquired = records.acquire(member_id, offsets)
+                share.arm()
+                return delivered
+            most_reads = 1  # records are lost, or other requests came first: do not give them as much time again
+            await sleep(0)
+            records = await self._learned(limits.max_records)
+        return Delivered()
+
+    async def _gather(
+        self, records: QueuedSharePartition, offsets: Sequence[int], limits: DeliveryLimits, most_reads: int
+    ) -> tuple[Delivered, int]:
+        """Returns batches with the first of these records, and the number of reads that this took. Raises `ApiError`.
+
+        Ends at a record that compaction has removed, and loses that record.
+        """
+        delivered = Delivered()
+        reads = 0
+        while delivered.records < len(offsets) and delivered.counted < limits.max_bytes:
+            at = delivered.records
+            batch = self._batch_with(records, offsets[at])
+            if batch is None and reads < most_reads:
+                reads += 1
+                batch = await self._read_again(records, offsets[at])
+            if batch is None:
+                break
+            wanted = offsets[at : bisect_left(offsets, batch.header.next_offset, at)]
+            if batch.offsets is not None and (
+                lost := [offset for offset in wanted if batch.first_from(offset) > offset]
+            ):
+                for offset in lost:
+                    records.lose_until(offset, batch.first_from(offset))
+                break
+            if limits.is_decompressed:
+                for count, offset in enumerate(wanted, 1):
+                    delivered.decompressed += batch.size_of(offset)
+                    if delivered.decompressed >= limits.max_bytes:
+                        wanted = wanted[:count]
+                        break
+            buffer = batch.with_only(wanted)
+            if delivered.size and delivered.size + len(buffer) > limits.max_bytes:
+                break
+            delivered.buffers.append(buffer)
+            delivered.size += len(buffer)
+            delivered.records += len(wanted)
+        return delivered, reads
+
+    def stop(self) -> None:
+        for task in (self._watching, self._reading_on):
+            if task is not None:
+                task.cancel()
+
+    def _watch_pauses(self) -> None:
+        records, share = self._share.queued(), self._share
+        if self._watching is not None or records is None or not records.queue.pauses:
+            return
+        if share.partition.log.config.compacts:
+            watching = asyncio.create_task(self._free_compacted(), name=f"share partition {share.key}: paused records")
+            watching.add_done_callback(self._watched)
+            self._watching = watching
+
+    def _watched(self, watching: asyncio.Task[None]) -> None:
+        self._watching = None
+        if not watching.cancelled() and (problem := watching.exception()) is not None:
+            log.warning("%s: compacted records keep their pauses: %s", self._share.partition, problem)
+
+    async def _free_compacted(self) -> None:
+        """Loses paused records that compaction has removed, so that their keys go on at once. Raises `ApiError`."""
+        segments = self._share.partition.log.segments
+        before = tuple(segments)
+        while (records := self._share.queued()) is not None and records.queue.pauses:
+            await sleep(_COMPACTED_SECONDS)
+            present = set(map(id, segments))
+            if all(id(segment) in present for segment in before):
+                continue
+            before = tuple(segments)
+            for offset in sorted(records.queue.pauses):
+                if self._share.records is records and offset in records.queue.pauses:
+                    await self._read_again(records, offset)
+            self._share.watchers.changed()
+
+    # Keys
+
+    async def _learned(self, count: int) -> QueuedSharePartition | None:
+        """Returns the share partition, with `count` records that may go if the log has them. Raises `ApiError`.
+
+        Returns None if the settings have changed, and the group has no queue any more.
+        """
+        share = self._share
+        records = share.queued()
+        if records is None or not records.needs(count):
+            return records
+        if self._learning.locked() and (records.queue.ready or records.queue.order.is_crowded):
+            return records
+        async with self._learning:
+            while (records := share.queued()) is not None and await self._learn_piece(records, count):
+                if records.queue.order.is_crowded:
+                    self._begin_to_read_on(count)
+                    return share.queued()
+                await sleep(0)  # other requests must not wait for many pieces
+        return records
+
+    async def _learn_piece(self, records: QueuedSharePartition, count: int) -> bool:
+        """Returns False if `count` records may go already, or if no more can be read. Raises `ApiError`."""
+        share = self._share
+        if not records.needs(count):
+            return False
+        offset = max(records.read_until, records.start_offset)
+        if offset >= self._readable_until(records):
+            return False
+        read = await self._read(records, offset, _PIECE_BYTES)
+        batches = _batches(read)
+        described = describe_fetched(offset, read.next_offset, [header for _, header in batches], read.aborted)
+        opened = [
+            await self._opened(batch, header, records.queue.settings.order)
+            for batch, header in batches
+            if header.record_count and not header.is_control and _lies_in(header, described.spans)
+        ]
+        if share.records is records:
+            records.learn((run for batch in opened for run in batch.runs), read.next_offset)
+            self._kept.forget_before(records.start_offset)
+            self._kept.add(opened)
+            share.arm()
+            if not opened:
+                share.store_start()
+        return True
+
+    def _begin_to_read_on(self, count: int) -> None:
+        if self._reading_on is None or self._reading_on.done():
+            name = f"share partition {self._share.key}: behind busy keys"
+            self._reading_on = asyncio.create_task(self._read_on(count), name=name)
+
+    async def _read_on(self, count: int) -> None:
+        share = self._share
+        async with self._learning:
+            try:
+                while (records := share.queued()) is not None and await self._learn_piece(records, count):
+                    if not records.queue.order.is_crowded:
+                        share.watchers.changed()  # they read on by themselves
+                        break
+                    if records.queue.ready:
+                        share.watchers.changed()
+                    await sleep(0)
+            except ApiError as refusal:
+                log.info("%s: records behind a busy key not read, the next fetch retries: %s", share.partition, refusal)
+
+    def _readable_until(self, records: QueuedSharePartition) -> int:
+        return self._share.partition.readable_until(READ_COMMITTED if records.queue.settings.read_committed else 0)
+
+    async def _read(self, records: QueuedSharePartition, offset: int, room: int) -> LogRead:
+        """Raises `ApiError`, also if this node does not lead the partition any more."""
+        partition, until = self._share.partition, self._readable_until(records)
+        with_aborted = records.queue.settings.read_committed
+        read = partition.read_now(offset, room, until, True, with_aborted)
+        if read is None:
+            await self._reader_may()
+            read = await partition.read(offset, room, until, True, with_aborted)
+            await self._share.loaded()
+        return read
+
+    # Batches
+
+    async def _opened(self, batch: memoryview, header: BatchHeader, order: KeyOrderMode) -> OpenBatch:
+        """Finds the records in a batch. Raises `ApiError`."""
+        try:
+            with suppress(TooLargeError):
+                kept = min(max(_KEPT_RATIO * header.size, _PIECE_BYTES // 2), 2 * _KEPT_BYTES)
+                return await look_inside(batch, header, partial(_open, batch, header, order), self._in_thread, kept)
+            opened: OpenBatch = await self._in_thread(partial(_open, batch, header, order, _NOTHING))
+            return opened
+        except ProtocolError as problem:
+            message = f"{self._share.partition}: the batch at offset {header.base_offset} is damaged: {problem}"
+            raise ApiError(ErrorCode.CORRUPT_MESSAGE, message) from None
+
+    def _batch_with(self, records: QueuedSharePartition, offset: int) -> OpenBatch | None:
+        """Returns a batch with its records if they are in memory."""
+        kept = self._kept.find(offset)
+        if kept is None or kept.whole:
+            return kept
+        read = self._share.partition.read_now(offset, 1, self._readable_until(records), True)
+        batches = _batches(read) if read is not None else []
+        if not batches or batches[0][1].crc != kept.header.crc or kept.header.codec_number:
+            return None
+        whole, header = batches[0]
+        return OpenBatch(header, whole, whole[HEADER_SIZE:], kept.begins, kept.offsets)
+
+    async def _read_again(self, records: QueuedSharePartition, offset: int) -> OpenBatch | None:
+        """Reads a batch that is not in memory any more, and small ones behind it. Raises `ApiError`.
+
+        Returns None, and loses the record, if compaction has removed it.
+        """
+        read = await self._read(records, offset, _AGAIN_BYTES)
+        batches = [
+            await self._opened(batch, header, KeyOrderMode.OFF)
+            for batch, header in _batches(read)
+            if header.record_count and not header.is_control
+        ]
+        if self._share.records is not records:
+            return None
+        self._kept.add(reversed(batches))
+        first = batches[0].first_from(offset) if batches else max(read.next_offset, offset + 1)
+        if first == offset:
+            return batches[0]
+        records.lose_until(offset, first)
+        return None
+
+
+def _base_offset(batch: OpenBatch) -> int:
+    return batch.header.base_offset
+
+
+def _batches(read: LogRead) -> list[tuple[memoryview, BatchHeader]]:
+    return [
+        (memoryview(buffer)[position : position + header.size], header)
+        for buffer in read.buffers
+        for position, header in headers(buffer)
+    ]
+
+
+def _lies_in(header: BatchHeader, spans: Sequence[tuple[int, int]]) -> bool:
+    """Returns whether members may see the batch. `spans` are in order."""
+    place = bisect_right(spans, (header.last_offset, INT64_MAX)) - 1
+    return place >= 0 and spans[place][0] <= header.last_offset < spans[place][1]
+
+
+def _open(batch: memoryview, header: BatchHeader, order: KeyOrderMode, content: memoryview) -> OpenBatch:
+    """Finds the records of a batch, which are divided into runs where compaction has removed some. Without `content`,
+    the batch is decompressed in pieces. Raises `ProtocolError`."""
+    begins, offsets, keys = array("I", [0]), array("I"), list[int | None]()
+    whole = BatchPiece(header, content, header.record_count, header.next_offset)
+    for piece in [whole] if content else pieces_of(batch, header, LARGEST_RECORD):
+        before = begins[-1]
+        for some in _keyed_records(piece, header):
+            begins.extend([before + begin for begin in some.begins[1:]] if before else some.begins[1:])
+            offsets.extend(some.offsets)
+            keys += hashes_of(some.keys) if order is not KeyOrderMode.OFF else [None] * len(some.keys)
+    base = header.base_offset
+    if header.record_count == header.last_offset_delta + 1:
+        return OpenBatch(header, batch, content, begins, None, [KeyedRun(base, keys)])
+    runs, at = [], 0
+    for first, end in runs_of(offsets):
+        runs.append(KeyedRun(base + first, keys[at : at + end - first]))
+        at += end - first
+    return OpenBatch(header, batch, content, begins, offsets, runs)
+
+
+def _keyed_records(piece: BatchPiece | LeftOut, header: BatchHeader) -> Iterable[KeyedRecords]:
+    """A record that is too large has its place, too. Raises `ProtocolError`."""
+    if isinstance(piece, BatchPiece):
+        return keyed_records(bytes(piece.content), piece.count)
+    if piece.cause is LeftOutCause.DAMAGED:
+        raise ProtocolError(piece.problem)
+    key = None if piece.beginning is None or piece.beginning.key is None else bytes(piece.beginning.key)
+    return [KeyedRecords([0, piece.size], [0], [0], [piece.offset - header.base_offset], [key], [])]

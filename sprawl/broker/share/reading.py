@@ -1,0 +1,148 @@
+"""Reads records from the log for a member of a share group, and acquires them.
+
+Members ask for a number of records and a large number of bytes. So the log is read in pieces until there are enough
+records, and the answer has only the batches with acquired ones.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Iterator, Sequence
+from dataclasses import dataclass, field
+from functools import partial
+from typing import Final
+
+from sprawl.base.runtime.turns import InThread
+from sprawl.broker.partitions.leader_proof import LeaderProof
+from sprawl.broker.partitions.partition import READ_COMMITTED
+from sprawl.broker.reading.batches import StoredBatches
+from sprawl.broker.share.led_share_partition import LedSharePartition
+from sprawl.broker.share.open_delivery import AcquiredRange, describe_fetched
+from sprawl_protocol.batches import BatchHeader
+from sprawl_protocol.primitives import Buffer
+from sprawl_protocol.records import headers
+
+_PIECE_BYTES: Final = 256 * 1024
+
+
+@dataclass(frozen=True, slots=True)
+class DeliveryLimits:
+    max_records: int
+    max_bytes: int
+    batch_size: int
+    exact: bool
+    """Never more than `max_records` (KIP-1206)."""
+    minimum_one: bool
+    """The first batch may exceed `max_bytes`, because it is the first of the response (KIP-74)."""
+    is_decompressed: bool = False
+    """`max_bytes` also limits the decompressed records, because a node decompresses them for a worker over HTTP. A lock
+    counts as a delivery, so that node cannot give records back."""
+
+
+@dataclass(slots=True)
+class Delivered:
+    acquired: list[AcquiredRange] = field(default_factory=list)
+    buffers: list[Buffer] = field(default_factory=list)
+    """Whole batches that hold the acquired records."""
+    size: int = 0
+    records: int = 0
+    decompressed: int = 0
+    """Bytes of the records, if the limits ask for them."""
+
+    @property
+    def counted(self) -> int:
+        """Returns the bytes that count against `max_bytes`."""
+        return max(self.size, self.decompressed)
+
+    def as_one(self) -> Buffer:
+        return self.buffers[0] if len(self.buffers) == 1 else b"".join(self.buffers)
+
+
+def readable_bytes(share: LedSharePartition, most: int, *, read_committed: bool) -> int:
+    """Estimates the size of the next delivery, up to about `most`, without locking records. Records that are no longer
+    in memory count as `most`, and so do those that do not fit."""
+    partition, offset = share.partition, share.next_offset()
+    until = partition.readable_until(READ_COMMITTED if read_committed else 0)
+    if offset is None or offset >= until:
+        return 0
+    read = partition.read_now(offset, most, until, True, read_committed)
+    return most if read is None or read.next_offset < until else read.size
+
+
+async def deliver(
+    share: LedSharePartition,
+    member_id: str,
+    limits: DeliveryLimits,
+    reader_may: Callable[[], Awaitable[None]],
+    in_thread: InThread,
+    *,
+    read_committed: bool,
+) -> Delivered:
+    """Returns nothing if no records are available. Exceeds `max_bytes` for a single batch. Raises `ApiError`, also if
+    another node may lead the partition, because its members may have finished any record.
+
+    `reader_may` lets producers go first: it is awaited before each read of old records.
+    """
+    found, partition = Delivered(), share.partition
+    proof = LeaderProof(partition.replica)
+    while found.records < limits.max_records and found.counted < limits.max_bytes:
+        offset, until = share.next_offset(), partition.readable_until(READ_COMMITTED if read_committed else 0)
+        if offset is None or offset >= until:
+            break
+        room = min(limits.max_bytes - found.size, _PIECE_BYTES)
+        read = partition.read_now(offset, room, until, not found.size, read_committed)
+        if read is None:
+            await reader_may()
+            read = await partition.read(offset, room, until, not found.size, read_committed)
+            await share.loaded()  # the leadership may have changed meanwhile
+        batches = [(buffer, *each) for buffer in read.buffers for each in headers(buffer)]
+        fetched = describe_fetched(offset, read.next_offset, [header for _, _, header in batches], read.aborted)
+        decompressed = 0
+        if limits.is_decompressed and any(header.codec_number for _, _, header in batches):
+            stored = StoredBatches(b"".join(read.buffers), offset)
+            end, decompressed = await in_thread(
+                partial(stored.fitting, limits.max_bytes - found.counted, limits.max_records - found.records)
+            )
+            fetched = fetched.before(end)
+            await share.loaded()
+        if read.size > limits.max_bytes and not limits.minimum_one:
+            break
+        if not found.records and not proof.holds:
+            await proof.wait()
+            await share.loaded()
+        acquired = share.acquire(
+            member_id,
+            fetched,
+            max_records=limits.max_records - found.records,
+            batch_size=limits.batch_size,
+            exact=limits.exact,
+        )
+        if not acquired:
+            if share.next_offset() == offset:
+                break
+            continue  # these offsets have no records for members
+        found.acquired += acquired
+        found.decompressed += decompressed
+        found.records += sum(each.end - each.first for each in acquired)
+        for buffer in _cut(batches, acquired[0].first, acquired[-1].end):
+            found.buffers.append(buffer)
+            found.size += len(buffer)
+        # Records that were delivered before may have to be alone.
+        if share.next_offset() != read.next_offset or any(each.deliveries > 1 for each in acquired):
+            break
+    return found
+
+
+def _cut(batches: Sequence[tuple[Buffer, int, BatchHeader]], first: int, end: int) -> Iterator[Buffer]:
+    """Yields the batches with records from `first` up to `end`, neighbours in one piece."""
+    piece: tuple[Buffer, int, int] | None = None
+    for buffer, position, header in batches:
+        if header.next_offset <= first or header.base_offset >= end:
+            continue
+        if piece is not None and piece[0] is buffer and piece[2] == position:
+            piece = buffer, piece[1], position + header.size
+            continue
+        if piece is not None:
+            yield memoryview(piece[0])[piece[1] : piece[2]]
+        piece = buffer, position, position + header.size
+    if piece is not None:
+        yield memoryview(piece[0])[piece[1] : piece[2]]

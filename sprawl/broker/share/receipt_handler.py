@@ -1,0 +1,67 @@
+"""Acknowledges records for workers over HTTP, on the leader of their partitions.
+
+Unlike ShareAcknowledge, this request needs no session, and answers for each record: one late receipt must not make a
+worker process the others again.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Sequence
+
+from sprawl.base.contract.queues import ReceiptsQuery, ReceivedRecords, RecordRefusal
+from sprawl.base.runtime.turns import in_turns
+from sprawl.base.security.access import Authorizer, Operation, Requester, check_access, group, topic
+from sprawl.broker.share.led_share_partition import LedSharePartition
+from sprawl.broker.share.partition_state import SharePartitionKey
+from sprawl.broker.share.queued_share_partition import OutOfOrderError
+from sprawl.broker.share.record_states import Acknowledgement, AcknowledgeType
+from sprawl.broker.share.share_partitions import SharePartitions
+from sprawl_protocol.errors import ApiError, ErrorCode
+
+
+class ReceiptHandler:
+    def __init__(self, shares: SharePartitions, authorizer: Authorizer) -> None:
+        self._shares = shares
+        self._authorizer = authorizer
+
+    async def acknowledge(self, requester: Requester, query: ReceiptsQuery) -> list[list[RecordRefusal]]:
+        """Returns the refusals for each of the `parts`, once the other records are stored. Raises `ApiError`."""
+        self._shares.check_served()
+        check_access(self._authorizer, requester, Operation.READ, group(query.group))
+        return await asyncio.gather(*(self._refusals(requester, query.group, part) for part in query.parts))
+
+    async def _refusals(self, requester: Requester, group_id: str, part: ReceivedRecords) -> list[RecordRefusal]:
+        try:
+            if name := self._shares.topic_name(part.topic_id):
+                check_access(self._authorizer, requester, Operation.READ, topic(name))
+            share = self._shares.get(SharePartitionKey(group_id, part.topic_id, part.partition))
+            await share.loaded()
+        except ApiError as refusal:
+            return [RecordRefusal(offset, refusal.code, refusal.message) for offset, _ in part.types]
+        return await _acknowledge(share, part.member_id, part.types)
+
+
+async def _acknowledge(
+    share: LedSharePartition, member_id: str, types: Sequence[tuple[int, int]]
+) -> list[RecordRefusal]:
+    """Acknowledges all records together. If the member lacks the lock on some, it tries each record alone."""
+    try:
+        await share.acknowledge(member_id, _runs(types))
+    except OutOfOrderError as refusal:
+        return [RecordRefusal(offset, refusal.code, refusal.message) for offset in refusal.offsets]
+    except ApiError as refusal:
+        if len(types) == 1 or refusal.code not in (ErrorCode.INVALID_RECORD_STATE, ErrorCode.INVALID_REQUEST):
+            return [RecordRefusal(offset, refusal.code, refusal.message) for offset, _ in types]
+        async with asyncio.TaskGroup() as tasks:
+            attempts = [tasks.create_task(_acknowledge(share, member_id, [single])) async for single in in_turns(types)]
+        return [refused for attempt in attempts for refused in attempt.result()]
+    return []
+
+
+def _runs(types: Sequence[tuple[int, int]]) -> list[Acknowledgement]:
+    runs: list[Acknowledgement] = []
+    for offset, kind in types:
+        continues = runs and runs[-1].end == offset and runs[-1].type == kind
+        runs.append(Acknowledgement(runs.pop().first if continues else offset, offset + 1, AcknowledgeType(kind)))
+    return runs

@@ -1,0 +1,115 @@
+"""The share sessions of this node: the partitions that each member fetches from here.
+
+A session ends when the member closes it or its connection ends. The records that the member holds are then released.
+An old connection may end late, when the member has a new session already: that one goes on.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from dataclasses import dataclass, field
+from typing import Final, NamedTuple
+
+from sprawl.cluster.metadata.image import TopicIdPartition
+from sprawl_protocol.errors import ApiError, ErrorCode
+
+OPENING: Final = 0
+CLOSING: Final = -1
+"""Epochs of the first and the last request of a session."""
+SESSIONLESS: Final = -2
+"""Epoch of a fetch that a node makes for a worker over HTTP. Only the ends of their locks release its records."""
+_GREATEST_EPOCH: Final = 2**31 - 1
+
+
+class ShareMember(NamedTuple):
+    group_id: str
+    member_id: str
+
+
+@dataclass(eq=False, slots=True)
+class ShareSession:
+    connection_id: int
+    epoch: int = 1
+    """The epoch that the next request must have."""
+    partitions: dict[TopicIdPartition, None] = field(default_factory=dict)
+    """Partitions to fetch, those that gave records last at the end."""
+
+    def served(self, partition: TopicIdPartition) -> None:
+        """Lets all other partitions go first next time, because this one gave records."""
+        if partition in self.partitions:
+            del self.partitions[partition]
+            self.partitions[partition] = None
+
+
+class ShareSessions:
+    def __init__(self, most: int) -> None:
+        self._most = most
+        self._sessions: dict[ShareMember, ShareSession] = {}
+        self._by_connection: dict[int, set[ShareMember]] = {}
+
+    def __len__(self) -> int:
+        return len(self._sessions)
+
+    def groups(self) -> set[str]:
+        """Returns the groups of which a member has a session."""
+        return {member.group_id for member in self._sessions}
+
+    def open(self, member: ShareMember, partitions: Iterable[TopicIdPartition], connection_id: int) -> ShareSession:
+        """Replaces the member's session if there is one. Raises `ApiError` SHARE_SESSION_LIMIT_REACHED."""
+        self._sessions.pop(member, None)
+        if len(self._sessions) >= self._most:
+            raise ApiError(
+                ErrorCode.SHARE_SESSION_LIMIT_REACHED,
+                f"this node has {self._most} share sessions, which is group.share.max.share.sessions",
+            )
+        session = self._sessions[member] = ShareSession(connection_id, partitions=dict.fromkeys(partitions))
+        self._by_connection.setdefault(connection_id, set()).add(member)
+        return session
+
+    def advance(self, member: ShareMember, epoch: int) -> ShareSession:
+        """Takes the next request of a session, or the last one. Raises `ApiError`."""
+        session = self._sessions.get(member)
+        if epoch == OPENING:
+            raise ApiError(ErrorCode.INVALID_SHARE_SESSION_EPOCH, "only ShareFetch opens a share session")
+        if session is None:
+            raise ApiError(
+                ErrorCode.SHARE_SESSION_NOT_FOUND, f"member {member.member_id} has no share session here: open one"
+            )
+        if epoch == CLOSING:
+            return session
+        if epoch != session.epoch:
+            raise ApiError(
+                ErrorCode.INVALID_SHARE_SESSION_EPOCH,
+                f"the share session of {member.member_id} is at epoch {session.epoch}, not {epoch}: open another",
+            )
+        session.epoch = 1 if epoch == _GREATEST_EPOCH else epoch + 1
+        return session
+
+    def follow(self, member: ShareMember, connection_id: int) -> None:
+        """Notes the connection by which another node asks for a member, whose session it keeps."""
+        session = self._sessions.get(member)
+        if session is None or session.connection_id != connection_id:
+            self._sessions[member] = ShareSession(connection_id)
+            self._by_connection.setdefault(connection_id, set()).add(member)
+
+    def close(self, member: ShareMember) -> None:
+        self._sessions.pop(member, None)
+
+    def end_all(self) -> None:
+        self._sessions.clear()
+
+    def has_connection(self, connection_id: int) -> bool:
+        """Returns whether the connection has opened a session before, so that its end is watched."""
+        return connection_id in self._by_connection
+
+    def disconnected(self, connection_id: int) -> list[ShareMember]:
+        """Ends the sessions of a connection, and returns their members."""
+        members = self._by_connection.pop(connection_id, set())
+        ended = [
+            member
+            for member in sorted(members)
+            if member in self._sessions and self._sessions[member].connection_id == connection_id
+        ]
+        for member in ended:
+            del self._sessions[member]
+        return ended

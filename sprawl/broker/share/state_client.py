@@ -1,0 +1,211 @@
+"""Asks share coordinators for the states of share partitions: for partition leaders, and for group coordinators.
+
+The questions about one group that go to one node travel together. Questions that a coordinator cannot answer now, for
+example because it moves to another node, are asked again for some seconds.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from asyncio.tasks import sleep
+from collections.abc import Awaitable, Callable, Collection, Coroutine, Iterable, Mapping, Sequence
+from typing import Any, Final, Protocol, TypeVar
+from uuid import UUID
+
+from sprawl.base.wire.client import ClientError
+from sprawl.broker.share.partition_state import PartitionState, SharePartitionKey, StateUpdate, batches_of, structs_of
+from sprawl.cluster.metadata.image import TopicIdPartition
+from sprawl.cluster.metadata.voters import NOBODY
+from sprawl_protocol.errors import ApiError, ErrorCode
+from sprawl_protocol.message import Request, Response
+from sprawl_protocol.messages import (
+    DeleteShareGroupStateRequest,
+    InitializeShareGroupStateRequest,
+    ReadShareGroupStateRequest,
+    ReadShareGroupStateSummaryRequest,
+    WriteShareGroupStateRequest,
+)
+from sprawl_protocol.messages.share_state import (
+    DeleteShareGroupStateRequestPartitionData,
+    DeleteStateData,
+    InitializeShareGroupStateRequestPartitionData,
+    InitializeStateData,
+    ReadStateData,
+    ReadStatePartition,
+    WriteShareGroupStateRequestPartitionData,
+    WriteStateData,
+)
+
+T = TypeVar("T")
+
+_PAUSES: Final = (0.02, 0.05, 0.1, 0.2, 0.5, *(1.0,) * 14)
+"""Seconds before each further attempt. Together they outlast the session of a dead coordinator, as in Kafka."""
+_RETRIABLE: Final = frozenset(
+    {ErrorCode.NOT_COORDINATOR, ErrorCode.COORDINATOR_LOAD_IN_PROGRESS, ErrorCode.COORDINATOR_NOT_AVAILABLE}
+)
+_TOPICS: Final[Mapping[type[Request], type[Any]]] = {
+    InitializeShareGroupStateRequest: InitializeStateData,
+    ReadShareGroupStateRequest: ReadStateData,
+    WriteShareGroupStateRequest: WriteStateData,
+    DeleteShareGroupStateRequest: DeleteStateData,
+    ReadShareGroupStateSummaryRequest: ReadStateData,
+}
+"""The topics in each request."""
+
+AskCoordinator = Callable[[int, Any, str], Awaitable[Response]]
+"""Takes the node, the request and a lane. Requests in different lanes do not wait for each other.
+
+Raises `ClientError`, `ApiError`.
+"""
+
+
+class ShareStateTopic(Protocol):
+    """The part of `CoordinatorTopic` that finds coordinators."""
+
+    def leader_of(self, key: str) -> int | None: ...
+
+    async def ensure_topic(self) -> None: ...
+
+
+class ShareStateClient:
+    def __init__(self, topic: ShareStateTopic, ask: AskCoordinator) -> None:
+        self._topic = topic
+        self._ask = ask
+
+    async def initialize(
+        self, group_id: str, state_epoch: int, start_offsets: Mapping[TopicIdPartition, int]
+    ) -> dict[TopicIdPartition, ApiError | None]:
+        """Sets the start offsets of share partitions. Returns the result for each. Creates the topic if needed."""
+        try:
+            if self._topic.leader_of("") is None:
+                await self._topic.ensure_topic()
+        except ApiError as refusal:
+            return dict.fromkeys(start_offsets, refusal)
+        asked = {
+            (topic_id, index): InitializeShareGroupStateRequestPartitionData(
+                partition=index, state_epoch=state_epoch, start_offset=offset
+            )
+            for (topic_id, index), offset in start_offsets.items()
+        }
+        return _errors(await self._ask_all(InitializeShareGroupStateRequest, group_id, asked))
+
+    async def read(self, key: SharePartitionKey, leader_epoch: int) -> PartitionState:
+        """Fences earlier leaders of the partition. Raises `ApiError`."""
+        asked = ReadStatePartition(partition=key.partition, leader_epoch=leader_epoch)
+        found = await self._ask_one(ReadShareGroupStateRequest, key, asked)
+        batches = batches_of(found.state_batches)
+        return PartitionState(found.state_epoch, found.start_offset, leader_epoch, batches=batches)
+
+    async def write(self, key: SharePartitionKey, state_epoch: int, update: StateUpdate) -> None:
+        """Raises `ApiError`."""
+        asked = WriteShareGroupStateRequestPartitionData(
+            partition=key.partition,
+            state_epoch=state_epoch,
+            leader_epoch=update.leader_epoch,
+            start_offset=update.start_offset,
+            delivery_complete_count=update.finished_records,
+            state_batches=structs_of(update.batches),
+        )
+        await self._ask_one(WriteShareGroupStateRequest, key, asked)
+
+    async def delete(
+        self, group_id: str, partitions: Iterable[TopicIdPartition]
+    ) -> dict[TopicIdPartition, ApiError | None]:
+        """Returns the result for each share partition."""
+        asked = {each: DeleteShareGroupStateRequestPartitionData(partition=each[1]) for each in partitions}
+        if self._topic.leader_of("") is None:
+            return dict.fromkeys(asked)  # no state was ever stored
+        return _errors(await self._ask_all(DeleteShareGroupStateRequest, group_id, asked))
+
+    async def summaries(
+        self, group_id: str, partitions: Collection[TopicIdPartition]
+    ) -> dict[TopicIdPartition, PartitionState | ApiError]:
+        """Returns states without their batches. The start offset of a share partition without state is -1."""
+        if self._topic.leader_of("") is None:
+            return {each: PartitionState(0, -1) for each in partitions}
+        asked = {each: ReadStatePartition(partition=each[1], leader_epoch=-1) for each in partitions}
+        results = await self._ask_all(ReadShareGroupStateSummaryRequest, group_id, asked)
+        return {
+            each: found
+            if isinstance(found, ApiError)
+            else PartitionState(
+                found.state_epoch, found.start_offset, found.leader_epoch, found.delivery_complete_count
+            )
+            for each, found in results.items()
+        }
+
+    # Requests
+
+    async def _ask_one(self, kind: type[Request], key: SharePartitionKey, asked: Any) -> Any:
+        partition = (key.topic_id, key.partition)
+        (found,) = (await self._ask_all(kind, key.group_id, {partition: asked})).values()
+        if isinstance(found, ApiError):
+            raise found
+        return found
+
+    async def _ask_all(
+        self, kind: type[Request], group_id: str, asked: Mapping[TopicIdPartition, Any]
+    ) -> dict[TopicIdPartition, Any]:
+        """Returns the result of each partition: a struct of the response, or an `ApiError`."""
+        results: dict[TopicIdPartition, Any] = {}
+        left = dict(asked)
+        for pause in (0.0, *_PAUSES):
+            if pause:
+                await sleep(pause)
+            by_leader: dict[int, dict[TopicIdPartition, Any]] = {}
+            for (topic_id, index), data in left.items():
+                leader = self._topic.leader_of(str(SharePartitionKey(group_id, topic_id, index)))
+                by_leader.setdefault(NOBODY if leader is None else leader, {})[topic_id, index] = data
+            shares = await all_of(
+                [self._ask_leader(leader, kind, group_id, share) for leader, share in by_leader.items()]
+            )
+            for share in shares:
+                results.update(share)
+            left = {
+                each: data
+                for each, data in left.items()
+                if isinstance(results[each], ApiError) and results[each].code in _RETRIABLE
+            }
+            if not left:
+                break
+        return results
+
+    async def _ask_leader(
+        self, leader: int, kind: type[Request], group_id: str, asked: Mapping[TopicIdPartition, Any]
+    ) -> dict[TopicIdPartition, Any]:
+        topics: dict[UUID, list[Any]] = {}
+        for (topic_id, _), data in asked.items():
+            topics.setdefault(topic_id, []).append(data)
+        topic_kind = _TOPICS[kind]
+        listed = [topic_kind(topic_id=topic_id, partitions=found) for topic_id, found in topics.items()]
+        missing = ApiError(
+            ErrorCode.COORDINATOR_NOT_AVAILABLE, f"group {group_id!r}: its share coordinator does not answer"
+        )
+        if leader == NOBODY:
+            return dict.fromkeys(asked, missing)
+        request: Any = kind()
+        request.group_id, request.topics = group_id, listed
+        try:
+            response: Any = await self._ask(leader, request, "share state")
+        except (ClientError, ApiError) as problem:
+            code = problem.code if isinstance(problem, ApiError) else ErrorCode.COORDINATOR_NOT_AVAILABLE
+            return dict.fromkeys(asked, ApiError(code, f"share coordinator on node {leader}: {problem}"))
+        found = {
+            (topic.topic_id, each.partition): _result(each) for topic in response.results for each in topic.partitions
+        }
+        return {each: found.get(each, missing) for each in asked}
+
+
+async def all_of(work: Sequence[Coroutine[Any, Any, T]]) -> Sequence[T]:
+    """Returns all results, as `asyncio.gather`. A single coroutine needs no task, and no turn of the event loop."""
+    return [await work[0]] if len(work) == 1 else await asyncio.gather(*work)
+
+
+def _result(found: Any) -> Any:
+    if found.error_code:
+        return ApiError(ErrorCode(found.error_code), found.error_message or "refused by the share coordinator")
+    return found
+
+
+def _errors(results: Mapping[TopicIdPartition, Any]) -> dict[TopicIdPartition, ApiError | None]:
+    return {each: found if isinstance(found, ApiError) else None for each, found in results.items()}

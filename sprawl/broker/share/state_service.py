@@ -1,0 +1,326 @@
+"""Assembles the share coordinator of a node: it keeps the states of share partitions in `__share_group_state`.
+
+`topic` runs a `ShareStateShard` for each partition of that topic that this node leads. Request handlers call
+`coordinator`. All others, also on this node, ask through a `ShareStateClient`.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections import Counter
+from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping, Sequence, Set
+from functools import partial
+from typing import Final, TypeVar
+from uuid import UUID
+
+from sprawl.base.runtime import Clock
+from sprawl.broker.coordinators.journal import CoordinatorJournal
+from sprawl.broker.coordinators.led_partitions import LedPartitions
+from sprawl.broker.coordinators.shard import in_chunks
+from sprawl.broker.coordinators.topic import CoordinatorNode, CoordinatorTopic
+from sprawl.broker.internal_topics.keyed_log import KeyedLog, KeyedRecord, KeyValue
+from sprawl.broker.share.partition_state import (
+    UNKNOWN_OFFSET,
+    PartitionState,
+    SharePartitionKey,
+    ShareStates,
+    StateRecord,
+    StateUpdate,
+    batches_of,
+    counted,
+    structs_of,
+)
+from sprawl.broker.share.record_states import RecordStateBatch
+from sprawl.broker.share.settings import ShareStateSettings
+from sprawl.cluster.metadata.deleted_topics import is_live_or_kept
+from sprawl.cluster.metadata.image import MetadataImage
+from sprawl_protocol.errors import ApiError, ErrorCode, ProtocolError
+from sprawl_protocol.message import StoredRecord, Struct, array, field, int8, int16, int32, int64, string, uuid
+from sprawl_protocol.primitives import NO_ID, Buffer
+from sprawl_protocol.unencodable import rejects_unencodable
+
+log: Final = logging.getLogger("sprawl.share.state_service")
+T = TypeVar("T")
+
+
+class ShareStateCoordinator:
+    """Finds the shard of a share partition. All methods may raise `ApiError`."""
+
+    def __init__(
+        self, led: LedPartitions[ShareStateShard], image: Callable[[], MetadataImage], write_timeout_ms: int
+    ) -> None:
+        self._led = led
+        self._image = image
+        self._write_timeout_ms = write_timeout_ms
+
+    async def initialize(self, key: SharePartitionKey, state_epoch: int, start_offset: int) -> None:
+        """Sets a start offset, -1 for the one that `share.auto.offset.reset` chooses later."""
+        if key.topic_id not in self._image().topics_by_id:
+            raise ApiError(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, f"share partition {key}: the topic does not exist")
+        await self._in_time(self._shard(key).initialize(key, state_epoch, start_offset))
+
+    async def read(self, key: SharePartitionKey, leader_epoch: int) -> PartitionState:
+        return await self._in_time(self._shard(key).read(key, leader_epoch))
+
+    async def write(self, key: SharePartitionKey, state_epoch: int, update: StateUpdate) -> None:
+        await self._in_time(self._shard(key).write(key, state_epoch, update))
+
+    async def delete(self, key: SharePartitionKey) -> None:
+        await self._in_time(self._shard(key).delete(key))
+
+    def summary(self, key: SharePartitionKey) -> PartitionState | None:
+        return self._shard(key).summary(key)
+
+    async def forget_topics(self, topic_ids: frozenset[UUID]) -> None:
+        """Deletes the states of deleted topics where they are loaded."""
+        for led, shard in self._led.loaded():
+            try:
+                await shard.forget_topics(topic_ids)
+            except ApiError as refusal:
+                log.warning("%s: states of deleted topics not removed: %s", led.name, refusal.message)
+
+    def _shard(self, key: SharePartitionKey) -> ShareStateShard:
+        return self._led.shard_of(str(key))
+
+    async def _in_time(self, done: Awaitable[T]) -> T:
+        try:
+            async with asyncio.timeout(self._write_timeout_ms / 1000):
+                return await done
+        except TimeoutError:
+            raise ApiError(
+                ErrorCode.COORDINATOR_NOT_AVAILABLE,
+                f"not stored within share.coordinator.write.timeout.ms ({self._write_timeout_ms}), but may still be",
+            ) from None
+
+
+class ShareStateService:
+    def __init__(self, clock: Clock, settings: ShareStateSettings, node: CoordinatorNode, log: KeyedLog) -> None:
+        def make_shard(journal: CoordinatorJournal) -> ShareStateShard:
+            return ShareStateShard(journal, clock.agreed_ms)
+
+        self._image = node.image
+        self.topic: Final = CoordinatorTopic(settings.topic, node, log, make_shard, forget=self._forget)
+        self.coordinator: Final = ShareStateCoordinator(self.topic.led, node.image, settings.write_timeout_ms)
+
+    async def _forget(self, deleted: Mapping[UUID, str]) -> None:
+        image = self._image()
+        if gone := frozenset(topic_id for topic_id in deleted if not is_live_or_kept(image, topic_id)):
+            await self.coordinator.forget_topics(gone)
+
+
+class ShareStateShard:
+    """The states of one `__share_group_state` partition that this node leads. Implements `CoordinatorShard`.
+
+    `ShareStates` decides. Most requests are writes, and one leader writes to a share partition at a time. So writes are
+    decided on at once and share appends. The others raise epochs: they wait for their turn in the journal, and so do
+    writes to the same share partition meanwhile.
+    """
+
+    def __init__(self, journal: CoordinatorJournal, now_ms: Callable[[], int]) -> None:
+        self._journal = journal
+        self._now_ms = now_ms
+        self._states = ShareStates()
+        self._changing: Counter[SharePartitionKey] = Counter()
+        """Share partitions with requests that wait for their turn in the journal."""
+
+    # Lifecycle
+
+    def replay(self, record: KeyedRecord) -> bool:
+        if record.is_control:
+            return False
+        try:
+            found = decode(record.key, record.value)
+        except ProtocolError as error:
+            log.error("%s: skipped a damaged record (key %r): %s", self._journal.name, record.key, error)
+            return False
+        if found is not None:
+            self._states.apply(found)
+        return found is not None
+
+    async def loaded(self) -> None:
+        """Needs no preparation: there are no timers."""
+
+    def snapshot(self) -> Iterator[Sequence[KeyValue]]:
+        return in_chunks([record] for record in self._records())
+
+    def _records(self) -> Iterator[KeyValue]:
+        for key in self._states:
+            state = self._states.get(key)
+            if state is not None:  # it may be deleted since the snapshot began
+                yield encode(StateRecord(key, state))
+
+    def end(self, error: ApiError) -> None:
+        """All waiting requests wait for the journal, which refuses them."""
+
+    # Requests
+
+    def summary(self, key: SharePartitionKey) -> PartitionState | None:
+        return self._states.get(key)
+
+    async def initialize(self, key: SharePartitionKey, state_epoch: int, start_offset: int) -> None:
+        """Raises `ApiError`."""
+        await self._in_turn(key, lambda: self._states.initialize(key, state_epoch, start_offset, self._now_ms()))
+
+    async def read(self, key: SharePartitionKey, leader_epoch: int) -> PartitionState:
+        """Fences earlier leaders of the partition. Raises `ApiError`."""
+        await self._in_turn(key, lambda: self._states.read(key, leader_epoch))
+        state = self._states.get(key)
+        assert state is not None, "the state was read"
+        return state
+
+    async def write(self, key: SharePartitionKey, state_epoch: int, update: StateUpdate) -> None:
+        """Raises `ApiError`."""
+        if key in self._changing:
+            await self._in_turn(key, lambda: self._states.write(key, state_epoch, update))
+            return
+        record = self._states.write(key, state_epoch, update)
+        await self._journal.commit([encode(record)], partial(self._states.apply, record))
+
+    async def delete(self, key: SharePartitionKey) -> None:
+        """Raises `ApiError`. A share partition without state needs no deletion."""
+        await self._in_turn(key, lambda: None if self._states.get(key) is None else StateRecord(key, None))
+
+    async def forget_topics(self, topic_ids: Set[UUID]) -> None:
+        """Deletes the states of deleted topics. Raises `ApiError`."""
+        await self._write_found(lambda: self._states.deletions(topic_ids))
+
+    async def _in_turn(self, key: SharePartitionKey, decide: Callable[[], StateRecord | None]) -> None:
+        """Decides once all earlier records are applied."""
+        self._changing[key] += 1
+        try:
+            await self._write_found(lambda: filter(None, [decide()]))
+        finally:
+            self._changing[key] -= 1
+            if not self._changing[key]:
+                del self._changing[key]
+
+    async def _write_found(self, find: Callable[[], Iterable[StateRecord]]) -> None:
+        records: list[StateRecord] = []
+
+        def build() -> list[KeyValue]:
+            records.extend(find())
+            return [encode(record) for record in records]
+
+        def apply() -> None:
+            for record in records:
+                self._states.apply(record)
+
+        await self._journal.commit_built(build, apply)
+
+
+class ShareStateKey(StoredRecord, versions="0", flexible="none"):
+    """Keys of both kinds."""
+
+    group_id: str = field(string, default="")
+    topic_id: UUID = field(uuid, default=NO_ID)
+    partition: int = field(int32, default=0)
+
+
+class StoredStateBatch(Struct):
+    first_offset: int = field(int64, default=0)
+    last_offset: int = field(int64, default=0)
+    delivery_state: int = field(int8, default=0)
+    delivery_count: int = field(int16, default=0)
+
+
+class ShareSnapshotValue(StoredRecord, versions="0", flexible="0+"):
+    snapshot_epoch: int = field(int32, default=0)
+    state_epoch: int = field(int32, default=0)
+    leader_epoch: int = field(int32, default=0)
+    start_offset: int = field(int64, default=0)
+    delivery_complete_count: int = field(int32, default=UNKNOWN_OFFSET, tagged="0+", tag=0)
+    create_timestamp: int = field(int64, default=0)
+    write_timestamp: int = field(int64, default=0)
+    state_batches: list[StoredStateBatch] = field(array(StoredStateBatch), default_factory=list)
+
+
+class ShareUpdateValue(StoredRecord, versions="0", flexible="0+"):
+    snapshot_epoch: int = field(int32, default=0)
+    leader_epoch: int = field(int32, default=0)
+    start_offset: int = field(int64, default=0)
+    delivery_complete_count: int = field(int32, default=UNKNOWN_OFFSET, tagged="0+", tag=0)
+    state_batches: list[StoredStateBatch] = field(array(StoredStateBatch), default_factory=list)
+
+
+_SNAPSHOT: Final = 0
+_UPDATE: Final = 1
+
+
+@rejects_unencodable
+def encode(record: StateRecord) -> tuple[bytes, bytes | None]:
+    """Returns key and value in Apache Kafka's format, which Kafka's tools decode.
+
+    Both begin with a two-byte version. That of the key also tells the kind of record.
+    """
+    group_id, topic_id, partition = record.key
+    kind = _UPDATE if isinstance(record.value, StateUpdate) else _SNAPSHOT
+    key = ShareStateKey(group_id=group_id, topic_id=topic_id, partition=partition).stored(kind=kind)
+    value = None if record.value is None else _value_of(record.value).stored()
+    return key, value
+
+
+def decode(key: Buffer, value: Buffer | None) -> StateRecord | None:
+    """Returns None for unknown kinds of records. Raises `ProtocolError` for damaged records of known kinds."""
+    kind = StoredRecord.version_of(key)
+    if kind not in (_SNAPSHOT, _UPDATE) or (value is not None and StoredRecord.version_of(value) != 0):
+        return None
+    found = ShareStateKey.restore(key, 0)
+    at = SharePartitionKey(found.group_id, found.topic_id, found.partition)
+    if value is None:
+        return StateRecord(at, None)
+    return StateRecord(at, _read_snapshot(value) if kind == _SNAPSHOT else _read_update(value))
+
+
+def _value_of(value: PartitionState | StateUpdate) -> StoredRecord:
+    if isinstance(value, StateUpdate):
+        return ShareUpdateValue(
+            snapshot_epoch=value.snapshot_epoch,
+            leader_epoch=value.leader_epoch,
+            start_offset=value.start_offset,
+            delivery_complete_count=value.finished_records,
+            state_batches=structs_of(value.batches),
+        )
+    return ShareSnapshotValue(
+        snapshot_epoch=value.snapshot_epoch,
+        state_epoch=value.state_epoch,
+        leader_epoch=value.leader_epoch,
+        start_offset=value.start_offset,
+        delivery_complete_count=value.finished_records,
+        create_timestamp=value.created_ms,
+        write_timestamp=value.created_ms,
+        state_batches=structs_of(value.batches),
+    )
+
+
+def _read_snapshot(value: Buffer) -> PartitionState:
+    found = ShareSnapshotValue.restore(value)
+    return counted(
+        PartitionState(
+            state_epoch=found.state_epoch,
+            start_offset=found.start_offset,
+            leader_epoch=found.leader_epoch,
+            finished_records=found.delivery_complete_count,
+            snapshot_epoch=found.snapshot_epoch,
+            created_ms=found.create_timestamp,
+            batches=_read_batches(found.state_batches),
+        )
+    )
+
+
+def _read_update(value: Buffer) -> StateUpdate:
+    found = ShareUpdateValue.restore(value)
+    return StateUpdate(
+        leader_epoch=found.leader_epoch,
+        start_offset=found.start_offset,
+        finished_records=found.delivery_complete_count,
+        snapshot_epoch=found.snapshot_epoch,
+        batches=_read_batches(found.state_batches),
+    )
+
+
+def _read_batches(batches: Iterable[StoredStateBatch]) -> tuple[RecordStateBatch, ...]:
+    try:
+        return batches_of(batches)
+    except ValueError as problem:
+        raise ProtocolError(f"a batch has an unknown delivery state: {problem}") from None

@@ -1,0 +1,148 @@
+"""Measures the backup's age: the time since the oldest record arrived that the bucket lacks.
+
+In: the partitions that this node leads, and their catalogs, about once a second. Out: their ages. The timestamps of
+records are not used, because producers choose them. So a new leader does not know the age of records that it has
+inherited, and uploads them at once (`upload/archiver.py`).
+"""
+
+from __future__ import annotations
+
+from asyncio.tasks import sleep
+from collections import deque
+from collections.abc import Callable, Iterable
+from dataclasses import replace
+from itertools import takewhile
+from typing import Final, NamedTuple
+from uuid import UUID
+
+from sprawl.base.contract.loads import NodeBackup
+from sprawl.base.runtime import Clock
+from sprawl.base.runtime.turns import in_turns
+from sprawl.broker.partitions.partition import Partition
+from sprawl.broker.tiers.catalog.catalogs import Catalogs
+from sprawl.cluster.metadata.cluster_state import STATE_TOPICS
+from sprawl.cluster.metadata.image import TopicIdPartition
+
+_STEPS: Final = 8
+"""After an upload, an age is too high by at most this part of the age before. So a long outage needs few marks."""
+_OWN_STATE: Final = "metadata and offsets"
+
+
+class _Mark(NamedTuple):
+    """The records from `offset` on arrived after the monotonic time `since`."""
+
+    offset: int
+    since: float
+
+
+class ArrivalTimes:
+    """Remembers when the records of one log arrived, until they are uploaded. Pure."""
+
+    def __init__(self, first_own_offset: int, since: float) -> None:
+        self._marks = deque([_Mark(first_own_offset, since)])
+
+    def note(self, uploaded: int, log_end: int, now: float, *, exactly: bool = False) -> None:
+        """`exactly`: an upload will end at `log_end`."""
+        marks = self._marks
+        if marks[-1].offset >= log_end:
+            marks[-1] = _Mark(marks[-1].offset, now)
+        elif exactly or uploaded >= log_end or now - marks[-1].since >= (now - marks[0].since) / _STEPS:
+            marks.append(_Mark(log_end, now))
+        while len(marks) > 1 and marks[1].offset <= uploaded:
+            marks.popleft()
+
+    def age(self, uploaded: int, log_end: int, now: float) -> float | None:
+        """Returns the seconds since the record at `uploaded` arrived; None if a former leader got it."""
+        if uploaded >= log_end:
+            return 0.0
+        if uploaded < self._marks[0].offset:
+            return None
+        return now - max(mark.since for mark in takewhile(lambda mark: mark.offset <= uploaded, self._marks))
+
+
+class BackupAges:
+    def __init__(
+        self,
+        partitions: Callable[[], Iterable[Partition]],
+        catalogs: Catalogs,
+        clock: Clock,
+        interval: float,
+        target_seconds: float | None,
+    ) -> None:
+        """`interval`: seconds between two looks. `target_seconds`: the limit of the age, if it has one."""
+        self.target_seconds = target_seconds
+        self.covered = frozenset[UUID]()
+        """The topics whose partitions the last look has measured."""
+        self._records = NodeBackup(0.0, _OWN_STATE, "the node has just started", target_seconds, ())
+        self._partitions = partitions
+        self._catalogs = catalogs
+        self._clock = clock
+        self._interval = interval
+        self._arrivals: dict[Partition, tuple[int, ArrivalTimes]] = {}
+        """With the leader epoch in which they were noted."""
+        self._looked = clock.monotonic()
+        self.disputed: set[TopicIdPartition] = set()
+        """Partitions whose leader has other records than the tier, and so uploads nothing."""
+
+    async def run(self) -> None:
+        """Ends with the node."""
+        while True:
+            await self.look()
+            await sleep(self._interval)
+
+    async def look(self) -> None:
+        began, led = self._clock.monotonic(), dict[Partition, tuple[int, ArrivalTimes]]()
+        oldest, unknown, left_out, covered = (0.0, _OWN_STATE), "", set[str](), set[UUID]()
+        async for partition in in_turns(self._partitions()):
+            if not partition.leading or partition.topic in STATE_TOPICS:
+                continue
+            end, now = partition.log.log_end_offset, self._clock.monotonic()
+            if not partition.config.is_backed_up:
+                led[partition] = partition.leader_epoch, ArrivalTimes(end, now)  # for the day when it is
+                left_out.add(partition.topic)
+                continue
+            led[partition] = _, arrivals = self._of(partition)
+            arrivals.note(self._uploaded(partition), end, now)
+            covered.add(partition.topic_id)
+            if (age := self.age(partition)) is None:
+                unknown = f"the bucket lacks records of {partition} that are older than its leadership"
+            elif age > oldest[0]:
+                oldest = age, str(partition)
+        self._arrivals, self._looked, self.covered = led, began, frozenset(covered)
+        self._records = NodeBackup(*oldest, unknown, self.target_seconds, tuple(sorted(left_out)))
+
+    def of_node(self, state_age: float) -> NodeBackup:
+        """`state_age`: seconds since metadata, schemas and offsets were written; negative if they never were."""
+        records = self._records
+        age = records.age_seconds + self._clock.monotonic() - self._looked
+        if state_age < 0:
+            return replace(records, age_seconds=age, unknown="no backup was written since the node's start")
+        if state_age > age:
+            return replace(records, age_seconds=state_age, oldest=_OWN_STATE)
+        return replace(records, age_seconds=age)
+
+    def note_upload(self, partition: Partition, end: int) -> None:
+        """Notes that an upload will take all present records, so that the age is exact afterwards."""
+        _, arrivals = self._of(partition)
+        arrivals.note(self._uploaded(partition), end, self._clock.monotonic(), exactly=True)
+
+    def age(self, partition: Partition) -> float | None:
+        """Returns the seconds for a partition that this node leads; None if they are unknown."""
+        if partition.config.diskless_enable:
+            return 0.0  # its records are in the bucket before they are acknowledged
+        if (partition.topic_id, partition.index) in self.disputed:
+            return None
+        _, arrivals = self._of(partition)
+        return arrivals.age(self._uploaded(partition), partition.log.log_end_offset, self._clock.monotonic())
+
+    def _of(self, partition: Partition) -> tuple[int, ArrivalTimes]:
+        """A leader epoch that the last look did not see has begun since."""
+        known, log = self._arrivals.get(partition), partition.log
+        if known is not None and known[0] == partition.leader_epoch:
+            return known
+        epoch, start = log.epochs.entries[-1] if log.epochs.entries else (-1, 0)
+        first_own = start if epoch == partition.leader_epoch else log.log_end_offset
+        return partition.leader_epoch, ArrivalTimes(first_own, self._looked)
+
+    def _uploaded(self, partition: Partition) -> int:
+        return max(self._catalogs[partition.topic_id, partition.index].end_offset, partition.log.log_start_offset)

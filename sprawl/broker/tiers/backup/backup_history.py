@@ -1,0 +1,116 @@
+"""Remembers earlier values in a section of the backup, so that a restore can go back to one moment. Pure.
+
+    section    key                        value
+    cluster    topic id                   number of partitions
+    cluster    topic id/left out          present while the topic has no backup
+    node-N     topic id/partition         committed end of the log
+    groups-N   key of an offset's record  value of that record
+
+A history is a list of observations: the writer saw this value at that time. Old ones are thinned out: within the first
+hour, no gap grows beyond half of its age. So a value that always changes has about 30 of them.
+"""
+
+from __future__ import annotations
+
+import base64
+import zlib
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass, field
+from itertools import pairwise
+from typing import Any, Final, NamedTuple, Self
+from uuid import UUID
+
+import msgspec
+
+from sprawl.broker.tiers.backup.backup import CLUSTER, GROUPS, NODE, BackedTopic, Section
+from sprawl.cluster.metadata.image import TopicIdPartition
+
+HISTORY: Final = "history"
+"""Field of a section's body. Versions up to 0.4.0 write none."""
+_DENSE_MS: Final = 3_600_000
+OFFSET_KEYS: Final = (b"\0\0", b"\0\1")
+"""Kafka's versions of the key of a committed offset."""
+_MOST_BYTES: Final = 16 * 1024 * 1024
+
+
+class BackupObservation(NamedTuple):
+    time_ms: int
+    value: str | None
+    """None: the section had no such key."""
+
+
+@dataclass(frozen=True, slots=True)
+class SectionHistory:
+    time_ms: int = 0
+    """Time of the last look."""
+    values: Mapping[str, str] = field(default_factory=dict)
+    """The values at that time."""
+    encoded: Mapping[str, str] = field(default_factory=dict)
+    """Observations by key, as compressed JSON. They are much alike, and most keys do not change in a round."""
+
+    @classmethod
+    def stored_in(cls, section: Section) -> Self:
+        """Raises the exceptions of `MALFORMED_JSON`."""
+        values = values_in(section.name, section.body)
+        encoded = {key: text for key, text in section.body.get(HISTORY, {}).items() if _decode(text)}
+        for key in sorted(values.keys() - encoded.keys()):
+            encoded[key] = _encode([BackupObservation(section.time_ms, values[key])])
+        return cls(section.time_ms, values, encoded)
+
+    def of(self, key: str) -> list[BackupObservation]:
+        """Returns the oldest first, and the last look at the end."""
+        earlier = _decode(self.encoded[key]) if key in self.encoded else []
+        last = BackupObservation(self.time_ms, self.values.get(key))
+        return earlier if earlier[-1:] == [last] else [*earlier, last]
+
+    def then(self, time_ms: int, values: Mapping[str, str], is_needed: Callable[[str], bool]) -> SectionHistory:
+        """Returns the history after another look. `is_needed` decides on keys that have no value any more."""
+        encoded = {key: text for key, text in self.encoded.items() if key in values or is_needed(key)}
+        for key in {**encoded, **values}:
+            if values.get(key) != self.values.get(key):
+                encoded[key] = _encode(_thinned([*self.of(key), BackupObservation(time_ms, values.get(key))]))
+        return SectionHistory(time_ms, values, encoded)
+
+
+def log_key(key: TopicIdPartition) -> str:
+    return f"{key[0]}/{key[1]}"
+
+
+def left_out_key(topic_id: UUID) -> str:
+    return f"{topic_id}/left out"
+
+
+def values_in(name: str, body: Mapping[str, Any]) -> dict[str, str]:
+    """Raises the exceptions of `MALFORMED_JSON`."""
+    if name == CLUSTER:
+        topics = list(map(BackedTopic.from_json, body["topics"]))
+        left_out = {left_out_key(topic.id): "" for topic in topics if not topic.is_backed_up}
+        return {str(topic.id): str(len(topic.leader_epochs)) for topic in topics} | left_out
+    if name.startswith(NODE):
+        return {log_key((topic_id, index)): str(committed) for topic_id, index, _, _, committed in body["logs"]}
+    if name.startswith(GROUPS):
+        return {key: value for key, value in body["records"] if base64.b64decode(key).startswith(OFFSET_KEYS)}
+    return {}
+
+
+def _thinned(observations: Sequence[BackupObservation]) -> list[BackupObservation]:
+    kept, now_ms = [observations[0]], observations[-1].time_ms
+    for observation, following in pairwise(observations[1:]):
+        age_ms = now_ms - following.time_ms
+        widest_ms = age_ms // 2 if age_ms < _DENSE_MS else 3 * age_ms
+        if following.time_ms - kept[-1].time_ms > widest_ms or kept[-1].value is None:
+            kept.append(observation)
+    return [*kept, observations[-1]]
+
+
+def _encode(observations: Sequence[BackupObservation]) -> str:
+    return base64.b64encode(zlib.compress(msgspec.json.encode(observations))).decode()
+
+
+def _decode(text: str) -> list[BackupObservation]:
+    """Raises `ValueError`."""
+    try:
+        raw = zlib.decompressobj().decompress(base64.b64decode(text), _MOST_BYTES)
+        return msgspec.json.decode(raw, type=list[BackupObservation])
+    except (zlib.error, msgspec.DecodeError) as problem:
+        raise ValueError(f"no history: {problem}") from problem

@@ -1,0 +1,232 @@
+"""Reads a cluster's whole backup from its bucket.
+
+In: an object store. Out: a `Backup`, or an error that names the object and the next step. Writes nothing.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass, field, replace
+from functools import cached_property, partial
+from operator import attrgetter
+from typing import Any, Final, TypeVar
+
+from sprawl.base.objects.errors import MALFORMED_JSON, Corrupt, NotFound
+from sprawl.base.objects.probe import read_marker
+from sprawl.base.objects.store import ObjectStore
+from sprawl.base.objects.streaming import list_all
+from sprawl.broker.tiers.backup.backup import (
+    BACKUP,
+    BEFORE_RECOVERY,
+    CLUSTER,
+    GROUPS,
+    NODE,
+    SCHEMAS,
+    TIER,
+    BackedPartition,
+    BadBackup,
+    ClusterBody,
+    Completeness,
+    GroupsBody,
+    LogExtent,
+    NoBackup,
+    NoCluster,
+    NodeBody,
+    SchemasBody,
+    Section,
+    TierBody,
+    damaged_body,
+    section_key,
+)
+from sprawl.broker.tiers.backup.backup_history import SectionHistory
+from sprawl.cluster.metadata.cluster_state import STATE_TOPICS
+from sprawl.cluster.metadata.image import SCHEMAS_TOPIC, TopicIdPartition
+
+B = TypeVar("B")
+_IN_SECTIONS: Final = ("__consumer_offsets", SCHEMAS_TOPIC)
+_UNTIL: Final = attrgetter("until_ms")
+
+
+@dataclass(frozen=True)
+class Backup:
+    cluster_id: str
+    time_ms: int
+    """Time of the section that was written last."""
+    cluster: ClusterBody
+    tier: Mapping[TopicIdPartition, BackedPartition]
+    extents: Mapping[TopicIdPartition, LogExtent]
+    """For each log, as its last leader knew it."""
+    groups: Mapping[int, GroupsBody]
+    """By partition of `__consumer_offsets`."""
+    topics_ms: int = 0
+    """Time at which the store got the list of topics, by the store's clock."""
+    extents_ms: Mapping[TopicIdPartition, int] = field(default_factory=dict)
+    """Time of each extent. Records that were committed later may be behind its end, also before `time_ms`."""
+    schemas: bytes | None = None
+    """The batches of the topic `_schemas` in `cluster`. None if the backup has no section for that topic."""
+    complete: Mapping[TopicIdPartition, Completeness | None] = field(default_factory=dict)
+    """For each log, from the same section as its extent."""
+    sections: Mapping[str, Section] = field(default_factory=dict)
+
+    @cached_property
+    def histories(self) -> Mapping[str, SectionHistory]:
+        """By the names of the sections. Raises `BadBackup`."""
+        return {name: history_of(section) for name, section in self.sections.items()}
+
+    @property
+    def left_out(self) -> list[str]:
+        """Returns the topics of users whose uploads are off or delayed."""
+        return sorted(
+            topic.name for topic in self.cluster.topics if topic.name not in STATE_TOPICS and not topic.is_backed_up
+        )
+
+    @property
+    def completeness(self) -> Completeness | None:
+        """Returns the oldest statement about the topics that are not `left_out`, and about the committed offsets. None
+        if a partition has no statement."""
+        known = [statement for statement in self.complete.values() if statement is not None]
+        statements = sorted(known, key=_UNTIL)[-1:]
+        for topic in self.cluster.topics:
+            has_records = topic.name not in STATE_TOPICS and topic.is_backed_up
+            for index in range(len(topic.leader_epochs)) if has_records or topic.name in _IN_SECTIONS else ():
+                statement = self.complete.get((topic.id, index))
+                if statement is None or (has_records and topic.id not in statement.topics):
+                    return None
+                statements.append(statement)
+        return min(statements, key=_UNTIL, default=None)
+
+    def may_lack_topic_of(self, stored_ms: int) -> bool:
+        """Returns True if an object of an unknown topic belongs to a new topic, and not to a deleted one.
+
+        `stored_ms` is the object's time. Equal times count, because S3 has whole seconds only."""
+        return stored_ms >= self.topics_ms
+
+
+async def owner_of(store: ObjectStore) -> str:
+    """Returns the id of the cluster that uses the bucket now. Raises `NoCluster`, `StoreError`."""
+    marker = await read_marker(store)
+    cluster_id = await newest_backed_cluster(store) if marker is None else marker.cluster_id
+    if not cluster_id:
+        raise NoCluster(f"{store.url} has no cluster.json, so no cluster uses it. Check bucket and prefix")
+    return cluster_id
+
+
+async def read_backup(store: ObjectStore, cluster_id: str = "") -> Backup:
+    """Reads the backup of `cluster_id`, or of the cluster that uses the bucket now.
+
+    Raises `BadBackup`, `NoBackup` among them; `StoreError`."""
+    cluster_id = cluster_id or await owner_of(store)
+    names = await _names(store, cluster_id)
+    if CLUSTER not in names:
+        raise NoBackup(
+            f"{store.url} has no backup of cluster {cluster_id}: {section_key(cluster_id, CLUSTER)} does not "
+            "exist. A cluster with a tier writes it every sprawl.tier.backup.interval.ms, but older versions did "
+            "not"
+        )
+    sections = {name: await _section(store, cluster_id, name) for name in names}
+    return await store.in_thread(partial(_joined, cluster_id, sections, names))
+
+
+def _joined(cluster_id: str, sections: Mapping[str, Section], names: Mapping[str, int]) -> Backup:
+    cluster = body_of(sections[CLUSTER], ClusterBody.from_json)
+    tier: dict[TopicIdPartition, BackedPartition] = {}
+    extents: dict[TopicIdPartition, LogExtent] = {}
+    extents_ms: dict[TopicIdPartition, int] = {}
+    groups: dict[int, GroupsBody] = {}
+    complete: dict[TopicIdPartition, Completeness | None] = {}
+    for name, section in sections.items():
+        if name.startswith(TIER):
+            tier |= {backed.key: backed for backed in body_of(section, TierBody.from_json).partitions}
+        elif name.startswith(NODE):
+            node = body_of(section, NodeBody.from_json)
+            for extent in node.extents:
+                known = extents.get(extent.key)
+                if known is None or (extent.leader_epoch, extent.committed) > (known.leader_epoch, known.committed):
+                    extents[extent.key], extents_ms[extent.key] = extent, section.time_ms
+                    complete[extent.key] = node.complete
+        elif name.startswith(GROUPS) and any(section.is_of(topic.id) for topic in cluster.topics):
+            groups[int(name.removeprefix(GROUPS))] = body_of(section, GroupsBody.from_json)
+    time_ms = max(section.time_ms for section in sections.values())
+    backup = Backup(
+        cluster_id,
+        time_ms,
+        cluster,
+        tier,
+        extents,
+        groups,
+        names[CLUSTER],
+        extents_ms,
+        complete=complete,
+        sections=sections,
+    )
+    if SCHEMAS in sections:
+        return _with_schemas(backup, body_of(sections[SCHEMAS], SchemasBody.from_json), names[SCHEMAS])
+    return backup
+
+
+async def backed_cluster(store: ObjectStore, cluster_id: str) -> ClusterBody | None:
+    """Returns None if the section is missing or unreadable. Raises `StoreError`."""
+    try:
+        return body_of(await _section(store, cluster_id, CLUSTER), ClusterBody.from_json)
+    except BadBackup:
+        return None
+
+
+async def newest_backed_cluster(store: ObjectStore) -> str:
+    """Returns the id of the cluster that owns a bucket without a marker; empty if the bucket has no backup.
+
+    Producer ids tell the order, whatever the clocks say, because each restore skips millions. Raises `StoreError`."""
+    next_producer_ids: dict[str, int] = {}
+    async for listed in list_all(store, BACKUP):
+        cluster_id = listed.key.split("/")[1]
+        if listed.key == section_key(cluster_id, CLUSTER) and not cluster_id.startswith(BEFORE_RECOVERY):
+            cluster = await backed_cluster(store, cluster_id)
+            next_producer_ids[cluster_id] = -1 if cluster is None else cluster.next_producer_id
+    return max(next_producer_ids, key=next_producer_ids.__getitem__, default="")
+
+
+def _with_schemas(backup: Backup, schemas: SchemasBody, stored_ms: int) -> Backup:
+    """Leaves out the schemas of a deleted topic, and adds a topic that is newer than the list of topics."""
+    topics = backup.cluster.topics
+    if all(topic.id != schemas.topic.id for topic in topics):
+        if not backup.may_lack_topic_of(stored_ms):
+            return backup
+        topics = (*(topic for topic in topics if topic.name != SCHEMAS_TOPIC), schemas.topic)
+    return replace(backup, cluster=replace(backup.cluster, topics=topics), schemas=schemas.batches)
+
+
+async def _names(store: ObjectStore, cluster_id: str) -> dict[str, int]:
+    """Returns the times at which the store got the sections, by their names."""
+    prefix = f"{BACKUP}{cluster_id}/"
+    return {
+        listed.key.removeprefix(prefix).removesuffix(".json"): listed.modified_ms
+        async for listed in list_all(store, prefix)
+    }
+
+
+async def _section(store: ObjectStore, cluster_id: str, name: str) -> Section:
+    key = section_key(cluster_id, name)
+    where = f"{key} in {store.url}"
+    try:
+        raw = await store.get(key)
+    except NotFound:
+        raise BadBackup(f"{where} was deleted while it was read. Stop the cluster that uses the bucket") from None
+    except Corrupt as problem:
+        raise damaged_body(where, problem) from problem
+    section = await store.in_thread(partial(Section.parse, raw, where))
+    if (section.name, section.cluster_id) != (name, cluster_id):
+        raise damaged_body(where, ValueError(f"it is {section.name} of cluster {section.cluster_id}"))
+    return section
+
+
+def body_of(section: Section, read: Callable[[Mapping[str, Any]], B]) -> B:
+    """Raises `BadBackup`."""
+    try:
+        return read(section.body)
+    except MALFORMED_JSON as error:
+        raise damaged_body(section_key(section.cluster_id, section.name), error) from error
+
+
+def history_of(section: Section) -> SectionHistory:
+    """Raises `BadBackup`."""
+    return body_of(section, lambda _: SectionHistory.stored_in(section))

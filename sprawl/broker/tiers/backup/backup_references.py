@@ -1,0 +1,82 @@
+"""Finds the segments that the cluster's backup in a bucket still names.
+
+In: segments and pages that are due for deletion. Out: those whose objects must stay for now, because a
+restore would need them. A section is written some time after the tier's records have changed, sometimes long after the
+grace time. Once a section does not name a segment that is being deleted, it never names it again.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+from typing import Final
+
+from sprawl.base.objects.contract import Content
+from sprawl.base.objects.errors import Corrupt, NotFound
+from sprawl.base.objects.store import ObjectStore
+from sprawl.base.runtime import Clock
+from sprawl.base.runtime.turns import in_turns
+from sprawl.broker.tiers.backup.backup import HAS_PAGES, TIER, BadBackup, Section, TierBody, section_key
+from sprawl.broker.tiers.backup.backup_reading import body_of
+from sprawl.broker.tiers.catalog.pages import PageReader, holding
+from sprawl.broker.tiers.catalog.segments import SegmentName, TierSegment
+from sprawl.broker.tiers.catalog.topic import TierTopic
+from sprawl.cluster.metadata.image import TopicIdPartition
+
+_NAMES_A_TURN: Final = 16
+_FRESH: Final = 5.0
+"""Seconds for which a section is remembered, because many partitions share one."""
+
+
+@dataclass(frozen=True, slots=True)
+class _ReadSection:
+    read_at: float
+    raw: Content
+    pages: Mapping[TopicIdPartition, Sequence[TierSegment]]
+
+
+class BackupReferences:
+    def __init__(
+        self, cluster_id: str, store: ObjectStore, topic: TierTopic, clock: Clock, delete_grace_ms: int
+    ) -> None:
+        self._cluster_id = cluster_id
+        self._store = store
+        self._topic = topic
+        self._clock = clock
+        self._fresh = min(_FRESH, delete_grace_ms / 2000)
+        """Shorter than the grace time: a section that was read before a deletion began must not count."""
+        self._read: dict[str, _ReadSection] = {}
+        self._pages = PageReader(store)
+
+    async def of(self, names: Sequence[SegmentName]) -> list[SegmentName]:
+        """Raises `StoreError`, and `ApiError` if the tier's topic is gone."""
+        referenced = []
+        sections: dict[TopicIdPartition, _ReadSection] = {}
+        async for name in in_turns(names, _NAMES_A_TURN):
+            if name.key not in sections:
+                sections[name.key] = await self._section(name.key)
+            page = holding(sections[name.key].pages.get(name.key, ()), name.base_offset)
+            if name.id.encode() in sections[name.key].raw or await self._pages.has(page, name, if_lost=True):
+                referenced.append(name)
+        return referenced
+
+    async def _section(self, key: TopicIdPartition) -> _ReadSection:
+        name, now = section_key(self._cluster_id, f"{TIER}{self._topic.index_of(*key)}"), self._clock.monotonic()
+        self._read = {other: read for other, read in self._read.items() if now - read.read_at < self._fresh}
+        if name not in self._read:
+            try:
+                raw = await self._store.get(name)
+            except NotFound:
+                raw = b""  # the next one will name only segments that exist then
+            pages = await self._store.in_thread(lambda: _pages_in(raw, name)) if HAS_PAGES.encode() in raw else {}
+            self._read[name] = _ReadSection(now, raw, pages)
+        return self._read[name]
+
+
+def _pages_in(raw: Content, name: str) -> dict[TopicIdPartition, list[TierSegment]]:
+    """Raises `Corrupt`."""
+    try:
+        body = body_of(Section.parse(raw, name), TierBody.from_json)
+    except BadBackup as problem:
+        raise Corrupt(str(problem), "Until then, none of its segments is deleted") from problem
+    return {partition.key: partition.pages for partition in body.partitions}

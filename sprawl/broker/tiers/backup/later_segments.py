@@ -1,0 +1,133 @@
+"""Finds segments that were uploaded after a cluster's backup was written, for a restore and for `tier verify`.
+
+In: a backup, and the list of objects. Out: the same backup, with these segments at the ends of their partitions. The
+last leader's journal of a diskless partition begins where the tier ended when it took over. The backup may know an
+earlier end, and then only these segments have the records between.
+
+A manifest counts if its leader was not replaced when the backup was written. `__sprawl_tier` refuses segments of
+replaced leaders, and their successors upload the records again.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections import defaultdict
+from collections.abc import Collection, Mapping, Sequence
+from dataclasses import dataclass, replace
+from functools import partial
+from typing import Final
+
+from crc32c import crc32c
+
+from sprawl.base.objects.contract import ListedObject
+from sprawl.base.objects.errors import Corrupt, NotFound
+from sprawl.base.objects.store import ObjectStore
+from sprawl.broker.tiers.backup.backup import BackedPartition, BackedSegment
+from sprawl.broker.tiers.backup.backup_reading import Backup
+from sprawl.broker.tiers.catalog.manifest import BadSegment, Manifest, Origin
+from sprawl.broker.tiers.catalog.segments import MANIFEST, parse_object_name
+from sprawl.cluster.metadata.image import TopicIdPartition
+
+_AT_ONCE: Final = 16
+
+
+@dataclass(frozen=True, slots=True)
+class LaterSegments:
+    backup: Backup
+    """With the segments at the ends of their partitions."""
+    origins: Sequence[Origin]
+    """From all manifests of the cluster that the backup does not name. They may know newer topics and partitions."""
+    damages: Mapping[str, str]
+    """Reasons, by the keys of the manifests."""
+
+
+async def find_later_segments(store: ObjectStore, backup: Backup, listed: Mapping[str, ListedObject]) -> LaterSegments:
+    """`listed`: all objects below `topics/`. Raises `StoreError`."""
+    damages: dict[str, str] = {}
+    uploaded: dict[TopicIdPartition, list[Manifest]] = defaultdict(list)
+    candidates = await store.in_thread(partial(_candidates, backup, listed))
+    for at in range(0, len(candidates), _AT_ONCE):
+        keys = candidates[at : at + _AT_ONCE]
+        for key, read in zip(keys, await asyncio.gather(*(_read(store, key) for key in keys)), strict=True):
+            if isinstance(read, str) and _is_behind_backup(backup, key):
+                damages[key] = read
+            elif isinstance(read, Manifest) and read.origin.cluster_id == backup.cluster_id:
+                uploaded[(read.origin.topic_id, read.origin.partition)].append(read)
+    topics = {topic.id for topic in backup.cluster.topics}
+    tier = dict(backup.tier)
+    for partition, manifests in uploaded.items():
+        if partition[0] in topics:
+            extent = backup.extents.get(partition)
+            known = tier.get(partition) or BackedPartition(partition, -1, ())
+            tier[partition] = _extended(known, manifests, 0 if extent is None else extent.start)
+    origins = [manifest.origin for manifests in uploaded.values() for manifest in manifests]
+    return LaterSegments(replace(backup, tier=tier), origins, damages)
+
+
+def _candidates(backup: Backup, listed: Mapping[str, ListedObject]) -> list[str]:
+    """Returns the manifests that the backup does not name, but not those of topics that were deleted before it."""
+    named = {backed.segment.id for partition in backup.tier.values() for backed in partition.segments}
+    topics = {topic.id for topic in backup.cluster.topics}
+    keys = []
+    for key, stored in listed.items():
+        parsed = parse_object_name(key) if key.endswith(MANIFEST) else None
+        if parsed is None or parsed[2] in named:
+            continue
+        if parsed[0] in topics or backup.may_lack_topic_of(stored.modified_ms):
+            keys.append(key)
+    return keys
+
+
+async def _read(store: ObjectStore, key: str) -> Manifest | str | None:
+    """Returns the manifest, or what is wrong with it; None if its deletion was under way. Raises `StoreError`."""
+    try:
+        raw = await store.get(key)
+        manifest = Manifest.parse(raw)
+    except NotFound:
+        return None
+    except (BadSegment, Corrupt) as problem:
+        return f"{key} is damaged: {problem}"
+    return replace(manifest, segment=replace(manifest.segment, manifest_crc32c=crc32c(raw)))
+
+
+def _is_behind_backup(backup: Backup, key: str) -> bool:
+    """Returns False for a segment that begins within the backup's segments, such as a damaged one that was replaced."""
+    parsed = parse_object_name(key)
+    known = None if parsed is None else backup.tier.get(parsed[:2])
+    base_offset = int(key.rpartition("/")[2].partition("-")[0])
+    return known is None or not known.segments or base_offset >= known.segments[-1].end_offset
+
+
+def _extended(known: BackedPartition, manifests: Collection[Manifest], log_start: int) -> BackedPartition:
+    """Stops before a gap, because the upload between two others may not have been finished.
+
+    A segment may also begin with the last ones of the chain. It has replaced them, and the later ones are gone."""
+    chain = list(known.segments)
+    usable = [manifest for manifest in manifests if manifest.origin.leader_epoch >= known.leader_epoch]
+    while True:
+        end = chain[-1].end_offset if chain else 0
+        due = max(end, log_start)  # records below the log's start may have been deleted before their upload
+        following = [
+            manifest
+            for manifest in usable
+            if manifest.segment.base_offset <= due < manifest.segment.end_offset
+            and _begins_between_segments(manifest.segment.base_offset, chain)
+        ]
+        if not following:
+            return replace(known, segments=tuple(chain))
+        newest = max(following, key=lambda manifest: (manifest.origin.leader_epoch, manifest.segment.end_offset))
+        usable = [manifest for manifest in usable if not _is_overruled(manifest, newest)]
+        while chain and chain[-1].segment.base_offset >= newest.segment.base_offset:
+            chain.pop()
+        chain.append(BackedSegment(newest.segment, newest.segment.end_offset))
+
+
+def _is_overruled(manifest: Manifest, chosen: Manifest) -> bool:
+    """Returns True for a former leader's segment that begins before the end of the chosen one."""
+    is_former = manifest.origin.leader_epoch < chosen.origin.leader_epoch
+    return is_former and manifest.segment.base_offset < chosen.segment.end_offset
+
+
+def _begins_between_segments(offset: int, chain: Sequence[BackedSegment]) -> bool:
+    before = next((backed for backed in reversed(chain) if backed.segment.base_offset < offset), None)
+    return before is None or before.end_offset <= offset

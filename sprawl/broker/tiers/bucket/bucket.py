@@ -1,0 +1,114 @@
+"""A bucket of the tier, with the services that all work on it needs. A node has one for each region."""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Callable, Sequence
+from typing import Any
+
+from sprawl.base.contract.tiers import TrashReason
+from sprawl.base.objects.deletion import ConfirmHistory
+from sprawl.base.objects.store import ObjectStore
+from sprawl.base.runtime import Runtime
+from sprawl.broker.tiers.backup.backup_references import BackupReferences
+from sprawl.broker.tiers.bucket.former_objects import FormerObjects
+from sprawl.broker.tiers.bucket.trash import SegmentTrash
+from sprawl.broker.tiers.catalog.catalog import Entry, SegmentState
+from sprawl.broker.tiers.catalog.catalogs import Catalogs
+from sprawl.broker.tiers.catalog.counters import TierCounters
+from sprawl.broker.tiers.catalog.pages import LostPage, PageReader
+from sprawl.broker.tiers.catalog.records import RecordKind, TierRecord
+from sprawl.broker.tiers.catalog.segments import LOG, SegmentName
+from sprawl.broker.tiers.catalog.topic import TierTopic
+from sprawl.cluster.metadata.image import TopicIdPartition
+
+log = logging.getLogger("sprawl.tiers.bucket")
+
+
+class TierBucket:
+    def __init__(
+        self,
+        cluster_id: str,
+        node_id: int,
+        store: ObjectStore,
+        topic: TierTopic,
+        catalogs: Catalogs,
+        runtime: Runtime,
+        counters: TierCounters,
+        delete_grace_ms: int,
+        former: FormerObjects,
+        confirm: ConfirmHistory,
+        trash_ms: Callable[[], int],
+    ) -> None:
+        self.confirm = confirm
+        self.trash = SegmentTrash(store, runtime, confirm, node_id, trash_ms)
+        self.former = former
+        self.pages = PageReader(former.first)
+        """Reads the pages of the catalogs, which a second region may still lack."""
+        self.cluster_id = cluster_id
+        self.node_id = node_id
+        self.store = store
+        self.topic = topic
+        self.catalogs = catalogs
+        self.runtime = runtime
+        self.counters = counters
+        self.delete_grace_ms = delete_grace_ms
+        """Time for which the objects of a segment stay after its deletion has begun."""
+        self.references = BackupReferences(cluster_id, store, topic, runtime.clock, delete_grace_ms)
+
+    async def write(self, kind: RecordKind, key: TopicIdPartition, leader_epoch: int, **fields: Any) -> str | None:
+        """Writes a record of this node. Returns and raises as `TierTopic.write`. `fields`: see `TierRecord.now`."""
+        return await self.topic.write(TierRecord.now(self.runtime, self.node_id, kind, key, leader_epoch, **fields))
+
+    async def state_of(self, name: SegmentName) -> SegmentState | None:
+        """Returns None if neither the catalog nor a page of it has the segment. Raises `StoreError`."""
+        searched: set[str] = set()
+        while (entry := self.catalogs[name.key].get(name.id)) is None:  # pages may change while one is read
+            pages = self.catalogs[name.key].pages_over(name.base_offset)
+            page = next((page for page in pages if page.segment.id not in searched), None)
+            if page is None:
+                return None
+            if await self.pages.has(page.segment, name, if_lost=True):
+                return page.state
+            searched.add(page.segment.id)
+        return entry.state
+
+    async def has(self, name: SegmentName) -> bool:
+        return await self.state_of(name) is not None
+
+    async def released_segments(self, key: TopicIdPartition, entry: Entry) -> Sequence[Entry] | None:
+        """Returns the segments of an entry that is being deleted; None while the backup names one of them.
+
+        Raises as `BackupReferences.of`."""
+        if await self.references.of([SegmentName.of(key, entry.segment)]):
+            return None
+        if not entry.segment.paged:
+            return [entry]
+        try:
+            members = [member async for member in self.pages.walk(key, [entry])]
+        except LostPage as problem:
+            log.warning("%s-%d: the segments of a page will be deleted as orphans: %s", *key, problem)
+            return []
+        return (
+            None if await self.references.of([SegmentName.of(key, member.segment) for member in members]) else members
+        )
+
+    async def discard_segment(self, name: str, reason: TrashReason) -> None:
+        """Moves a segment to the trash. Raises `StoreError`."""
+        if await self._give_up(name):
+            await self.trash.discard(name, reason)
+
+    async def erase_segment(self, name: str) -> None:
+        """Deletes a segment for good, because a user has ordered that. Raises `StoreError`."""
+        if await self._give_up(name):
+            await self.trash.erase(name)
+
+    async def _give_up(self, name: str) -> bool:
+        """Aborts unfinished uploads of a segment. Returns False for a segment that is kept of a former cluster.
+
+        `OrphanedObjects` does not find all unfinished uploads, because MinIO lists them by the whole key only.
+        """
+        if await self.former.kept_of([name + LOG]):
+            return False
+        await self.store.abort_uploads(name + LOG)
+        return True

@@ -1,0 +1,181 @@
+"""Keeps deleted segments for as long as they had existed, up to `sprawl.tier.trash.ms`, so that mistakes can be undone.
+
+    topics/<topic id>/<partition>/<offset>-<id>.log        stays where it is
+    topics/<topic id>/<partition>/<offset>-<id>.manifest   goes at once, so that no restore takes the segment
+    trash/<topic id>/<partition>/<offset>-<id>.json        the note: what the segment was, why it goes, and when
+
+A segment that retention deletes also stays as long as the earlier ones of its partition. After a mistyped
+`retention.ms`, the newest records would otherwise be gone within minutes.
+
+A note is put first and deleted last, and needs no other state. `cleanup/trash_keeper.py` ends the stays, and
+`restore/trash_reading.py` brings records back.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+from functools import partial
+from typing import Final
+from uuid import UUID
+
+import msgspec
+
+from sprawl.base.contract.fields import with_fields
+from sprawl.base.contract.tiers import TrashReason
+from sprawl.base.objects.deletion import ConfirmHistory, delete_objects
+from sprawl.base.objects.errors import Corrupt, NotFound, PreconditionFailed
+from sprawl.base.objects.store import ObjectStore
+from sprawl.base.objects.streaming import list_all
+from sprawl.base.runtime import Runtime
+from sprawl.base.runtime.tasks import side_by_side
+from sprawl.broker.tiers.catalog.manifest import BadSegment, Manifest
+from sprawl.broker.tiers.catalog.segments import LOG, MANIFEST, ROOT, parse_object_name, partition_prefix
+from sprawl.cluster.metadata.image import TopicIdPartition
+
+log = logging.getLogger("sprawl.tiers.trash")
+
+TRASH: Final = "trash/"
+_NOTE: Final = ".json"
+_AT_ONCE: Final = 8
+
+
+class TrashNote(msgspec.Struct, frozen=True):
+    """The fields with defaults come from the manifest. An upload that was cut short has none."""
+
+    topic_id: UUID
+    partition: int
+    base_offset: int
+    segment_id: str
+    size: int
+    reason: str
+    """A `TrashReason`, or one of a later version."""
+    node: int
+    stored_ms: int
+    deleted_ms: int
+    until_ms: int
+    topic: str | None = None
+    partitions: int = 0
+    end_offset: int | None = None
+    crc32c: int | None = None
+    aborted: tuple[tuple[int, int, int], ...] = ()
+    """Producer id, first and last offset of each aborted transaction."""
+
+    @property
+    def key(self) -> TopicIdPartition:
+        return self.topic_id, self.partition
+
+    @property
+    def name(self) -> str:
+        """As `object_name`."""
+        return f"{partition_prefix(*self.key)}{self.base_offset:020d}-{self.segment_id}"
+
+
+def _in_trash(name: str) -> str:
+    return TRASH + name.removeprefix(ROOT)
+
+
+async def trashed_names(store: ObjectStore, prefix: str = ROOT) -> list[str]:
+    """Returns the names of the segments that have a note. Raises `StoreError`."""
+    keys = [listed.key async for listed in list_all(store, _in_trash(prefix)) if listed.key.endswith(_NOTE)]
+    return [ROOT + key.removeprefix(TRASH).removesuffix(_NOTE) for key in keys]
+
+
+async def read_notes(store: ObjectStore, names: Sequence[str]) -> list[TrashNote]:
+    """Leaves out notes that are gone or damaged. Raises `StoreError`."""
+    notes: list[TrashNote] = []
+
+    async def read(name: str) -> None:
+        key = _in_trash(name) + _NOTE
+        try:
+            with suppress(NotFound):
+                notes.append(msgspec.json.decode(await store.get(key), type=TrashNote))
+        except (Corrupt, msgspec.DecodeError) as problem:
+            log.error(
+                "%s in %s is damaged, and its segment stays until you delete the note: %s", key, store.url, problem
+            )
+
+    await side_by_side(names, read, _AT_ONCE)
+    return notes
+
+
+class SegmentTrash:
+    def __init__(
+        self, store: ObjectStore, runtime: Runtime, confirm: ConfirmHistory, node_id: int, longest_ms: Callable[[], int]
+    ) -> None:
+        self._store = store
+        self._runtime = runtime
+        self._confirm = confirm
+        self._node_id = node_id
+        self.longest_ms = longest_ms
+        self.notes: dict[str, TrashNote] = {}
+        """The notes that this node has written or read, by the names of their segments."""
+        self._last_expired: dict[TopicIdPartition, TrashNote] = {}
+        """For each partition, the note of retention that stays longest."""
+
+    def remember(self, note: TrashNote) -> None:
+        self.notes[note.name] = note
+        if note.reason == TrashReason.RETENTION and note.until_ms >= self._last_expired.get(note.key, note).until_ms:
+            self._last_expired[note.key] = note
+
+    def forget(self, name: str) -> None:
+        note = self.notes.pop(name, None)
+        if note is not None and self._last_expired.get(note.key) == note:
+            del self._last_expired[note.key]
+
+    async def discard(self, name: str, reason: TrashReason) -> None:
+        """Moves a segment to the trash. A repetition keeps the first note. Raises `StoreError`."""
+        note = await self._note_of(name, reason) if self.longest_ms() else None
+        if note is None:
+            await self.erase(name)
+            return
+        await self._confirm()
+        with suppress(PreconditionFailed):
+            await self._store.put(_in_trash(name) + _NOTE, msgspec.json.encode(note), if_absent=True)
+            self.remember(note)
+        await delete_objects(self._store, [name + MANIFEST], self._confirm)
+
+    async def erase(self, name: str) -> None:
+        """Deletes a segment for good. Raises `StoreError`."""
+        await delete_objects(self._store, [name + MANIFEST, name + LOG], self._confirm)
+        await delete_objects(self._store, [_in_trash(name) + _NOTE], self._confirm)
+        self.forget(name)
+
+    async def _note_of(self, name: str, reason: TrashReason) -> TrashNote | None:
+        """Returns None if the bucket has no records of the segment."""
+        try:
+            stored = await self._store.head(name + LOG)
+        except (NotFound, Corrupt):
+            return None
+        parsed = parse_object_name(name + LOG)
+        assert parsed is not None, "the name of a segment"
+        topic_id, partition, segment_id = parsed
+        now_ms = self._runtime.clock.agreed_ms()
+        stay_ms = abs(now_ms - stored.modified_ms)
+        if reason is TrashReason.RETENTION and (earlier := self._last_expired.get((topic_id, partition))):
+            stay_ms = max(stay_ms, earlier.until_ms - now_ms)
+        note = TrashNote(
+            topic_id=topic_id,
+            partition=partition,
+            base_offset=int(name.rpartition("/")[2].partition("-")[0]),
+            segment_id=segment_id,
+            size=stored.size,
+            reason=reason.value,
+            node=self._node_id,
+            stored_ms=stored.modified_ms,
+            deleted_ms=now_ms,
+            until_ms=now_ms + min(stay_ms, self.longest_ms()),
+        )
+        try:
+            manifest = await self._runtime.in_thread(partial(Manifest.parse, await self._store.get(name + MANIFEST)))
+        except (NotFound, Corrupt, BadSegment):
+            return note
+        return with_fields(
+            note,
+            topic=manifest.origin.topic,
+            partitions=manifest.origin.partitions,
+            end_offset=manifest.segment.end_offset,
+            crc32c=manifest.crc32c,
+            aborted=tuple((span.producer_id, span.first_offset, span.last_offset) for span in manifest.aborted),
+        )

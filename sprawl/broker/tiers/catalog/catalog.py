@@ -1,0 +1,392 @@
+"""Derives the tier's segments of one partition from the records of `__sprawl_tier`.
+
+Pure. In: records, in order. Out: for each, None if it takes effect, or the reason why it is void. Every node that reads
+the topic comes to the same state and the same refusals. So a leader that was replaced cannot publish segments.
+
+    state            record           written by                                      new state
+    (unknown)        COPY_STARTED     the leader that claimed the partition last      COPY_STARTED
+    COPY_STARTED     COPY_FINISHED    the leader that started it, if the segment      COPY_FINISHED
+                                      begins at the chain's end or behind, or
+                                      replaces others, which become DELETE_STARTED
+    COPY_STARTED     DELETE_STARTED   any leader not replaced                         DELETE_STARTED
+    COPY_FINISHED    DELETE_STARTED   any leader not replaced                         DELETE_STARTED
+    DELETE_STARTED   DELETE_FINISHED  any leader not replaced                         (unknown)
+
+The chain has the readable segments: they are finished, in the order of their offsets, and do not overlap. A gap in it
+lies below the log's start, because its records were deleted before they were uploaded.
+
+An entry may be a page, which stands for many old segments (`upload/paging.py`). Its deletion is that of all these
+segments. Any other change within a page is void until the page is opened.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_left, bisect_right
+from collections.abc import Iterable, Sequence
+from dataclasses import dataclass, replace
+from enum import Enum
+from hashlib import sha256
+from operator import attrgetter
+from typing import Final, Self
+
+from sprawl.broker.tiers.catalog.records import RecordKind, TierRecord
+from sprawl.broker.tiers.catalog.segments import TierSegment
+
+
+class SegmentState(Enum):
+    """KIP-405's."""
+
+    COPY_STARTED = "copy-started"
+    COPY_FINISHED = "copy-finished"
+    DELETE_STARTED = "delete-started"
+
+
+@dataclass(slots=True)
+class Entry:
+    segment: TierSegment
+    state: SegmentState
+    leader_epoch: int
+    """Epoch of the leader that wrote the last record about it."""
+    since_ms: int
+    end_offset: int
+    """Exclusive; lower than the segment's own end if the log was cut there."""
+
+    def member(self, segment: TierSegment) -> Entry:
+        """Returns the entry of a segment in this page."""
+        return Entry(segment, self.state, self.leader_epoch, self.since_ms, segment.end_offset)
+
+
+@dataclass(frozen=True, slots=True)
+class JournalTail:
+    """The place of a diskless partition's newest records, and facts about its log that its segments may not tell."""
+
+    section: str = ""
+    """The section of a diskless journal that holds all records after the tier's end. Empty: it never had one."""
+    until: int = -1
+    """Number of the first object without records of the section, once its owner writes no more to it; -1 before."""
+    log_start: int = 0
+    """The log's start after the last DeleteRecords."""
+    tiered: int = 0
+    """End of all segments that ever were finished. Retention may have removed all of them."""
+    restored: bool = False
+    """True if a leader of the cluster that was lost wrote the section."""
+
+    @property
+    def log_end(self) -> int:
+        """Returns an offset that the log's end has reached, also if no record is left."""
+        return max(self.log_start, self.tiered)
+
+
+NO_JOURNAL: Final = JournalTail()
+_BASE_OFFSET: Final = attrgetter("segment.base_offset")
+
+
+def digest_of(entries: Iterable[Entry]) -> str:
+    return sha256(" ".join(f"{entry.segment.id}:{entry.end_offset}" for entry in entries).encode()).hexdigest()
+
+
+class Catalog:
+    def __init__(self) -> None:
+        self.leader_epoch = -1
+        """The newest epoch whose leader has claimed the partition, or written a record."""
+        self.compacted_until = 0
+        """Up to this offset the tier has only the newest record of each key."""
+        self.dated_until = 0
+        """Up to this offset tombstones and markers have a delete horizon, and no disk has older records."""
+        self.tail = NO_JOURNAL
+        self._entries: dict[str, Entry] = {}
+        self._chain: list[Entry] = []
+        self._open: dict[str, Entry] = {}
+        """Entries that are not finished. They are few, also in a large tier."""
+        self._pages: list[TierSegment] = []
+
+    @classmethod
+    def of(
+        cls,
+        leader_epoch: int,
+        entries: Iterable[Entry],
+        compacted_until: int = 0,
+        dated_until: int = 0,
+        tail: JournalTail | None = None,
+    ) -> Self:
+        """Builds a catalog from the entries of another one."""
+        made = cls()
+        made.tail = tail or made.tail
+        made.leader_epoch, made.compacted_until, made.dated_until = leader_epoch, compacted_until, dated_until
+        made._entries = {each.segment.id: each for each in entries}
+        finished = made.in_state(SegmentState.COPY_FINISHED)
+        made._chain = sorted(finished, key=_BASE_OFFSET)
+        made._pages = [entry.segment for entry in made._chain if entry.segment.paged]
+        made._open = {id_: each for id_, each in made._entries.items() if each.state is not SegmentState.COPY_FINISHED}
+        return made
+
+    def __len__(self) -> int:
+        return len(self._entries)
+
+    @property
+    def entries(self) -> list[Entry]:
+        return list(self._entries.values())
+
+    @property
+    def first(self) -> Entry | None:
+        """The chain's first entry."""
+        return self._chain[0] if self._chain else None
+
+    @property
+    def unfinished(self) -> list[Entry]:
+        """Entries whose copy or deletion was started, and not finished."""
+        return list(self._open.values())
+
+    @property
+    def chain(self) -> list[Entry]:
+        """Readable segments and pages. `PageReader.walk` yields the segments of both."""
+        return list(self._chain)
+
+    @property
+    def length(self) -> int:
+        """Number of entries in the chain."""
+        return len(self._chain)
+
+    @property
+    def pages(self) -> Sequence[TierSegment]:
+        """The pages of the chain. Each change of them makes a new list."""
+        return self._pages
+
+    @property
+    def start_offset(self) -> int:
+        """-1 if the chain is empty."""
+        return self._chain[0].segment.base_offset if self._chain else -1
+
+    @property
+    def end_offset(self) -> int:
+        """Exclusive; -1 if the chain is empty."""
+        return self._chain[-1].end_offset if self._chain else -1
+
+    @property
+    def size_bytes(self) -> int:
+        return sum(entry.segment.size for entry in self._chain)
+
+    def get(self, segment_id: str) -> Entry | None:
+        return self._entries.get(segment_id)
+
+    def page_at(self, offset: int) -> Entry | None:
+        """Returns the readable page that has the offset."""
+        entry = self.at_or_after(offset) if self._pages else None
+        return entry if entry is not None and entry.segment.paged and entry.segment.base_offset <= offset else None
+
+    def pages_over(self, offset: int) -> list[Entry]:
+        """The same, with pages that are being deleted."""
+        pages = (entry for entry in (self.page_at(offset), *self._open.values()) if entry and entry.segment.paged)
+        return [page for page in pages if page.segment.base_offset <= offset < page.end_offset]
+
+    def at_or_after(self, offset: int) -> Entry | None:
+        """Returns the readable segment that has `offset`, or else the next one."""
+        at = max(bisect_right(self._chain, offset, key=_BASE_OFFSET) - 1, 0)
+        while at < len(self._chain) and self._chain[at].end_offset <= offset:
+            at += 1
+        return self._chain[at] if at < len(self._chain) else None
+
+    def epochs(self) -> list[tuple[int, int]]:
+        """Returns (leader epoch, start offset) of the readable segments, ascending."""
+        found: list[tuple[int, int]] = []
+        for entry in self._chain:
+            for epoch, start in entry.segment.epochs:
+                if start < entry.end_offset and (not found or epoch > found[-1][0]):
+                    found.append((epoch, start))
+        return found
+
+    def in_state(self, state: SegmentState) -> list[Entry]:
+        return [entry for entry in self._entries.values() if entry.state is state]
+
+    def apply(self, record: TierRecord) -> str | None:
+        """Returns None if the record takes effect, or did so before; else the reason why it is void."""
+        if record.kind is RecordKind.JOURNAL_LEFT:
+            if record.section == self.tail.section:
+                self.tail = replace(self.tail, until=record.offset)
+            return None
+        if record.leader_epoch < self.leader_epoch:
+            return f"the record has leader epoch {record.leader_epoch}, but epoch {self.leader_epoch} has begun"
+        self.leader_epoch = record.leader_epoch
+        match record.kind:
+            case RecordKind.CLAIM:
+                return None
+            case RecordKind.COPY_STARTED:
+                return self._copy_started(record)
+            case RecordKind.COPY_FINISHED:
+                return self._copy_finished(record)
+            case RecordKind.DELETE_STARTED:
+                return self._delete_started(record)
+            case RecordKind.DELETE_FINISHED:
+                return self._delete_finished(record)
+            case RecordKind.COMPACTED:
+                self.compacted_until = max(self.compacted_until, min(record.offset, self.end_offset))
+                self.dated_until = max(self.dated_until, min(record.dated, self.end_offset))
+                return None
+            case RecordKind.CUT:
+                return self._cut(record)
+            case RecordKind.PAGE_WRITTEN:
+                return self._page_written(record)
+            case RecordKind.PAGE_OPENED:
+                return self._page_opened(record)
+            case RecordKind.START:
+                self.tail = replace(self.tail, log_start=max(self.tail.log_start, record.offset))
+                return None
+            case RecordKind.JOURNAL:
+                return self._journal(record)
+            case RecordKind.JOURNAL_RESTORED:
+                self.tail = replace(self.tail, section=record.section, until=record.offset, restored=True)
+                return None
+
+    def _page_written(self, record: TierRecord) -> str | None:
+        page = record.segment
+        if page is None or not page.paged:
+            return "it names no page"
+        if page.id in self._entries:
+            return None
+        sources = self._chain[self._place_of(page.base_offset) : self._place_of(page.end_offset)]
+        if not sources or digest_of(sources) != record.replaces:
+            return "the segments of the page have changed since"
+        self._exchange(sources, [page], record)
+        return None
+
+    def _page_opened(self, record: TierRecord) -> str | None:
+        page = self._entries.get(record.subject)
+        if page is None or page.state is not SegmentState.COPY_FINISHED:
+            return "the page has left the tier"
+        ids = {segment.id for segment in record.segments if segment.id not in self._entries}
+        if not 0 < page.segment.paged == len(ids) == len(record.segments):
+            return "it has other segments than the page"
+        self._exchange([page], record.segments, record)
+        return None
+
+    def _exchange(self, former: Sequence[Entry], segments: Sequence[TierSegment], record: TierRecord) -> None:
+        """Lists the same segments in another way. Nothing is deleted."""
+        entries = [
+            Entry(segment, SegmentState.COPY_FINISHED, record.leader_epoch, record.time_ms, segment.end_offset)
+            for segment in segments
+        ]
+        for entry in former:
+            del self._entries[entry.segment.id]
+        self._entries.update((entry.segment.id, entry) for entry in entries)
+        begin = self._place_of(former[0].segment.base_offset)
+        self._splice(begin, begin + len(former), entries)
+
+    def _place_of(self, offset: int) -> int:
+        return bisect_left(self._chain, offset, key=_BASE_OFFSET)
+
+    def _splice(self, begin: int, end: int, entries: Sequence[Entry]) -> None:
+        """The only writer of the chain."""
+        gone = {entry.segment.id for entry in self._chain[begin:end] if entry.segment.paged}
+        new = [entry.segment for entry in entries if entry.segment.paged]
+        self._chain[begin:end] = entries
+        if gone or new:
+            self._pages = sorted(
+                [page for page in self._pages if page.id not in gone] + new, key=attrgetter("base_offset")
+            )
+
+    def _journal(self, record: TierRecord) -> str | None:
+        """The same leader may name a section after it gave up waiting for the answer about another one."""
+        if record.section == self.tail.section:
+            return None
+        if record.replaces != self.tail.section:
+            return f"it continues section {record.replaces!r}, but the newest records are in {self.tail.section!r}"
+        self.tail = replace(self.tail, section=record.section, until=-1, restored=False)
+        return None
+
+    def _copy_started(self, record: TierRecord) -> str | None:
+        segment = record.segment
+        if segment is None or segment.end_offset <= segment.base_offset:
+            return "it names no segment"
+        known = self._entries.get(segment.id)
+        if known is not None:
+            return None if known.state is SegmentState.COPY_STARTED else f"the segment is {known.state.value}"
+        if self.page_at(segment.base_offset) is not None:  # or a late repetition would have its segment deleted
+            return "a page has its offsets"
+        self._entries[segment.id] = self._open[segment.id] = Entry(
+            segment, SegmentState.COPY_STARTED, record.leader_epoch, record.time_ms, segment.end_offset
+        )
+        return None
+
+    def _copy_finished(self, record: TierRecord) -> str | None:
+        segment = record.segment
+        known = None if segment is None else self._entries.get(segment.id)
+        if segment is None or known is None:
+            return "its upload was not started, or was deleted"
+        if known.state is SegmentState.COPY_FINISHED and known.segment == segment:
+            return None
+        if known.state is not SegmentState.COPY_STARTED:
+            return f"the segment is {known.state.value}"
+        if known.leader_epoch != record.leader_epoch:
+            return f"its upload was started in leader epoch {known.leader_epoch}"
+        if (segment.base_offset, segment.end_offset) != (known.segment.base_offset, known.segment.end_offset):
+            return "it has other offsets than when it was started"
+        if record.replaces:
+            refusal = self._replace(record, known)
+        elif segment.base_offset < self.end_offset:
+            refusal = f"the tier already has offsets up to {self.end_offset}"
+        else:
+            refusal = None
+            self._splice(self.length, self.length, [known])
+        if refusal is None:
+            if record.dated >= 0:
+                self.dated_until = min(self.dated_until, record.dated)
+            known.segment, known.state, known.since_ms = segment, SegmentState.COPY_FINISHED, record.time_ms
+            self.tail = replace(self.tail, tiered=max(self.tail.tiered, known.end_offset))
+            del self._open[segment.id]
+        return refusal
+
+    def _replace(self, record: TierRecord, by: Entry) -> str | None:
+        """Replaces one segment, or several in a row, of which the record names the first."""
+        first = self._entries.get(record.replaces)
+        if first is None or first.state is not SegmentState.COPY_FINISHED:
+            return "the segment that it replaces has left the tier"
+        begin = end = self._place_of(first.segment.base_offset)
+        while end < len(self._chain) and self._chain[end].segment.base_offset < by.end_offset:
+            end += 1
+        former = self._chain[begin:end]
+        if not former or (by.segment.base_offset, by.end_offset) != (first.segment.base_offset, former[-1].end_offset):
+            return "it has other offsets than the segments that it replaces"
+        self._splice(begin, end, [by])
+        for each in former:
+            self._begin_deletion(each, record)
+        return None
+
+    def _delete_started(self, record: TierRecord) -> str | None:
+        known = self._entries.get(record.subject)
+        if known is None:
+            return "there is no such segment"
+        if known.state is SegmentState.DELETE_STARTED:
+            return None
+        if known.state is SegmentState.COPY_FINISHED:
+            place = self._place_of(known.segment.base_offset)
+            self._splice(place, place + 1, [])
+        self._begin_deletion(known, record)
+        return None
+
+    def _delete_finished(self, record: TierRecord) -> str | None:
+        known = self._entries.get(record.subject)
+        if known is None:
+            return None
+        if known.state is not SegmentState.DELETE_STARTED:
+            return f"the segment is {known.state.value}"
+        del self._entries[record.subject], self._open[record.subject]
+        return None
+
+    def _cut(self, record: TierRecord) -> str | None:
+        if (page := self.page_at(record.offset)) is not None and page.segment.base_offset < record.offset:
+            return "the offset is within a page"
+        self.compacted_until = min(self.compacted_until, record.offset)
+        self.dated_until = min(self.dated_until, record.offset)
+        place = self._place_of(record.offset)
+        for entry in reversed(self._chain[place:]):
+            self._begin_deletion(entry, record)
+        self._splice(place, self.length, [])
+        if self._chain:
+            self._chain[-1].end_offset = min(self._chain[-1].end_offset, record.offset)
+        return None
+
+    def _begin_deletion(self, entry: Entry, record: TierRecord) -> None:
+        self._open[entry.segment.id] = entry
+        entry.state = SegmentState.DELETE_STARTED
+        entry.leader_epoch = record.leader_epoch
+        entry.since_ms = record.time_ms

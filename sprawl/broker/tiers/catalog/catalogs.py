@@ -1,0 +1,91 @@
+"""Keeps a `Catalog` for each partition, as far as this node has read `__sprawl_tier`.
+
+In: the topic's records, in order. Out: the catalogs. Tells writers whether their record took effect, and subscribers
+that a catalog has changed. No I/O.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Callable, Iterable, Mapping
+from dataclasses import replace
+
+from sprawl.broker.tiers.catalog.catalog import Catalog
+from sprawl.broker.tiers.catalog.records import TOPIC_IS_GONE, TierRecord
+from sprawl.broker.tiers.catalog.snapshot import CatalogPart
+from sprawl.cluster.metadata.image import TopicIdPartition
+
+log = logging.getLogger("sprawl.tiers.catalogs")
+
+
+class Catalogs:
+    def __init__(self) -> None:
+        self.refused = 0
+        """Number of void records."""
+        self._catalogs: dict[TopicIdPartition, Catalog] = {}
+        self._waiting: dict[str, asyncio.Future[str | None]] = {}
+        self._listeners: list[Callable[[TopicIdPartition], None]] = []
+
+    def __getitem__(self, key: TopicIdPartition) -> Catalog:
+        """Returns an empty catalog for an unknown partition."""
+        catalog = self._catalogs.get(key)
+        return Catalog() if catalog is None else catalog
+
+    def __contains__(self, key: TopicIdPartition) -> bool:
+        return key in self._catalogs
+
+    def keys(self) -> list[TopicIdPartition]:
+        return list(self._catalogs)
+
+    def all(self) -> list[Catalog]:
+        return list(self._catalogs.values())
+
+    def when_changed(self, listener: Callable[[TopicIdPartition], None]) -> None:
+        self._listeners.append(listener)
+
+    def apply(self, record: TierRecord) -> None:
+        """Forgets the catalog of a deleted topic with its last segment."""
+        key = (record.topic_id, record.partition)
+        catalog = self._catalogs[key] = self[key]
+        refusal = catalog.apply(record)
+        if catalog.leader_epoch == TOPIC_IS_GONE and not len(catalog):
+            del self._catalogs[key]
+        if refusal is not None:
+            self.refused += 1
+            log.info("%s of %s-%d by node %d ignored: %s", record.kind.value, *key, record.node, refusal)
+        waiting = self._waiting.pop(record.token, None)
+        if waiting is not None and not waiting.done():
+            waiting.set_result(refusal)
+        for listener in self._listeners:
+            listener(key)
+
+    def parts_of(self, keys: Iterable[TopicIdPartition]) -> list[CatalogPart]:
+        """Returns the present catalogs, for a snapshot."""
+        return [
+            CatalogPart(
+                key,
+                self[key].leader_epoch,
+                self[key].compacted_until,
+                self[key].dated_until,
+                tuple(replace(entry) for entry in self[key].entries),
+                self[key].tail,
+            )
+            for key in keys
+        ]
+
+    def begin_anew(self, former: Iterable[TopicIdPartition], catalogs: Mapping[TopicIdPartition, Catalog]) -> None:
+        """Replaces the `former` catalogs with those of a snapshot, because this node has missed records."""
+        for key in {*former, *catalogs}:
+            self._catalogs.pop(key, None)
+            if key in catalogs:
+                self._catalogs[key] = catalogs[key]
+            for listener in self._listeners:
+                listener(key)
+
+    def expect(self, token: str) -> asyncio.Future[str | None]:
+        """Returns a future for the record with that token: None if it took effect, else the reason why it is void."""
+        waiting: asyncio.Future[str | None] = asyncio.get_running_loop().create_future()
+        self._waiting[token] = waiting
+        waiting.add_done_callback(lambda _: self._waiting.pop(token, None))
+        return waiting

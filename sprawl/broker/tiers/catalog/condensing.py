@@ -1,0 +1,80 @@
+"""Keeps `__sprawl_tier` short: replaces old records with a snapshot when most of them do not count any more.
+
+The leader of a partition of the topic writes the snapshot into it, and deletes the records before it once the snapshot
+is committed. So a node that starts reads no more than the present size of the tier requires.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from asyncio.tasks import sleep
+from typing import Final
+
+from sprawl.base.runtime import Runtime
+from sprawl.broker.internal_topics.keyed_log import KeyedLog
+from sprawl.broker.tiers.catalog.catalogs import Catalogs
+from sprawl.broker.tiers.catalog.owned_partitions import OwnedPartition, OwnedPartitions
+from sprawl.broker.tiers.catalog.snapshot import KEY, split
+from sprawl.broker.tiers.catalog.topic import TierTopic
+from sprawl_protocol.errors import ApiError
+
+log = logging.getLogger("sprawl.tiers.condensing")
+
+LEAST_RECORDS: Final = 2000
+"""A partition with fewer records is short enough."""
+_FOR_EACH: Final = 3
+"""Further records for each entry, which needs two. A snapshot is also due once most of its entries are in pages."""
+_TIMEOUT: Final = 60.0
+
+
+class Condensing:
+    def __init__(
+        self,
+        owned_partitions: OwnedPartitions,
+        topic: TierTopic,
+        catalogs: Catalogs,
+        records: KeyedLog,
+        runtime: Runtime,
+        interval: float,
+    ) -> None:
+        """`records`: access to the topic for its leader. `interval`: seconds between two looks."""
+        self._owned_partitions = owned_partitions
+        self._topic = topic
+        self._catalogs = catalogs
+        self._records = records
+        self._runtime = runtime
+        self._interval = interval
+
+    async def run(self) -> None:
+        """Ends with the node."""
+        while True:
+            await sleep(self._interval * (0.5 + self._runtime.rng.random()))
+            for owned in self._owned_partitions.now():
+                if not self._is_due(owned):
+                    continue
+                try:
+                    async with asyncio.timeout(_TIMEOUT):
+                        await self._condense(owned)
+                except (ApiError, TimeoutError) as problem:
+                    log.info(
+                        "__sprawl_tier-%d: snapshot not written, retrying: %s",
+                        owned.index,
+                        str(problem) or repr(problem),
+                    )
+
+    def _is_due(self, owned: OwnedPartition) -> bool:
+        count = sum(len(self._catalogs[key]) for key in owned.keys)
+        return self._topic.length(owned.index) > LEAST_RECORDS + _FOR_EACH * count
+
+    async def _condense(self, owned: OwnedPartition) -> None:
+        """Raises `ApiError` if another leads by now."""
+        as_of, length = self._topic.position(owned.index), self._topic.length(owned.index)
+        # `owned.keys` lacks partitions that got their first record during the last snapshot.
+        keys = [key for key in self._catalogs.keys() if self._topic.index_of(*key) == owned.index]  # noqa: SIM118
+        parts = self._catalogs.parts_of(keys)  # in the same turn of the event loop, so that it fits the position
+        token = self._runtime.token_bytes(16).hex()
+        packed = await self._runtime.in_thread(lambda: [(KEY, each.pack()) for each in split(token, as_of, parts)])
+        await self._records.append(owned.index, packed, owned.leader_epoch)
+        await self._records.trim(owned.index, as_of)
+        log.info("__sprawl_tier-%d: replaced %d records with a snapshot of %d", owned.index, length, len(packed))

@@ -1,0 +1,53 @@
+"""Finds the partitions of `__sprawl_tier` that this node owns: it leads them, and has read all records of former
+leaders.
+
+In: the metadata image, and how far the topic has been read. Out: for each owned partition of the topic its leader
+epoch, and the partitions whose records it has. Their owner writes their part of the backup, here and in the second
+region. No I/O.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, field
+
+from sprawl.base.runtime import Clock
+from sprawl.broker.tiers.catalog.catalogs import Catalogs
+from sprawl.broker.tiers.catalog.topic import TierTopic, partition_of
+from sprawl.cluster.metadata.image import TIER_TOPIC, TopicIdPartition
+from sprawl.cluster.raft.quorum import MetadataQuorum
+
+
+@dataclass(slots=True)
+class OwnedPartition:
+    index: int
+    """Number of the topic's partition."""
+    leader_epoch: int
+    keys: list[TopicIdPartition] = field(default_factory=list)
+
+
+class OwnedPartitions:
+    def __init__(self, quorum: MetadataQuorum, topic: TierTopic, catalogs: Catalogs, clock: Clock) -> None:
+        self._quorum = quorum
+        self._topic = topic
+        self._catalogs = catalogs
+        self._clock = clock
+        self._led_since: dict[tuple[int, int], float] = {}
+        """Partitions of the topic with their leader epochs."""
+
+    def now(self) -> list[OwnedPartition]:
+        topic = self._quorum.image.topics.get(TIER_TOPIC)
+        if topic is None:
+            return []
+        led = {each.index: each.leader_epoch for each in topic.partitions if each.leader == self._quorum.node_id}
+        now = self._clock.monotonic()
+        self._led_since = {each: self._led_since.get(each, now) for each in led.items()}
+        owned_partitions = {
+            index: OwnedPartition(index, epoch)
+            for index, epoch in led.items()
+            if self._topic.read_since(index, self._led_since[(index, epoch)])
+        }
+        for key in self._catalogs.keys():  # noqa: SIM118 - not a mapping
+            index = partition_of(topic, *key)
+            if index in owned_partitions:
+                owned_partitions[index].keys.append(key)
+        return list(owned_partitions.values())

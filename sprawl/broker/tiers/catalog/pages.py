@@ -1,0 +1,222 @@
+"""Pages of the catalog: immutable objects that list old segments, so that no node keeps these in memory.
+
+    pages/<topic id>/<partition>/<offset>-<id>.json
+
+In a catalog and in the backup, one `TierSegment` stands for the whole page, with the sums of its segments and the
+checksum of its object. The segments of a page follow each other without a gap, are not cut, and have timestamps.
+A page has nothing that their manifests lack. So a lost page is rebuilt from these, and its checksum proves the result.
+`upload/paging.py` writes pages. To visit each segment of a partition, use `PageReader.walk`.
+"""
+
+from __future__ import annotations
+
+import json
+import logging
+from bisect import bisect_right
+from collections import OrderedDict, defaultdict
+from collections.abc import AsyncIterator, Callable, Iterable, Iterator, Mapping, Sequence
+from contextlib import suppress
+from dataclasses import replace
+from functools import partial
+from operator import attrgetter
+from typing import Final
+
+from crc32c import crc32c
+
+from sprawl.base.objects.contract import Content, ListedObject
+from sprawl.base.objects.errors import MALFORMED_JSON, Corrupt, NotFound
+from sprawl.base.objects.store import ObjectStore
+from sprawl.base.runtime.tasks import side_by_side
+from sprawl.broker.tiers.catalog.catalog import Entry
+from sprawl.broker.tiers.catalog.manifest import BadSegment, Manifest
+from sprawl.broker.tiers.catalog.segments import (
+    MANIFEST,
+    ROOT,
+    SegmentName,
+    TierSegment,
+    epochs_of,
+    offset_prefix,
+    page_name,
+)
+from sprawl.cluster.metadata.image import TopicIdPartition
+
+log = logging.getLogger("sprawl.tiers.pages")
+
+_FORMAT: Final = 1
+_AT_ONCE: Final = 8
+_REMEMBERED: Final = 2
+_LISTED_MOST: Final = 1000
+_LISTED_BESIDE: Final = 40
+"""Room in a list for objects that a page does not name."""
+_REBUILD_STEPS: Final = 100_000
+
+
+class LostPage(Corrupt):
+    """A page is missing or damaged, and so is the manifest of one of its segments."""
+
+
+def pack_page(segments: Iterable[TierSegment]) -> bytes:
+    """The bytes must never change for the same segments, because a rebuilt page must have its former checksum."""
+    rows = [
+        (part.id, part.base_offset, part.end_offset, part.size, part.max_timestamp, part.epochs, part.manifest_crc32c)
+        for part in segments
+    ]
+    return json.dumps({"format": _FORMAT, "segments": rows}, separators=(",", ":")).encode()
+
+
+def parse_page(raw: Content) -> tuple[TierSegment, ...]:
+    """Raises `BadSegment`."""
+    try:
+        return tuple(
+            TierSegment(id_, base, end, size, newest, tuple((epoch, start) for epoch, start in epochs), checksum)
+            for id_, base, end, size, newest, epochs, checksum in json.loads(raw)["segments"]
+        )
+    except MALFORMED_JSON as error:
+        raise BadSegment(f"no page: {error!r}") from error
+
+
+def page_of(page_id: str, segments: Sequence[TierSegment]) -> tuple[TierSegment, bytes]:
+    """Returns the page for the catalog, and its object."""
+    packed = pack_page(segments)
+    page = TierSegment(
+        id=page_id,
+        base_offset=segments[0].base_offset,
+        end_offset=segments[-1].end_offset,
+        size=sum(segment.size for segment in segments),
+        max_timestamp=max(segment.max_timestamp for segment in segments),
+        epochs=epochs_of(segments),
+        manifest_crc32c=crc32c(packed),
+        paged=len(segments),
+    )
+    return page, packed
+
+
+def holding(segments: Sequence[TierSegment], offset: int) -> TierSegment | None:
+    """Returns the segment or page that has the offset. They must be in order."""
+    at = bisect_right(segments, offset, key=attrgetter("base_offset")) - 1
+    return segments[at] if at >= 0 and offset < segments[at].end_offset else None
+
+
+async def read_page(store: ObjectStore, key: TopicIdPartition, page: TierSegment) -> tuple[TierSegment, ...]:
+    """Raises `LostPage`, and other `StoreError`s."""
+    name = page_name(*key, page)
+    try:
+        return await store.in_thread(partial(parse_page, await store.get(name, crc32c=page.manifest_crc32c)))
+    except (NotFound, Corrupt, BadSegment) as problem:
+        segments = await _rebuild(store, key, page)
+        if segments is None:
+            raise LostPage(
+                f"{name} is missing or damaged, and so is a manifest between offsets {page.base_offset} and "
+                f"{page.end_offset}",
+                "Bring the page back from a copy of the bucket",
+            ) from problem
+        log.warning("%s cannot be read, so its manifests were read: %s", name, problem)
+        return segments
+
+
+async def _rebuild(store: ObjectStore, key: TopicIdPartition, page: TierSegment) -> tuple[TierSegment, ...] | None:
+    names = [name for name in await list_within(store, key, page) if name.endswith(MANIFEST)]
+    if len(names) < page.paged:
+        return None
+    by_base = defaultdict[int, list[TierSegment]](list)
+
+    async def read(name: str) -> None:
+        with suppress(NotFound, Corrupt, BadSegment):  # the checksum tells whether the page needs this manifest
+            raw = await store.get(name)
+            segment = (await store.in_thread(partial(Manifest.parse, raw))).segment
+            by_base[segment.base_offset].append(replace(segment, manifest_crc32c=crc32c(raw)))
+
+    await side_by_side(names, read, _AT_ONCE)
+    matching = (chain for chain in _chains(page, by_base) if crc32c(pack_page(chain)) == page.manifest_crc32c)
+    return await store.in_thread(lambda: next(matching, None))
+
+
+def _chains(page: TierSegment, by_base: Mapping[int, Sequence[TierSegment]]) -> Iterator[tuple[TierSegment, ...]]:
+    """Yields the ways to fill a page. There are several while replaced segments await their deletion."""
+    begun: list[tuple[TierSegment, ...]] = [()]
+    steps = 0
+    while begun and steps < _REBUILD_STEPS:
+        steps += 1
+        chain = begun.pop()
+        end = chain[-1].end_offset if chain else page.base_offset
+        if len(chain) < page.paged:
+            begun += [(*chain, segment) for segment in sorted(by_base.get(end, ()), key=attrgetter("end_offset"))]
+        elif end == page.end_offset:
+            yield chain
+
+
+class PageReader:
+    """Reads pages for work that goes from one to the next. All methods raise as `read_page`."""
+
+    def __init__(self, store: ObjectStore) -> None:
+        self._store = store
+        self._last: OrderedDict[str, tuple[TierSegment, ...]] = OrderedDict()
+
+    async def segments(self, key: TopicIdPartition, page: TierSegment) -> tuple[TierSegment, ...]:
+        """Returns the segments of a page. A segment stands for itself."""
+        if not page.paged:
+            return (page,)
+        segments = self._last.get(page.id)
+        if segments is None:
+            segments = self._last[page.id] = await read_page(self._store, key, page)
+            if len(self._last) > _REMEMBERED:
+                self._last.popitem(last=False)
+        return segments
+
+    async def walk(self, key: TopicIdPartition, entries: Iterable[Entry]) -> AsyncIterator[Entry]:
+        """Yields the entries of a catalog, with the segments of each page in its place."""
+        for entry in entries:
+            if entry.segment.paged:
+                for segment in await self.segments(key, entry.segment):
+                    yield entry.member(segment)
+            else:
+                yield entry
+
+    async def has(self, page: TierSegment | None, name: SegmentName, *, if_lost: bool) -> bool:
+        """Returns True if the page lists the segment."""
+        if page is None:
+            return False
+        try:
+            segment = holding(await self.segments(name.key, page), name.base_offset)
+        except LostPage:
+            return if_lost
+        return segment is not None and segment.id == name.id
+
+
+async def list_within(store: ObjectStore, key: TopicIdPartition, page: TierSegment) -> dict[str, ListedObject]:
+    """Lists the objects of all segments that begin within the offsets of a page. Raises `StoreError`."""
+    end = offset_prefix(*key, page.end_offset)
+    after: str | None = offset_prefix(*key, page.base_offset)
+    limit = min(2 * page.paged + _LISTED_BESIDE, _LISTED_MOST)
+    objects: dict[str, ListedObject] = {}
+    while after is not None and after < end:
+        listing = await store.list(end.rpartition("/")[0] + "/", after=after, limit=limit)
+        objects |= {listed.key: listed for listed in listing.objects if listed.key < end}
+        after = listing.after
+    return objects
+
+
+async def list_outside(
+    store: ObjectStore, pages_of: Callable[[TopicIdPartition], Sequence[TierSegment]], prefix: str = ROOT
+) -> AsyncIterator[list[ListedObject]]:
+    """Yields the objects of each request, and jumps over the offsets of these pages. Raises `StoreError`."""
+    after: str | None = None
+    skipped_until = ""
+    while True:
+        listing = await store.list(prefix, after=after)
+        pages: dict[TopicIdPartition, Sequence[TierSegment]] = {}
+        outside = []
+        for listed in listing.objects:
+            if listed.key >= skipped_until and (name := SegmentName.parse(listed.key)) is not None:
+                if name.key not in pages:
+                    pages[name.key] = pages_of(name.key)
+                offset = name.base_offset
+                while (page := holding(pages[name.key], offset)) is not None:
+                    offset = page.end_offset
+                    skipped_until = offset_prefix(*name.key, offset)
+            if listed.key >= skipped_until:
+                outside.append(listed)
+        yield outside
+        if listing.after is None:
+            return
+        after = max(listing.after, skipped_until)

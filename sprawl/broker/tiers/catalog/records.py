@@ -1,0 +1,141 @@
+"""The records of the topic `__sprawl_tier`: one for each step in the life of an uploaded segment (KIP-405).
+
+Records are JSON, which any consumer of the topic can read. The key names the partition and the segment. Each record has
+its writer's leader epoch: records of a leader are void once the next one has claimed the partition (`catalog.py`).
+"""
+
+from __future__ import annotations
+
+import json
+from dataclasses import dataclass
+from enum import Enum
+from typing import Any, Final, Self
+from uuid import UUID
+
+from sprawl.base.objects.errors import MALFORMED_JSON
+from sprawl.base.runtime import Runtime
+from sprawl.broker.tiers.catalog.segments import TierSegment
+from sprawl.cluster.metadata.image import TopicIdPartition
+from sprawl_protocol.unencodable import rejects_unencodable
+
+TOPIC_IS_GONE: Final = 2**31 - 1
+"""Leader epoch of records about a deleted topic: higher than any leader's."""
+
+
+class RecordKind(Enum):
+    CLAIM = "claim"
+    """A leader takes over the partition's segments: records of former leaders are void from now on."""
+    COPY_STARTED = "copy-started"
+    COPY_FINISHED = "copy-finished"
+    DELETE_STARTED = "delete-started"
+    DELETE_FINISHED = "delete-finished"
+    COMPACTED = "compacted"
+    """Up to `offset` segments have only the newest record of each key; up to `dated` tombstones have a horizon, too."""
+    CUT = "cut"
+    """After an unclean election the log has other records from `offset` on than the tier."""
+    JOURNAL = "journal"
+    """The records of a diskless partition behind the tier's end are in `section` of a journal."""
+    JOURNAL_RESTORED = "journal-restored"
+    """The same after a restore from the bucket. The section ends before the journal's object `offset`."""
+    JOURNAL_LEFT = "journal-left"
+    """A former leader writes no more to its `section`, which ends before the journal's object `offset`. This takes
+    effect after the next leader's claim, too."""
+    START = "start"
+    """The log begins at `offset`: DeleteRecords removed earlier records."""
+    PAGE_WRITTEN = "page-written"
+    """The page `segment` takes the place of the entries within its offsets. `replaces` is their digest."""
+    PAGE_OPENED = "page-opened"
+    """The `segments` of a page take its place again."""
+
+
+@dataclass(frozen=True, slots=True)
+class TierRecord:
+    kind: RecordKind
+    topic_id: UUID
+    partition: int
+    leader_epoch: int
+    node: int
+    time_ms: int
+    token: str
+    """Random, by which the writer recognises its record."""
+    segment: TierSegment | None = None
+    """Present when a copy is started or finished."""
+    segment_id: str = ""
+    offset: int = -1
+    replaces: str = ""
+    """For a finished copy: the first of the segments that it replaces. For `section`: the former section."""
+    dated: int = -1
+    """For a finished copy: from here on it may have records that compaction had removed before."""
+    section: str = ""
+    segments: tuple[TierSegment, ...] = ()
+
+    @classmethod
+    def now(
+        cls, runtime: Runtime, node: int, kind: RecordKind, key: TopicIdPartition, leader_epoch: int, **fields: Any
+    ) -> Self:
+        """Adds the present time and a new token. `fields`: those with a default."""
+        token = runtime.token_bytes(16).hex()
+        return cls(kind, *key, leader_epoch, node, runtime.clock.agreed_ms(), token, **fields)
+
+    @property
+    def subject(self) -> str:
+        """The segment's id; empty if the record concerns the whole partition."""
+        return self.segment.id if self.segment is not None else self.segment_id
+
+    def key(self) -> bytes:
+        return f"{self.topic_id}:{self.partition}:{self.subject or self.kind.value}".encode()
+
+    @rejects_unencodable
+    def pack(self) -> bytes:
+        fields: dict[str, Any] = {
+            "version": 1,
+            "kind": self.kind.value,
+            "topic_id": str(self.topic_id),
+            "partition": self.partition,
+            "leader_epoch": self.leader_epoch,
+            "node": self.node,
+            "time": self.time_ms,
+            "token": self.token,
+        }
+        if self.segment is not None:
+            fields["segment"] = self.segment.to_json()
+        elif self.segment_id:
+            fields["segment_id"] = self.segment_id
+        if self.offset >= 0:
+            fields["offset"] = self.offset
+        if self.replaces:
+            fields["replaces"] = self.replaces
+        if self.dated >= 0:
+            fields["dated"] = self.dated
+        if self.section:
+            fields["section"] = self.section
+        if self.segments:
+            fields["segments"] = [segment.to_json() for segment in self.segments]
+        return json.dumps(fields, separators=(",", ":")).encode()
+
+    @classmethod
+    def parse(cls, raw: bytes) -> Self:
+        """Raises `ValueError`."""
+        try:
+            fields = json.loads(raw)
+            if fields["version"] != 1:
+                raise ValueError(f"a record of version {fields['version']}, which only a newer Sprawl reads")
+            segment = fields.get("segment")
+            return cls(
+                RecordKind(fields["kind"]),
+                UUID(fields["topic_id"]),
+                int(fields["partition"]),
+                int(fields["leader_epoch"]),
+                int(fields["node"]),
+                int(fields["time"]),
+                str(fields["token"]),
+                None if segment is None else TierSegment.from_json(segment),
+                str(fields.get("segment_id", "")),
+                int(fields.get("offset", -1)),
+                str(fields.get("replaces", "")),
+                int(fields.get("dated", -1)),
+                str(fields.get("section", "")),
+                tuple(map(TierSegment.from_json, fields.get("segments", ()))),
+            )
+        except MALFORMED_JSON as error:
+            raise ValueError(f"not a record of the tier: {error!r}") from error

@@ -1,0 +1,31 @@
+"""Lists a partition's segments with their locations: this node's disk, the cloud, or both.
+
+In: the log's segments, the tier's chain. Out: one list in the order of offsets. Segments in the cloud may have other
+bounds, because replicas close their segments at different offsets and compaction merges some. A segment on disk counts
+as being in the cloud, too, if all its offsets are there.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+
+from sprawl.base.contract.topics import LocatedSegment, Tier
+from sprawl.broker.tiers.catalog.catalog import Entry
+from sprawl.storage.files.segment import Segment
+
+
+def locate_segments(segments: Iterable[Segment], chain: Sequence[Entry]) -> list[LocatedSegment]:
+    """Merges the log's `segments`, the active one last, with the tier's `chain`, which is empty without a tier."""
+    here = list(segments)
+    located = []
+    for entry in chain:
+        if (copy := entry.segment).base_offset < here[0].base_offset:
+            newest = None if copy.max_timestamp < 0 else copy.max_timestamp
+            located.append(LocatedSegment(copy.base_offset, entry.end_offset, copy.size, newest, Tier.CLOUD, False))
+    cloud_end = chain[-1].end_offset if chain else -1
+    for segment in here:
+        active = segment is here[-1]
+        tier = Tier.BOTH if not active and segment.next_offset <= cloud_end else Tier.DISK
+        newest = None if segment.max_timestamp < 0 else segment.max_timestamp
+        located.append(LocatedSegment(segment.base_offset, segment.next_offset, segment.size, newest, tier, active))
+    return located

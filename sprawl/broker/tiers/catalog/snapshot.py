@@ -1,0 +1,152 @@
+"""Snapshots of `__sprawl_tier`: the catalogs up to an offset in a few records, so that older records can be deleted.
+
+In: catalogs. Out: parts, each a record of the topic, and the catalogs again. Pure. A node that has read the topic from
+its beginning skips them. A node that begins behind the first records (`CatchingUp`) takes its catalogs from them.
+The topic cannot be compacted by key, because the last record of a segment may be void, which only earlier ones show.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterable, Iterator
+from dataclasses import asdict, dataclass, replace
+from typing import Any, Final, Self
+from uuid import UUID
+
+from sprawl.base.objects.errors import MALFORMED_JSON
+from sprawl.broker.tiers.catalog.catalog import NO_JOURNAL, Catalog, Entry, JournalTail, SegmentState
+from sprawl.broker.tiers.catalog.segments import TierSegment
+from sprawl.cluster.metadata.image import TopicIdPartition
+
+KEY: Final = b"snapshot"
+_FORMAT: Final = 1
+_ENTRIES: Final = 400
+"""The most entries in one part, which make some hundred kilobytes."""
+
+
+@dataclass(frozen=True, slots=True)
+class CatalogPart:
+    """Entries of one partition's catalog."""
+
+    key: TopicIdPartition
+    leader_epoch: int
+    compacted_until: int
+    dated_until: int
+    entries: tuple[Entry, ...]
+    tail: JournalTail = NO_JOURNAL
+
+    def to_json(self) -> dict[str, Any]:
+        return {
+            "topic_id": str(self.key[0]),
+            "partition": self.key[1],
+            "leader_epoch": self.leader_epoch,
+            "compacted_until": self.compacted_until,
+            "dated_until": self.dated_until,
+            "entries": [
+                [each.segment.to_json(), each.state.value, each.leader_epoch, each.since_ms, each.end_offset]
+                for each in self.entries
+            ],
+            "tail": asdict(self.tail),
+        }
+
+    @classmethod
+    def from_json(cls, fields: dict[str, Any]) -> Self:
+        return cls(
+            (UUID(fields["topic_id"]), int(fields["partition"])),
+            int(fields["leader_epoch"]),
+            int(fields.get("compacted_until", 0)),
+            int(fields.get("dated_until", 0)),
+            tuple(
+                Entry(TierSegment.from_json(segment), SegmentState(state), int(epoch), int(since_ms), int(end))
+                for segment, state, epoch, since_ms, end in fields["entries"]
+            ),
+            _tail(fields.get("tail", {})),
+        )
+
+
+@dataclass(frozen=True, slots=True)
+class SnapshotPart:
+    token: str
+    """Id of the snapshot."""
+    as_of: int
+    """The snapshot covers exactly the records below this offset."""
+    number: int
+    count: int
+    catalogs: tuple[CatalogPart, ...]
+
+    def pack(self) -> bytes:
+        fields = {
+            "version": _FORMAT,
+            "kind": KEY.decode(),
+            "token": self.token,
+            "as_of": self.as_of,
+            "number": self.number,
+            "count": self.count,
+            "catalogs": [each.to_json() for each in self.catalogs],
+        }
+        return json.dumps(fields, separators=(",", ":")).encode()
+
+    @classmethod
+    def parse(cls, raw: bytes) -> Self:
+        """Raises `ValueError`."""
+        try:
+            fields = json.loads(raw)
+            if fields["version"] != _FORMAT:
+                raise ValueError(f"a snapshot of version {fields['version']}, which only a newer Sprawl reads")
+            return cls(
+                str(fields["token"]),
+                int(fields["as_of"]),
+                int(fields["number"]),
+                int(fields["count"]),
+                tuple(map(CatalogPart.from_json, fields["catalogs"])),
+            )
+        except MALFORMED_JSON as error:
+            raise ValueError(f"not a snapshot of the tier: {error!r}") from error
+
+
+def entries_in(raw: bytes) -> int:
+    """Counts the entries of a packed part without parsing it."""
+    return raw.count(b'"base_offset"')
+
+
+def split(token: str, as_of: int, catalogs: Iterable[CatalogPart]) -> list[SnapshotPart]:
+    """Returns at least one part, also without catalogs."""
+    parts: list[tuple[CatalogPart, ...]] = [()]
+    size = 0
+    for each in _pieces(catalogs):
+        if size + len(each.entries) + 1 > _ENTRIES and size:
+            parts.append(())
+            size = 0
+        parts[-1] += (each,)
+        size += len(each.entries) + 1
+    return [SnapshotPart(token, as_of, number, len(parts), part) for number, part in enumerate(parts)]
+
+
+def join(parts: Iterable[SnapshotPart]) -> dict[TopicIdPartition, Catalog]:
+    """`parts`: all parts of one snapshot, in order."""
+    entries: dict[TopicIdPartition, list[Entry]] = {}
+    states: dict[TopicIdPartition, CatalogPart] = {}
+    for part in parts:
+        for each in part.catalogs:
+            states[each.key] = each
+            entries.setdefault(each.key, []).extend(each.entries)
+    return {
+        key: Catalog.of(state.leader_epoch, entries[key], state.compacted_until, state.dated_until, state.tail)
+        for key, state in states.items()
+    }
+
+
+def _tail(fields: dict[str, Any]) -> JournalTail:
+    return JournalTail(
+        str(fields.get("section", "")),
+        int(fields.get("until", -1)),
+        int(fields.get("log_start", 0)),
+        int(fields.get("tiered", 0)),
+        bool(fields.get("restored", False)),
+    )
+
+
+def _pieces(catalogs: Iterable[CatalogPart]) -> Iterator[CatalogPart]:
+    for each in catalogs:
+        for at in range(0, max(len(each.entries), 1), _ENTRIES):
+            yield replace(each, entries=each.entries[at : at + _ENTRIES])

@@ -1,0 +1,373 @@
+"""Writes and reads the topic `__sprawl_tier`. Leaders of tiered partitions write it; every node reads all of it.
+
+In: records to write. Out: all records, in order, to the `Catalogs`. All records of one partition are in one partition
+of the topic, so that all nodes read them in the same order. It is an ordinary replicated topic, written and read by
+ordinary requests to the leaders of its partitions.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from asyncio.tasks import sleep
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+from dataclasses import dataclass
+from typing import Final
+from uuid import UUID
+
+from crc32c import crc32c
+
+from sprawl.base.client.topic_client import LATEST, TopicClient
+from sprawl.base.runtime.tasks import cancel_all
+from sprawl.base.wire.client import ClientError
+from sprawl.broker.internal_topics.common_topic import NodeLane, TopicDependencies
+from sprawl.broker.tiers.catalog.catalog import Catalog
+from sprawl.broker.tiers.catalog.catalogs import Catalogs
+from sprawl.broker.tiers.catalog.records import TierRecord
+from sprawl.broker.tiers.catalog.snapshot import KEY as SNAPSHOT
+from sprawl.broker.tiers.catalog.snapshot import SnapshotPart, entries_in, join
+from sprawl.cluster.metadata.image import TIER_TOPIC, PartitionImage, TopicIdPartition, TopicImage
+from sprawl.storage.log.log import Log
+from sprawl_protocol.errors import ApiError, ErrorCode, ProtocolError
+from sprawl_protocol.messages import PartitionData
+from sprawl_protocol.records import Record, build_batch, check_crc, headers, records_of
+
+log = logging.getLogger("sprawl.tiers.topic")
+
+PARTITIONS: Final = 8
+"""Never changed once the topic exists, because a partition's records must stay in one partition of the topic."""
+_REPLICAS: Final = 3
+CONFIGS: Final = {
+    "cleanup.policy": "delete",  # `condensing.py` deletes
+    "retention.ms": "-1",
+    "retention.bytes": "-1",
+    "segment.bytes": str(16 * 1024 * 1024),
+}
+_TIMEOUT: Final = 10.0
+_WAIT_MS: Final = 5000
+_PAUSE: Final = 0.5
+_AFTER_A_BUG: Final = 5.0
+_READING: Final = "tier reading"
+_READING_AGAIN: Final = "tier reading 2"
+_OFFLINE_READ_BYTES: Final = 1024 * 1024
+
+
+class TierTopic:
+    longest_wait: Final = 2 * _WAIT_MS / 1000
+    """Seconds in which a healthy cluster reads the topic to its end once more."""
+
+    def __init__(self, dependencies: TopicDependencies, catalogs: Catalogs, surely_leading: Callable[[], bool]) -> None:
+        """`surely_leading`: see `Replica`. A leader that was replaced without noticing reads its own outdated log to
+        its end. It would take all newer segments and journals for orphans, and delete them."""
+        self._surely_leading = surely_leading
+        self._dependencies = dependencies
+        self._writer = TopicClient(NodeLane(dependencies, "tier writing", _TIMEOUT), TIER_TOPIC)
+        """Has a connection of its own, because a write would wait for the answer to a fetch."""
+        self._quorum = dependencies.quorum
+        self._clock = dependencies.clock
+        self._catalogs = catalogs
+        self._next: dict[int, int] = {}
+        """The next offset to read, by partition of the topic."""
+        self._read_to_end: dict[int, float] = {}
+        """Monotonic time at which the end was last reached, by partition of the topic."""
+        self._established: dict[int, int] = {}
+        """Leader epoch in which the leader is known to know the high watermark, by partition of the topic."""
+        self._starts: dict[int, int] = {}
+        """First offset, by partition of the topic."""
+        self._snapshot_entries: dict[int, dict[int, int]] = {}
+        """Entries in each part of a snapshot, by partition of the topic and offset."""
+        self._catching_up: dict[int, CatchingUp] = {}
+        """Partitions whose first records were deleted before this node read them."""
+        self._problems: dict[int, str] = {}
+        """Reasons why partitions of the topic cannot be read."""
+        self._loaded: set[int] = set()
+        """Partitions of the topic that this node has read as far as it can since its start."""
+        self._changed = asyncio.Event()
+
+    # -- writing --------------------------------------------------------------------------------------------
+
+    async def write(self, record: TierRecord) -> str | None:
+        """Returns when this node has read the record back: None if it took effect, else the reason why it is void.
+
+        Raises `ApiError`, `ClientError`, `TimeoutError`: then the record may still take effect.
+        """
+        topic = await self._topic()
+        index = partition_of(topic, record.topic_id, record.partition)
+        batch = build_batch([Record(0, self._clock.agreed_ms(), record.key(), record.pack())])
+        waiting = self._catalogs.expect(record.token)
+        try:
+            async with asyncio.timeout(_TIMEOUT * 2):
+                await self._writer.find()
+                await self._writer.write(index, batch)
+                return await waiting
+        finally:
+            waiting.cancel()
+
+    async def _topic(self) -> TopicImage:
+        """Creates the topic if it is missing. Raises `ApiError`."""
+        image = self._quorum.image
+        if TIER_TOPIC not in image.topics:
+            alive = sum(broker.active for broker in image.brokers.values())
+            if alive < min(len(image.brokers), 2):
+                raise ApiError(ErrorCode.INVALID_REPLICATION_FACTOR, "one live node is too few for tier metadata")
+            try:
+                replicas = min(_REPLICAS, max(alive, 1))
+                await self._dependencies.any_controller.make_topic(TIER_TOPIC, PARTITIONS, replicas, CONFIGS)
+            except ApiError as refused:
+                if refused.code is not ErrorCode.TOPIC_ALREADY_EXISTS:  # another node was first
+                    raise
+            image = await self._quorum.until(lambda image: TIER_TOPIC in image.topics)
+            self._changed.set()
+        return image.topics[TIER_TOPIC]
+
+    # -- reading --------------------------------------------------------------------------------------------
+
+    @property
+    def is_loading(self) -> bool:
+        """Returns True while this node reads the records from before its start. Waiting helps no partition without a
+        leader, so these do not count."""
+        return any(partition.leader >= 0 and partition.index not in self._loaded for partition in self._partitions())
+
+    def up_to_date(self, topic_id: UUID, partition: int, since: float) -> bool:
+        """Returns True if this node has read all records about that partition at some time after `since`
+        (monotonic)."""
+        topic = self._quorum.image.topics.get(TIER_TOPIC)
+        return topic is not None and self.read_since(partition_of(topic, topic_id, partition), since)
+
+    def read_since(self, index: int, since: float) -> bool:
+        """The same for a partition of the topic itself."""
+        return self._read_to_end.get(index, -1.0) > since
+
+    def position(self, index: int) -> int:
+        """Returns the offset up to which this node has read a partition of the topic."""
+        return self._next.get(index, 0)
+
+    def length(self, index: int) -> int:
+        """Returns the number of records in a partition of the topic, and of entries in its snapshots."""
+        return self.position(index) - self._starts.get(index, 0) + sum(self._snapshot_entries.get(index, {}).values())
+
+    def index_of(self, topic_id: UUID, partition: int) -> int:
+        """Returns the partition of the topic that has the records about that partition. Raises `ApiError`."""
+        topic = self._quorum.image.topics.get(TIER_TOPIC)
+        if topic is None:
+            raise ApiError(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, f"there is no {TIER_TOPIC}")
+        return partition_of(topic, topic_id, partition)
+
+    def led_here(self, topic_id: UUID, partition: int) -> bool:
+        """Returns True if this node surely leads the topic's partition that has the records about that partition."""
+        topic = self._quorum.image.topics.get(TIER_TOPIC)
+        return topic is not None and self.leads(partition_of(topic, topic_id, partition))
+
+    def leads(self, index: int) -> bool:
+        """The same for a partition of the topic itself."""
+        topic = self._quorum.image.topics.get(TIER_TOPIC)
+        return topic is not None and topic.partitions[index].leader == self._quorum.node_id and self._surely_leading()
+
+    def image_changed(self) -> None:
+        self._changed.set()
+
+    async def run(self) -> None:
+        """Reads the topic. Ends with the node."""
+        readers: dict[int, tuple[list[int], asyncio.Task[None]]] = {}
+        lanes: dict[int, str] = {}
+        try:
+            while True:
+                self._changed.clear()
+                if not self._partitions():
+                    self._loaded.update(range(PARTITIONS))  # a new topic has nothing to load
+                for leader in {partition.leader for partition in self._partitions()} - {-1}:
+                    led = [partition.index for partition in self._partitions() if partition.leader == leader]
+                    before, reader = readers.get(leader, ([], None))
+                    if reader is None or reader.done() or before != led:
+                        if reader is not None:
+                            # Its fetch may wait for seconds, without the new partitions. So does its connection.
+                            reader.cancel()
+                        lane = lanes[leader] = _READING if lanes.get(leader) == _READING_AGAIN else _READING_AGAIN
+                        reader = asyncio.create_task(self._follow(leader, lane), name=f"tier topic {leader}")
+                        reader.add_done_callback(self._reader_ended)
+                        readers[leader] = led, reader
+                await self._changed.wait()
+        finally:
+            await cancel_all(reader for _, reader in readers.values())
+
+    def _reader_ended(self, reader: asyncio.Task[None]) -> None:
+        if not reader.cancelled() and reader.exception() is not None:
+            log.critical("%s: reader failed; this is a bug, please report it", TIER_TOPIC, exc_info=reader.exception())
+            asyncio.get_running_loop().call_later(_AFTER_A_BUG, self._changed.set)
+
+    def _partitions(self) -> tuple[PartitionImage, ...]:
+        topic = self._quorum.image.topics.get(TIER_TOPIC)
+        return () if topic is None else topic.partitions
+
+    async def _follow(self, leader: int, lane: str) -> None:
+        """Reads from one node, as long as it leads a partition of the topic."""
+        client = TopicClient(NodeLane(self._dependencies, lane, _TIMEOUT), TIER_TOPIC)
+        while led := [partition.index for partition in self._partitions() if partition.leader == leader]:
+            try:
+                await client.find()
+                await self._ask_for_ends(client, led)
+                fetched = await client.fetch(
+                    {index: self.position(index) for index in led},
+                    committed=False,
+                    wait_ms=_WAIT_MS if self._loaded.issuperset(led) else 0,
+                )
+                taken = [self._taken(data, client.leaders[data.partition_index].epoch) for data in fetched]
+                if not all(taken):
+                    await sleep(_PAUSE)
+            except (ApiError, ClientError, ProtocolError) as problem:
+                log.debug("%s not read from node %d, retrying: %s", TIER_TOPIC, leader, problem)
+                await sleep(_PAUSE)
+
+    async def _ask_for_ends(self, client: TopicClient, led: list[int]) -> None:
+        """Finds out which leaders know the high watermark. That of a new leader may be far behind its predecessor's for
+        as long as replicas are missing, and a fetch does not tell; ListOffsets does (KIP-207)."""
+        for index in led:
+            epoch = client.leaders[index].epoch
+            if self._established.get(index) != epoch:
+                with suppress(ApiError):
+                    await client.offsets(LATEST, [index])
+                    self._established[index] = epoch
+
+    def _taken(self, data: PartitionData, leader_epoch: int) -> bool:
+        """Returns False if the partition must be fetched again. The others go on meanwhile."""
+        index = data.partition_index
+        try:
+            self._take(data, leader_epoch)
+        except (ApiError, ProtocolError) as problem:
+            passing = isinstance(problem, ApiError) and problem.code.retriable  # as while the leader changes
+            if not passing or data.error_code == ErrorCode.KAFKA_STORAGE_ERROR:
+                self._loaded.add(index)  # or damage would make all nodes unavailable, also for other topics
+            known = self._problems.get(index) == str(problem)
+            log.log(logging.DEBUG if passing or known else logging.ERROR, "%s; retrying", problem)
+            self._problems[index] = str(problem)
+            return False
+        self._problems.pop(index, None)
+        return True
+
+    def _take(self, data: PartitionData, leader_epoch: int) -> None:
+        """Raises `ApiError`, `ProtocolError`."""
+        index, error = data.partition_index, ErrorCode(data.error_code)
+        if error is ErrorCode.OFFSET_OUT_OF_RANGE and data.log_start_offset > self.position(index):
+            self._next[index] = data.log_start_offset
+            self._catching_up[index] = CatchingUp(data.log_start_offset)
+            self._read_to_end.pop(index, None)
+            return
+        if error is not ErrorCode.NONE:
+            raise ApiError(error, f"{TIER_TOPIC}-{index} cannot be read: {error.name}")
+        if self._starts.get(index) != (start := data.log_start_offset):
+            self._starts[index] = start
+            parts = self._snapshot_entries.get(index, {})
+            self._snapshot_entries[index] = {offset: count for offset, count in parts.items() if offset >= start}
+        records = data.records
+        if records is not None and len(records):
+            assert isinstance(records, bytes | bytearray | memoryview)
+            for position, header in headers(records):
+                if not check_crc(records, position, header):
+                    raise ProtocolError(f"{TIER_TOPIC}-{index}: a wrong checksum at offset {header.base_offset}")
+                if header.next_offset <= self.position(index):
+                    continue
+                for record in records_of(records, position):
+                    if record.offset >= self.position(index) and record.value is not None and not header.is_control:
+                        self._apply(index, record.offset, bytes(record.key or b""), bytes(record.value))
+                self._next[index] = header.next_offset
+        if self.position(index) >= data.high_watermark:
+            self._loaded.add(index)
+            if index in self._catching_up:
+                log.warning("%s-%d: waiting for the snapshot that replaces its deleted records", TIER_TOPIC, index)
+            elif self._established.get(index) == leader_epoch and self._surely_leading():
+                self._read_to_end[index] = self._clock.monotonic()
+
+    def _apply(self, index: int, offset: int, key: bytes, value: bytes) -> None:
+        catching_up = self._catching_up.get(index)
+        try:
+            if key == SNAPSHOT:
+                self._snapshot_entries[index][offset] = entries_in(value)
+                if catching_up is not None:
+                    self._caught_up(index, catching_up.take(SnapshotPart.parse(value)))
+            elif catching_up is not None:
+                catching_up.note(offset, TierRecord.parse(value))
+            else:
+                self._catalogs.apply(TierRecord.parse(value))
+        except ValueError as problem:
+            log.error("%s-%d: skipped an unreadable record at offset %d: %s", TIER_TOPIC, index, offset, problem)
+
+    def _caught_up(self, index: int, caught: Caught | None) -> None:
+        topic = self._quorum.image.topics.get(TIER_TOPIC)
+        if caught is None or topic is None:
+            return
+        del self._catching_up[index]
+        former = [key for key in self._catalogs.keys() if partition_of(topic, *key) == index]  # noqa: SIM118
+        self._catalogs.begin_anew(former, caught.catalogs)
+        for record in caught.records:
+            self._catalogs.apply(record)
+
+
+def partition_of(topic: TopicImage, topic_id: UUID, partition: int) -> int:
+    """Returns the partition of the tier's topic that has a partition's records."""
+    return home_of(topic_id, partition, len(topic.partitions))
+
+
+def home_of(topic_id: UUID, partition: int, partitions: int = PARTITIONS) -> int:
+    """The same, before the topic exists."""
+    return crc32c(topic_id.bytes + partition.to_bytes(4, "big")) % partitions
+
+
+async def catalogs_in(replica: Log) -> dict[TopicIdPartition, Catalog]:
+    """Reads a partition of the tier's topic from the disk of a stopped node. Raises `ApiError`, `ValueError`."""
+    catalogs, offset = Catalogs(), replica.log_start_offset
+    catching_up = CatchingUp(offset) if offset else None
+    while offset < replica.log_end_offset:
+        read = await replica.reader.read(offset, _OFFLINE_READ_BYTES, replica.log_end_offset)
+        batches = b"".join(read.buffers)
+        for record in (record for position, _ in headers(batches) for record in records_of(batches, position)):
+            if record.offset < offset or record.value is None:
+                continue
+            value = bytes(record.value)
+            if record.key != SNAPSHOT and catching_up is None:
+                catalogs.apply(TierRecord.parse(value))
+            elif record.key != SNAPSHOT and catching_up is not None:
+                catching_up.note(record.offset, TierRecord.parse(value))
+            elif catching_up is not None and (caught := catching_up.take(SnapshotPart.parse(value))) is not None:
+                catching_up = None
+                catalogs.begin_anew((), caught.catalogs)
+                for later in caught.records:
+                    catalogs.apply(later)
+        offset = read.next_offset
+    return {key: catalogs[key] for key in catalogs.keys()}  # noqa: SIM118
+
+
+@dataclass(frozen=True, slots=True)
+class Caught:
+    catalogs: dict[TopicIdPartition, Catalog]
+    records: Sequence[TierRecord]
+    """Records since the snapshot."""
+
+
+class CatchingUp:
+    """Begins to read a partition of `__sprawl_tier` behind its first records, which are deleted.
+
+    Waits for a snapshot that covers all missed records. Then takes its catalogs, and the records since:
+
+        (gone)  r5  r6 | r7  part 0  r8  part 1          as of r7: catalogs, then r7, r8
+                start    as of
+    """
+
+    def __init__(self, start: int) -> None:
+        """`start`: the partition's first offset."""
+        self._start = start
+        self._records: list[tuple[int, TierRecord]] = []
+        self._parts: dict[str, dict[int, SnapshotPart]] = {}
+
+    def note(self, offset: int, record: TierRecord) -> None:
+        self._records.append((offset, record))
+
+    def take(self, part: SnapshotPart) -> Caught | None:
+        if part.as_of < self._start:
+            return None  # records between the snapshot and `start` are gone
+        parts = self._parts.setdefault(part.token, {})
+        parts[part.number] = part
+        if len(parts) < part.count:
+            return None
+        since = [record for offset, record in self._records if offset >= part.as_of]
+        return Caught(join(parts[number] for number in sorted(parts)), since)

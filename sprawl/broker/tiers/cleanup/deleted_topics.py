@@ -1,0 +1,109 @@
+"""Deletes the segments of deleted topics from the tier.
+
+In: the metadata image, the catalogs. Out: deletions. Also runs the cleanup of orphaned objects, once in a grace time.
+The leader of a partition of `__sprawl_tier` deletes the segments that this partition names. A topic must be missing for
+the whole grace time, which begins when it can no longer be undeleted. So its segments skip the trash.
+
+    topic gone > grace > DELETE_STARTED of each segment > delete grace > objects > DELETE_FINISHED > forgotten
+"""
+
+from __future__ import annotations
+
+import logging
+from asyncio.tasks import sleep
+from collections.abc import Callable
+from typing import Final
+from uuid import UUID
+
+from sprawl.base.objects.errors import StoreError, StoreUnavailable
+from sprawl.base.wire.client import ClientError
+from sprawl.broker.tiers.bucket.bucket import TierBucket
+from sprawl.broker.tiers.bucket.trash import trashed_names
+from sprawl.broker.tiers.catalog.catalog import Entry, SegmentState
+from sprawl.broker.tiers.catalog.records import TOPIC_IS_GONE, RecordKind
+from sprawl.broker.tiers.catalog.segments import object_name, partition_prefix
+from sprawl.broker.tiers.cleanup.orphaned_objects import OrphanedObjects
+from sprawl.cluster.metadata.deleted_topics import is_live_or_kept
+from sprawl.cluster.metadata.image import MetadataImage, TopicIdPartition
+from sprawl_protocol.errors import ApiError
+
+log = logging.getLogger("sprawl.tiers.deleted_topics")
+
+_ERRORS: Final = (StoreError, ApiError, ClientError, TimeoutError)
+_LOOKS: Final = 8
+"""Number of looks at the catalogs in a grace time. The store is listed once in that time."""
+
+
+class DeletedTopics:
+    def __init__(self, bucket: TierBucket, image: Callable[[], MetadataImage], grace_ms: int) -> None:
+        self._bucket = bucket
+        self._catalogs = bucket.catalogs
+        self._clock = bucket.runtime.clock
+        self._image = image
+        self._grace_ms = grace_ms
+        self._orphaned_objects = OrphanedObjects(bucket, grace_ms)
+        self._missing_since: dict[UUID, float] = {}
+        """Topics with segments that are not in the image; monotonic times."""
+
+    async def run(self) -> None:
+        """Ends with the node."""
+        looks = 0
+        while True:
+            await sleep(self._grace_ms / 1000 / _LOOKS)
+            looks += 1
+            try:
+                await self._collect_topics()
+                if looks % _LOOKS == 0:
+                    await self._orphaned_objects.clean_up()
+            except _ERRORS as problem:
+                log.warning("cloud tier: cleanup not finished, retrying: %s", str(problem) or repr(problem))
+
+    # -- topics that are gone -------------------------------------------------------------------------------
+
+    async def _collect_topics(self) -> None:
+        """A partition that cannot be deleted keeps no other from being deleted. Raises `StoreUnavailable`."""
+        keys = self._catalogs.keys()
+        topics = {topic_id for topic_id, _ in keys}
+        self._missing_since = {topic: since for topic, since in self._missing_since.items() if topic in topics}
+        for key in keys:
+            if self._is_gone(key[0]) and self._bucket.topic.led_here(*key):
+                try:
+                    await self._collect(key)
+                except StoreUnavailable:
+                    raise
+                except _ERRORS as problem:
+                    log.warning("%s-%d: not deleted from the tier, retrying: %s", *key, str(problem) or repr(problem))
+
+    def _is_gone(self, topic_id: UUID) -> bool:
+        """Returns True if the topic was missing for the whole grace time. Only a node with a current image may tell."""
+        image, now = self._image(), self._clock.monotonic()
+        me = image.brokers.get(self._bucket.node_id)
+        if is_live_or_kept(image, topic_id) or me is None or not me.active:
+            self._missing_since.pop(topic_id, None)
+            return False
+        return now - self._missing_since.setdefault(topic_id, now) >= self._grace_ms / 1000
+
+    async def _collect(self, key: TopicIdPartition) -> None:
+        now_ms = self._clock.expiry_ms()
+        entries = self._catalogs[key].entries
+        for name in await trashed_names(self._bucket.store, partition_prefix(*key)):
+            await self._bucket.erase_segment(name)
+        for entry in entries:
+            if entry.state is not SegmentState.DELETE_STARTED:
+                await self._write(key, RecordKind.DELETE_STARTED, entry.segment.id)
+            elif now_ms - entry.since_ms >= self._bucket.delete_grace_ms:
+                await self._erase(key, entry)
+        if not entries:
+            await self._write(key, RecordKind.CLAIM, "")  # all nodes forget the partition
+
+    async def _erase(self, key: TopicIdPartition, entry: Entry) -> None:
+        if (members := await self._bucket.released_segments(key, entry)) is not None:
+            for member in members:
+                await self._bucket.erase_segment(object_name(*key, member.segment))
+            await self._write(key, RecordKind.DELETE_FINISHED, entry.segment.id)
+            self._bucket.counters.deleted_segments += len(members)
+
+    async def _write(self, key: TopicIdPartition, kind: RecordKind, segment_id: str) -> None:
+        refusal = await self._bucket.write(kind, key, TOPIC_IS_GONE, segment_id=segment_id)
+        if refusal is not None:
+            log.warning("%s of %s-%d ignored: %s", kind.value, *key, refusal)

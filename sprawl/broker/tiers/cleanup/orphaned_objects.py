@@ -1,0 +1,145 @@
+"""Moves objects that no record of the tier names to the trash.
+
+In: a bucket's lists, the catalogs. Out: deletions. The leader of a partition of `__sprawl_tier` checks the objects
+whose records belong in that partition. An object must be older than the grace time, this node must have read all
+records after it was listed, and the backup in the bucket must not name it. Objects of a former cluster stay
+(`bucket/former_objects.py`).
+
+    object unknown    > grace > trash: an upload that outlived its leader, a delete that the store did not do
+    upload unfinished > grace > aborted
+    page unknown      > grace > deleted: it has no records
+    page missing              > put again
+
+The offsets of a page are listed only while it is new, and then once in 720 grace times: a month, by default.
+"""
+
+from __future__ import annotations
+
+import logging
+from asyncio.tasks import sleep
+from collections.abc import Sequence
+from typing import Final
+
+from sprawl.base.contract.tiers import TrashReason
+from sprawl.base.objects.deletion import delete_objects
+from sprawl.base.objects.probe import TRIALS
+from sprawl.base.objects.streaming import list_all
+from sprawl.base.runtime.turns import in_turns
+from sprawl.broker.tiers.bucket.bucket import TierBucket
+from sprawl.broker.tiers.bucket.trash import trashed_names
+from sprawl.broker.tiers.catalog.catalog import SegmentState
+from sprawl.broker.tiers.catalog.pages import LostPage, list_outside, pack_page
+from sprawl.broker.tiers.catalog.segments import LOG, PAGES, SegmentName, TierSegment, page_name
+from sprawl.broker.tiers.cleanup.scrubber import is_due
+from sprawl.cluster.metadata.image import TopicIdPartition
+
+log = logging.getLogger("sprawl.tiers.orphaned_objects")
+
+_NEW_GRACES: Final = 3
+_RESTING_GRACES: Final = 720
+
+
+class OrphanedObjects:
+    def __init__(self, bucket: TierBucket, grace_ms: int) -> None:
+        self._bucket = bucket
+        self._store = bucket.store
+        self._clock = bucket.runtime.clock
+        self._grace_ms = grace_ms
+        self._swept_ms = self._clock.agreed_ms() - grace_ms
+        """Start of the last complete sweep."""
+
+    def resting_pages(self, key: TopicIdPartition) -> Sequence[TierSegment]:
+        """Returns the pages whose offsets the next sweep leaves out."""
+        catalog, now_ms = self._bucket.catalogs[key], self._clock.agreed_ms()
+        if not catalog.pages or not self._bucket.topic.led_here(*key):
+            return catalog.pages
+        return [
+            entry.segment
+            for entry in catalog.chain
+            if entry.segment.paged
+            and entry.since_ms < self._swept_ms - _NEW_GRACES * self._grace_ms
+            and not is_due(entry.segment.id, self._swept_ms, now_ms, _RESTING_GRACES * self._grace_ms)
+        ]
+
+    async def clean_up(self) -> None:
+        """Raises `StoreError`, `ApiError`."""
+        began_ms = self._clock.agreed_ms()
+        trashed = {name + LOG async for name in in_turns(await trashed_names(self._store))}
+        async for objects in list_outside(self._store, self.resting_pages):
+            listed = self._clock.monotonic()
+            limit = self._clock.expiry_ms() - self._grace_ms
+            old = [each.key for each in objects if each.modified_ms < limit and each.key not in trashed]
+            unknown = [key async for key in in_turns(old) if await self._is_unknown(SegmentName.parse(key))]
+            kept = await self._bucket.former.kept_of(unknown)
+            if orphans := [key for key in unknown if key not in kept]:
+                await self._delete_unknown(orphans, listed)
+        for upload in await self._store.uploads():
+            if upload.started_ms < limit and (
+                upload.key.startswith((TRIALS, PAGES)) or await self._is_over(upload.key)
+            ):
+                await self._store.abort_upload(upload)
+        trials = [each.key for each in (await self._store.list(TRIALS)).objects if each.modified_ms < limit]
+        if trials:  # left by nodes that died while they probed the store
+            await delete_objects(self._store, trials, self._bucket.confirm)
+        self._swept_ms = began_ms
+        await self._sweep_pages(limit)
+
+    async def _delete_unknown(self, keys: list[str], listed: float) -> None:
+        """Waits first until this node has read every record that existed when the objects were listed."""
+        await sleep(self._bucket.topic.longest_wait)
+        deletable = [key for key in keys if await self._is_orphan(SegmentName.parse(key), listed)]
+        if deletable:
+            await self._bucket.confirm()
+            log.warning("deleting %d orphaned objects in %s: %s, ...", len(deletable), self._store.url, deletable[0])
+            for name in dict.fromkeys(key.rpartition(".")[0] for key in deletable):
+                await self._bucket.trash.discard(name, TrashReason.ORPHANED)
+            self._bucket.counters.orphans_deleted += len(deletable)
+
+    async def _sweep_pages(self, limit_ms: int) -> None:
+        bucket = self._bucket
+        recorded = self._clock.monotonic() - self._grace_ms / 2000  # all older pages had their records by then
+        owned = [key for key in bucket.catalogs.keys() if bucket.catalogs[key].pages and bucket.topic.led_here(*key)]  # noqa: SIM118
+        unlisted = {page.id: (key, page) for key in owned for page in bucket.catalogs[key].pages}
+        unknown: dict[str, SegmentName] = {}
+        async for stored in list_all(self._store, PAGES):
+            name = SegmentName.of_page(stored.key)
+            if (
+                name
+                and not unlisted.pop(name.id, None)
+                and stored.modified_ms < limit_ms
+                and bucket.topic.led_here(*name.key)
+            ):
+                unknown[stored.key] = name
+        if self._store is bucket.former.first:  # `region/mirroring.py` copies them to a second region
+            for key, page in unlisted.values():
+                await self._put_again(key, page)
+        kept = await bucket.former.kept([name.id for name in unknown.values()])
+        orphans = [
+            key for key, name in unknown.items() if name.id not in kept and await self._is_orphan(name, recorded)
+        ]
+        await delete_objects(self._store, orphans, bucket.confirm)
+
+    async def _put_again(self, key: TopicIdPartition, page: TierSegment) -> None:
+        try:
+            packed = pack_page(await self._bucket.pages.segments(key, page))
+        except LostPage as problem:
+            log.error("%s-%d: %s", *key, problem)
+            return
+        await self._bucket.confirm()
+        await self._store.put(page_name(*key, page), packed, crc32c=page.manifest_crc32c)
+
+    async def _is_orphan(self, name: SegmentName | None, listed: float) -> bool:
+        if name is None or not self._bucket.topic.up_to_date(*name.key, listed):
+            return False
+        return await self._is_unknown(name) and not await self._bucket.references.of([name])
+
+    async def _is_unknown(self, name: SegmentName | None) -> bool:
+        """Returns True if this node owns the partition, and its catalog lacks the name."""
+        return name is not None and self._bucket.topic.led_here(*name.key) and not await self._bucket.has(name)
+
+    async def _is_over(self, key: str) -> bool:
+        """Returns True if an upload's segment is unknown, or was finished by another upload."""
+        name = SegmentName.parse(key)
+        if name is None or not self._bucket.topic.led_here(*name.key):
+            return False
+        return await self._bucket.state_of(name) in (None, SegmentState.COPY_FINISHED)

@@ -1,0 +1,123 @@
+"""Deletes segments from the trash when their time is over, or when an erasure demands it.
+
+The leader of a partition keeps its trash. Without a topic, the node that has the partition's catalog does.
+"""
+
+from __future__ import annotations
+
+import logging
+from asyncio.tasks import sleep
+from collections import Counter
+from collections.abc import Callable, Container, Iterable, Mapping
+from typing import Final
+from uuid import UUID
+
+from sprawl.base.config.topics import FOREVER, TopicConfig
+from sprawl.base.objects.errors import StoreError
+from sprawl.base.runtime.turns import in_turns
+from sprawl.broker.partitions.partition import Partition
+from sprawl.broker.tiers.bucket.bucket import TierBucket
+from sprawl.broker.tiers.bucket.trash import TrashNote, read_notes, trashed_names
+from sprawl.broker.tiers.catalog.catalog import Catalog, SegmentState
+from sprawl.broker.tiers.catalog.segments import LOG, SegmentName, parse_object_name
+from sprawl.cluster.metadata.image import MetadataImage, TopicIdPartition
+from sprawl_protocol.errors import ApiError
+
+log = logging.getLogger("sprawl.tiers.trash_keeper")
+
+_LEAST_SECONDS: Final = 1.0
+_MOST_SECONDS: Final = 10.0
+
+
+def must_be_erased(config: TopicConfig | None, catalog: Catalog, end_offset: int) -> bool:
+    """Returns True if a deadline of docs/erasure.md forbids a stay in the trash. Pure.
+
+    Only an order counts: a trim, or a limit for compaction. The log's start does not, because a bug may have moved it.
+    """
+    erases_keys = config is not None and config.compacts and config.max_compaction_lag_ms != FOREVER
+    return erases_keys or end_offset <= catalog.tail.log_start
+
+
+class TrashKeeper:
+    def __init__(
+        self,
+        bucket: TierBucket,
+        image: Callable[[], MetadataImage],
+        partitions: Callable[[], Iterable[Partition]],
+        listing_seconds: float,
+    ) -> None:
+        """`listing_seconds`: time between two searches for the notes of other nodes."""
+        self._bucket = bucket
+        self._trash = bucket.trash
+        self._clock = bucket.runtime.clock
+        self._image = image
+        self._partitions = partitions
+        self._listing_seconds = listing_seconds
+        self._next_listing = 0.0
+        self._listed_for: set[tuple[TopicIdPartition, int]] = set()
+        """The partitions that this node led at the last listing, with their leader epochs."""
+        self.bytes_by_topic: Mapping[UUID, int] | None = None
+        """As of the last look; None if that has failed."""
+
+    async def run(self) -> None:
+        """Ends with the node."""
+        while True:
+            try:
+                await self._look()
+            except (StoreError, ApiError) as problem:
+                self.bytes_by_topic = None
+                log.warning("cloud tier: trash not emptied, retrying: %s", problem)
+            await sleep(min(max(self._bucket.delete_grace_ms / 1000, _LEAST_SECONDS), _MOST_SECONDS))
+
+    async def _look(self) -> None:
+        led = {
+            (partition.topic_id, partition.index): partition
+            async for partition in in_turns(self._partitions())
+            if partition.leading
+        }
+        terms = {(key, partition.leader_epoch) for key, partition in led.items() if key in self._bucket.catalogs}
+        if not terms <= self._listed_for or self._clock.monotonic() >= self._next_listing:
+            await self._list(led)
+            self._listed_for = terms
+            self._next_listing = self._clock.monotonic() + self._listing_seconds
+        sizes = Counter[UUID]()
+        over: list[TrashNote] = []
+        async for name, note in in_turns(list(self._trash.notes.items())):
+            if not self._keeps(note.key, led):
+                self._trash.forget(name)
+                continue
+            sizes[note.topic_id] += note.size
+            if self._is_over(note, led.get(note.key)):
+                over.append(note)
+        of_former_cluster = await self._bucket.former.kept_of([note.name + LOG for note in over])
+        for note in over:
+            if note.name + LOG not in of_former_cluster and not await self._is_used(note):
+                await self._trash.erase(note.name)
+                sizes[note.topic_id] -= note.size
+        self.bytes_by_topic = dict(+sizes)
+
+    def _keeps(self, key: TopicIdPartition, led: Container[TopicIdPartition]) -> bool:
+        return key in led or (self._image().partition(*key) is None and self._bucket.topic.led_here(*key))
+
+    async def _list(self, led: Container[TopicIdPartition]) -> None:
+        unread = [
+            name
+            async for name in in_turns(await trashed_names(self._bucket.store))
+            if name not in self._trash.notes
+            and (parsed := parse_object_name(name + LOG))
+            and self._keeps(parsed[:2], led)
+        ]
+        async for note in in_turns(await read_notes(self._bucket.store, unread)):
+            self._trash.remember(note)
+
+    def _is_over(self, note: TrashNote, partition: Partition | None) -> bool:
+        if self._clock.expiry_ms() >= min(note.until_ms, note.deleted_ms + self._trash.longest_ms()):
+            return True
+        config = None if partition is None else partition.config
+        return must_be_erased(config, self._bucket.catalogs[note.key], note.end_offset or note.base_offset + 1)
+
+    async def _is_used(self, note: TrashNote) -> bool:
+        """A recovery may have taken the segment into use before its manifest was gone."""
+        name = SegmentName(note.key, note.base_offset, note.segment_id)
+        is_readable = await self._bucket.state_of(name) is SegmentState.COPY_FINISHED
+        return is_readable or bool(await self._bucket.references.of([name]))

@@ -1,0 +1,91 @@
+"""Tells the journal where the records of diskless partitions are, and notes what it changes (`sprawl/broker/diskless`).
+
+In: claims and sections. Out: records of `__sprawl_tier`, and the standing of a partition by its catalog.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from asyncio.tasks import sleep
+from collections.abc import Callable
+from typing import Any
+from uuid import UUID
+
+from sprawl.base.runtime import Runtime
+from sprawl.broker.diskless.catalog import LeaderReplaced, PartitionStanding
+from sprawl.broker.partitions.unified_log import Beginning
+from sprawl.broker.tiers.catalog.catalogs import Catalogs
+from sprawl.broker.tiers.catalog.records import RecordKind, TierRecord
+from sprawl.broker.tiers.catalog.topic import PARTITIONS, TierTopic
+from sprawl.broker.tiers.read.reading import TieredRecords
+from sprawl.cluster.metadata.image import TopicIdPartition
+from sprawl.storage.files.producers import ProducerStates
+
+
+class JournalCatalog:
+    """Implements `PartitionCatalog`."""
+
+    def __init__(
+        self,
+        node_id: int,
+        topic: TierTopic,
+        catalogs: Catalogs,
+        runtime: Runtime,
+        cold: Callable[[UUID, int], TieredRecords],
+        usable: asyncio.Event,
+    ) -> None:
+        """`usable` is set while the store is fit for records, and is this cluster's: another one would delete them."""
+        self._node_id = node_id
+        self._topic = topic
+        self._catalogs = catalogs
+        self._runtime = runtime
+        self._cold = cold
+        self._usable = usable
+
+    async def claim(self, key: TopicIdPartition, leader_epoch: int) -> PartitionStanding:
+        await self._usable.wait()
+        await self._write(key, leader_epoch, RecordKind.CLAIM)
+        catalog = self._catalogs[key]
+        tail, start = catalog.tail, catalog.start_offset
+        if catalog.chain:
+            beginning = await self._cold(*key).beginning()
+        else:
+            beginning = Beginning(tail.tiered, (), ProducerStates())
+        log_start = max(tail.log_start, start if start >= 0 else tail.tiered)
+        return PartitionStanding(tail.section, beginning, log_start, tail.log_start, tail.restored)
+
+    async def name_section(self, key: TopicIdPartition, leader_epoch: int, section: str, former: str) -> None:
+        await self._write(key, leader_epoch, RecordKind.JOURNAL, section=section, replaces=former)
+
+    async def leave_section(self, key: TopicIdPartition, leader_epoch: int, section: str, until: int) -> None:
+        await self._write(key, leader_epoch, RecordKind.JOURNAL_LEFT, section=section, offset=until)
+
+    async def note_start(self, key: TopicIdPartition, leader_epoch: int, log_start: int) -> None:
+        if self._catalogs[key].tail.log_start < log_start:
+            await self._write(key, leader_epoch, RecordKind.START, offset=log_start)
+
+    def left_until(self, key: TopicIdPartition, section: str) -> int:
+        tail = self._catalogs[key].tail
+        return tail.until if tail.section == section else -1
+
+    async def named_journals(self, exists: Callable[[TopicIdPartition], bool]) -> frozenset[str] | None:
+        if not self._topic.leads(0):
+            return None
+        began = self._runtime.clock.monotonic()
+        await sleep(self._topic.longest_wait)
+        if not all(self._topic.read_since(index, began) for index in range(PARTITIONS)):
+            return None
+        present = (key for key in self._catalogs.keys() if exists(key))  # noqa: SIM118 - not a mapping
+        sections = (self._catalogs[key].tail.section for key in present)
+        return frozenset(section.rpartition("/")[0] for section in sections)
+
+    def needs(self, key: TopicIdPartition, section: str, end_offset: int, *, recent: bool) -> bool:
+        catalog = self._catalogs[key]
+        tail = catalog.tail
+        return tail.section == section and end_offset > (tail.tiered if recent else tail.log_end)
+
+    async def _write(self, key: TopicIdPartition, leader_epoch: int, kind: RecordKind, **fields: Any) -> None:
+        record = TierRecord.now(self._runtime, self._node_id, kind, key, leader_epoch, **fields)
+        refusal = await self._topic.write(record)
+        if refusal is not None:
+            raise LeaderReplaced(refusal)

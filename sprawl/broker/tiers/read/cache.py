@@ -1,0 +1,195 @@
+"""Caches chunks of uploaded segments: the newest in memory, the others on the disk, within a budget.
+
+In: chunks, under a name. Out: the same bytes, if they are still there; the caller checks them. The cache is empty after
+a restart, and skips chunks that the disk does not take. Threads wait for the disk.
+Chunks without readers leave within an hour, so that deleted records do not stay here.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import logging
+from asyncio.tasks import sleep
+from collections import Counter, OrderedDict
+from collections.abc import Sequence
+from typing import Final
+from uuid import UUID
+
+from sprawl.base.objects.contract import Content
+from sprawl.base.runtime import Buffer, FilePart, Runtime
+from sprawl_protocol.primitives import NO_ID
+
+log = logging.getLogger("sprawl.tiers.cache")
+
+Name = tuple[str, int]
+"""A segment's id, and the number of the chunk."""
+_IN_MEMORY: Final = 16 * 1024 * 1024
+_UNREAD_SECONDS: Final = 1800.0
+"""Time between two looks for chunks that were not read since the look before."""
+
+
+class ChunkCache:
+    def __init__(self, runtime: Runtime, directory: str, budget: int, in_memory: int = _IN_MEMORY) -> None:
+        """`budget`: bytes on the disk. The cache removes all other files from its directory."""
+        self._runtime = runtime
+        self._files = runtime.files
+        self._directory = directory
+        self._budget = budget
+        self._memory_budget = min(in_memory, budget)
+        self._memory: OrderedDict[Name, Content] = OrderedDict()
+        self._memory_bytes = 0
+        self._disk: OrderedDict[Name, int] = OrderedDict()
+        self._pinned: set[str] = set()
+        self._unread: set[Name] = set()
+        self.disk_bytes = 0
+        self.bytes_by_topic = Counter[UUID]()
+        self._topics: dict[Name, UUID] = {}
+        self._asides = 0
+        self._writing = asyncio.Lock()
+        """Allows one change of the directory at a time, so that a file is written before it is removed."""
+
+    async def start(self) -> None:
+        """Raises `OSError`."""
+
+        def clear() -> None:
+            with contextlib.suppress(FileNotFoundError):
+                self._files.remove_tree(self._directory)
+            self._files.make_dirs(self._directory)
+
+        await self._runtime.in_thread(clear)
+
+    async def run(self) -> None:
+        """Removes chunks without readers. Ends with the node."""
+        while True:
+            self._unread = {*self._memory, *self._disk}
+            await sleep(_UNREAD_SECONDS)
+            for name in sorted(self._unread):
+                if name in self._unread:
+                    await self.drop(name)
+
+    def pin(self, segment_id: str) -> None:
+        """Keeps the segment's chunks until all others are gone. The caller limits the number of pinned bytes."""
+        self._pinned.add(segment_id)
+
+    def unpin(self, segment_id: str) -> None:
+        self._pinned.discard(segment_id)
+
+    def holds(self, name: Name) -> bool:
+        return name in self._memory or name in self._disk
+
+    def on_disk(self, name: Name) -> bool:
+        return name in self._disk
+
+    def get_now(self, name: Name) -> Content | None:
+        """Returns the chunk if it is in memory."""
+        self._unread.discard(name)
+        found = self._memory.get(name)
+        if found is not None:
+            self._memory.move_to_end(name)
+            if name in self._disk:
+                self._disk.move_to_end(name)
+        return found
+
+    async def get(self, name: Name) -> Content | None:
+        found = self.get_now(name)
+        size = self._disk.get(name)
+        if found is not None or size is None:
+            return found
+        self._disk.move_to_end(name)
+        data = await self._read(name, size)
+        if data is None:
+            self._forget(name)
+        else:
+            self._remember(name, data)
+        return data
+
+    async def _read(self, name: Name, size: int) -> Content | None:
+        """Reads on the event loop if the page cache has the file, which is usual, and faster than a thread."""
+        try:
+            with contextlib.closing(self._files.open(self._path(name))) as file:
+                return await file.read(0, size)
+        except OSError:
+            return None
+
+    async def put(self, name: Name, data: Content, topic_id: UUID = NO_ID) -> None:
+        self._remember(name, data)
+        if name in self._disk or len(data) > self._budget:
+            return
+        self._disk[name] = len(data)
+        self._topics[name] = topic_id
+        self.bytes_by_topic[topic_id] += len(data)
+        self.disk_bytes += len(data)
+        gone = []
+        while self.disk_bytes > self._budget:
+            oldest = next((each for each in self._disk if each[0] not in self._pinned), None) or next(iter(self._disk))
+            self._forget(oldest)
+            gone.append(oldest)
+
+        def write() -> None:
+            self._remove(gone)
+            with contextlib.closing(self._files.open(self._path(name), create=True)) as file:
+                file.truncate(0)
+                file.append([data])
+
+        try:
+            async with self._writing:
+                await self._runtime.in_thread(write)
+        except OSError as problem:
+            log.warning("chunk %d of segment %s not cached: %s", name[1], name[0], problem)
+            self._forget(name)
+
+    async def put_aside(self, buffers: Sequence[Buffer]) -> FilePart | None:
+        """Writes records that a client may read slowly to a file without a name, which goes with the returned part.
+
+        Returns None if the disk has too little room beside the cache."""
+        self._asides += 1
+        path = f"{self._directory}/aside.{self._asides}"
+
+        def write() -> FilePart | None:
+            if self._files.free_bytes(self._directory) < self._budget:
+                return None
+            with contextlib.closing(self._files.open(path, create=True)) as file:
+                self._files.remove(path)
+                return file.part(0, file.append(buffers))
+
+        try:
+            return await self._runtime.in_thread(write)
+        except OSError as problem:
+            log.warning("records for a slow client stay in memory: %s", problem)
+            return None
+
+    async def drop(self, name: Name) -> None:
+        self._memory_bytes -= len(self._memory.pop(name, b""))
+        if name in self._disk:
+            self._forget(name)
+            async with self._writing:
+                await self._runtime.in_thread(lambda: self._remove([name]))
+
+    async def drop_topic(self, topic_id: UUID) -> None:
+        """Also drops the chunks that only the memory has, because their topic is unknown."""
+        for name in [*self._memory, *self._disk]:
+            if self._topics.get(name) in (topic_id, None):
+                await self.drop(name)
+
+    def _remember(self, name: Name, data: Content) -> None:
+        if name not in self._memory:
+            self._memory[name] = data
+            self._memory_bytes += len(data)
+            while self._memory_bytes > self._memory_budget:
+                self._memory_bytes -= len(self._memory.popitem(last=False)[1])
+
+    def _forget(self, name: Name) -> None:
+        size, topic_id = self._disk.pop(name, 0), self._topics.pop(name, NO_ID)
+        self.disk_bytes -= size
+        self.bytes_by_topic[topic_id] -= size
+        if not self.bytes_by_topic[topic_id]:
+            del self.bytes_by_topic[topic_id]
+
+    def _remove(self, names: list[Name]) -> None:
+        for name in names:
+            with contextlib.suppress(OSError):
+                self._files.remove(self._path(name))
+
+    def _path(self, name: Name) -> str:
+        return f"{self._directory}/{name[0]}.{name[1]}"

@@ -1,0 +1,268 @@
+"""Fetches pages of the catalog, manifests and chunks, once for all readers, and checks them.
+
+In: a segment, the numbers of chunks. Out: their bytes: from the cache, or by one ranged request for several in a row.
+Bytes with a wrong checksum are fetched again, and refused if they stay wrong. The number of requests at a time is
+limited. A request goes on if its caller stops waiting.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections import OrderedDict
+from collections.abc import Callable, Coroutine, Sequence
+from functools import partial
+from typing import Any, Final, TypeVar
+
+from crc32c import crc32c
+
+from sprawl.base.objects.contract import Content
+from sprawl.base.objects.errors import Corrupt, NotFound, StoreError
+from sprawl.base.objects.store import ObjectStore
+from sprawl.base.runtime import Runtime
+from sprawl.base.runtime.tasks import cancel_all
+from sprawl.broker.tiers.catalog.counters import TierCounters
+from sprawl.broker.tiers.catalog.manifest import BadSegment, Manifest
+from sprawl.broker.tiers.catalog.pages import read_page
+from sprawl.broker.tiers.catalog.segments import LOG, MANIFEST, TierSegment, object_name
+from sprawl.broker.tiers.read.cache import ChunkCache, Name
+from sprawl.cluster.metadata.image import TopicIdPartition
+
+log = logging.getLogger("sprawl.tiers.fetching")
+R = TypeVar("R")
+
+_AT_ONCE: Final = 8
+_MANIFESTS: Final = 64
+_PAGES: Final = 64
+"""A full page takes 0.2 MB."""
+_DAMAGED_TRIES: Final = 3
+_DAMAGE: Final = (Corrupt, NotFound, BadSegment)
+
+
+class TierFetching:
+    def __init__(
+        self,
+        store: ObjectStore,
+        cache: ChunkCache,
+        runtime: Runtime,
+        counters: TierCounters,
+        found_damaged: Callable[[TopicIdPartition, TierSegment, str], None] = lambda *_: None,
+    ) -> None:
+        """`found_damaged` is called with a segment that is missing or damaged in the store, and the reason."""
+        self._store = store
+        self._cache = cache
+        self._runtime = runtime
+        self.in_thread = runtime.in_thread
+        self.put_aside = cache.put_aside
+        self._counters = counters
+        self._read_callbacks: list[Callable[[TopicIdPartition, TierSegment, int], None]] = []
+        self._found_damaged = found_damaged
+        self._slots = asyncio.Semaphore(_AT_ONCE)
+        self._manifests: OrderedDict[str, Manifest] = OrderedDict()
+        self._loading: dict[str, asyncio.Task[Manifest]] = {}
+        self._pages: OrderedDict[str, asyncio.Task[tuple[TierSegment, ...]]] = OrderedDict()
+        self._coming: dict[Name, asyncio.Future[Content]] = {}
+        self._tasks: set[asyncio.Task[Any]] = set()
+
+    def on_read(self, callback: Callable[[TopicIdPartition, TierSegment, int], None]) -> None:
+        """Calls back with the segment and the number of bytes each time that records are read for clients."""
+        self._read_callbacks.append(callback)
+
+    def note_read(self, key: TopicIdPartition, segment: TierSegment, size: int) -> None:
+        for callback in self._read_callbacks:
+            callback(key, segment, size)
+
+    async def stop(self) -> None:
+        await cancel_all(self._tasks)
+
+    # -- pages ----------------------------------------------------------------------------------------------
+
+    def page_now(self, key: TopicIdPartition, page: TierSegment) -> Sequence[TierSegment] | None:
+        """Returns None, and begins to fetch the page, if it is not in memory."""
+        loading = self._load_page(key, page)
+        return loading.result() if loading.done() else None
+
+    async def page(self, key: TopicIdPartition, page: TierSegment) -> Sequence[TierSegment]:
+        """Raises `StoreError`."""
+        return await asyncio.shield(self._load_page(key, page))
+
+    def _load_page(self, key: TopicIdPartition, page: TierSegment) -> asyncio.Task[tuple[TierSegment, ...]]:
+        loading = self._pages.pop(page.id, None)
+        if loading is None or (loading.done() and (loading.cancelled() or loading.exception() is not None)):
+            loading = self._spawn(self._fetch_page(key, page))
+        self._pages[page.id] = loading
+        while len(self._pages) > _PAGES and next(iter(self._pages.values())).done():
+            self._pages.popitem(last=False)
+        return loading
+
+    async def _fetch_page(self, key: TopicIdPartition, page: TierSegment) -> tuple[TierSegment, ...]:
+        async with self._slots:
+            self._counters.fetch_requests += 1
+            return await read_page(self._store, key, page)
+
+    # -- manifests ------------------------------------------------------------------------------------------
+
+    def manifest_now(self, key: TopicIdPartition, segment: TierSegment) -> Manifest | None:
+        """Returns None, and begins to fetch the manifest, if it is not in memory."""
+        found = self._manifests.get(segment.id)
+        if found is None:
+            self._load(key, segment)
+        else:
+            self._manifests.move_to_end(segment.id)
+        return found
+
+    async def manifest(self, key: TopicIdPartition, segment: TierSegment) -> Manifest:
+        """Raises `StoreError`, `BadSegment`."""
+        found = self.manifest_now(key, segment)
+        return found if found is not None else await asyncio.shield(self._load(key, segment))
+
+    def _load(self, key: TopicIdPartition, segment: TierSegment) -> asyncio.Task[Manifest]:
+        loading = self._loading.get(segment.id)
+        if loading is None:
+            loading = self._loading[segment.id] = self._spawn(self._fetch_manifest(key, segment))
+            loading.add_done_callback(lambda _: self._loading.pop(segment.id, None))
+        return loading
+
+    async def _fetch_manifest(self, key: TopicIdPartition, segment: TierSegment) -> Manifest:
+        try:
+            return await self._get_manifest(key, segment)
+        except _DAMAGE as problem:
+            self._found_damaged(key, segment, str(problem))
+            raise
+
+    async def _get_manifest(self, key: TopicIdPartition, segment: TierSegment) -> Manifest:
+        name = object_name(*key, segment) + MANIFEST
+        async with self._slots:
+            self._counters.fetch_requests += 1
+            raw = await self._store.get(name, crc32c=segment.manifest_crc32c)
+        manifest = await self._runtime.in_thread(lambda: Manifest.parse(raw))
+        if manifest.segment.id != segment.id:
+            raise BadSegment(f"{name} is the manifest of segment {manifest.segment.id}")
+        self._manifests[segment.id] = manifest
+        while len(self._manifests) > _MANIFESTS:
+            self._manifests.popitem(last=False)
+        return manifest
+
+    # -- chunks ---------------------------------------------------------------------------------------------
+
+    def has(self, segment: TierSegment, number: int) -> bool:
+        """Returns True if the chunk is in the cache, or being fetched."""
+        name = (segment.id, number)
+        return name in self._coming or self._cache.holds(name)
+
+    def chunk_now(self, manifest: Manifest, number: int) -> Content | None:
+        """Returns the chunk if it is in memory."""
+        held = self._cache.get_now((manifest.segment.id, number))
+        self._counters.cache_hits += held is not None
+        return held
+
+    async def chunk(self, key: TopicIdPartition, manifest: Manifest, number: int, ahead: int = 0) -> Content:
+        """If the chunk must be fetched, `ahead` more come with it in the same request. Raises `StoreError`."""
+        name = (manifest.segment.id, number)
+        coming = self._coming.get(name)
+        if coming is not None:
+            return await asyncio.shield(coming)
+        held = self._cache.get_now(name)
+        if held is None:
+            held = await self._cache.get(name)
+            if held is not None and crc32c(held) != manifest.chunks[number].crc32c:
+                log.warning("cached chunk %d of segment %s is damaged; fetching it again", number, manifest.segment.id)
+                await self._cache.drop(name)
+                held = None
+        if held is not None:
+            self._counters.cache_hits += 1
+            return held
+        self._counters.cache_misses += 1
+        self.ahead(key, manifest, number, 1 + ahead)
+        return await asyncio.shield(self._coming[name])
+
+    @property
+    def busy(self) -> bool:
+        """As many requests are under way as are allowed."""
+        return self._slots.locked()
+
+    async def bring(self, key: TopicIdPartition, manifest: Manifest, number: int) -> None:
+        """Fetches a chunk into the cache, for later. Raises `StoreError`."""
+        name = (manifest.segment.id, number)
+        if not self._cache.on_disk(name) and name not in self._coming:
+            self.ahead(key, manifest, number, 1)
+        if name in self._coming:
+            await asyncio.shield(self._coming[name])
+
+    def ahead(self, key: TopicIdPartition, manifest: Manifest, first: int, count: int) -> None:
+        """Begins one request for the next chunks in a row that are neither in the cache nor being fetched."""
+        wanted: list[int] = []
+        for number in range(first, min(first + count, len(manifest.chunks))):
+            if (manifest.segment.id, number) in self._coming or (wanted and self.has(manifest.segment, number)):
+                break
+            wanted.append(number)
+        if not wanted:
+            return
+        for number in wanted:
+            coming: asyncio.Future[Content] = asyncio.get_running_loop().create_future()
+            coming.add_done_callback(_look_at)
+            self._coming[(manifest.segment.id, number)] = coming
+        self._spawn(self._fetch(key, manifest, wanted))
+
+    async def _fetch(self, key: TopicIdPartition, manifest: Manifest, numbers: Sequence[int]) -> None:
+        names = [(manifest.segment.id, number) for number in numbers]
+        futures = [self._coming[name] for name in names]
+        try:
+            async with self._slots:
+                pieces = await self._range(key, manifest, numbers)
+            for future, piece in zip(futures, pieces, strict=True):
+                if not future.done():
+                    future.set_result(piece)
+            for name, piece in zip(names, pieces, strict=True):
+                await self._cache.put(name, piece, key[0])
+        except Exception as problem:  # noqa: BLE001 - waiting readers must get every error
+            self._counters.fetch_errors += 1
+            if isinstance(problem, _DAMAGE):
+                self._found_damaged(key, manifest.segment, str(problem))
+            for future in futures:
+                if not future.done():
+                    future.set_exception(problem)
+        finally:
+            for name, future in zip(names, futures, strict=True):
+                future.cancel()
+                self._coming.pop(name, None)
+
+    async def _range(self, key: TopicIdPartition, manifest: Manifest, numbers: Sequence[int]) -> list[Content]:
+        """Raises `StoreError`."""
+        name, size = object_name(*key, manifest.segment) + LOG, manifest.chunk_bytes
+        start = numbers[0] * size
+        end = min(start + len(numbers) * size, manifest.segment.size)
+        for _ in range(_DAMAGED_TRIES):
+            self._counters.fetch_requests += 1
+            data = await self._store.get(name, start, end - start)
+            self._counters.fetched_bytes += len(data)
+            pieces = await self._runtime.in_thread(partial(_cut, data, size))
+            sums = [crc for _, crc in pieces]
+            if sums == [manifest.chunks[number].crc32c for number in numbers]:
+                return [piece for piece, _ in pieces]
+            self._counters.damaged_chunks += 1
+            log.error("%s, bytes %d to %d: wrong checksum; fetching them again", name, start, end)
+        raise Corrupt(
+            f"{name} in {self._store.url} is damaged between byte {start} and {end}",
+            "Reads of its records fail until the partition's leader has uploaded them again from a replica",
+        )
+
+    def _spawn(self, work: Coroutine[Any, Any, R]) -> asyncio.Task[R]:
+        task = asyncio.create_task(work)
+        self._tasks.add(task)
+        task.add_done_callback(self._tasks.discard)
+        task.add_done_callback(_look_at)
+        return task
+
+
+def _cut(data: Content, size: int) -> list[tuple[Content, int]]:
+    """Returns the pieces, each with its checksum."""
+    return [(piece := data[at : at + size], crc32c(piece)) for at in range(0, len(data), size)]
+
+
+def _look_at(done: asyncio.Future[Any]) -> None:
+    """Marks the error as seen, because all readers may have stopped waiting."""
+    if not done.cancelled():
+        problem = done.exception()
+        if problem is not None and not isinstance(problem, StoreError | BadSegment):
+            log.error("fetching from the tier: %r", problem)

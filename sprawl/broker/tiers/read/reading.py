@@ -1,0 +1,322 @@
+"""Reads one partition's records from the cloud tier, by offset and by time, for `sprawl.broker.partitions.unified_log`.
+
+In: offsets and times. Out: whole batches of one segment at a time, with the aborted transactions that its manifest
+lists for them. A consumer that continues where a former read ended gets the next chunks fetched in advance. A read
+waits for the store for a limited time; its requests go on, so that a later read finds their results.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections import OrderedDict
+from collections.abc import Awaitable, Callable, Iterable, Sequence
+from contextlib import suppress
+from dataclasses import dataclass
+from functools import partial
+from typing import Final, TypeVar
+
+from sprawl.base.objects.contract import Content
+from sprawl.base.objects.errors import StoreError
+from sprawl.base.runtime import FilePart
+from sprawl.base.runtime.tasks import side_by_side
+from sprawl.broker.partitions.unified_log import Beginning
+from sprawl.broker.tiers.catalog.catalog import Entry
+from sprawl.broker.tiers.catalog.catalogs import Catalogs
+from sprawl.broker.tiers.catalog.manifest import BadSegment, Manifest
+from sprawl.broker.tiers.catalog.pages import holding
+from sprawl.broker.tiers.read.chunked import Chunks, Missing, beginning_in, read_chunks
+from sprawl.broker.tiers.read.fetching import TierFetching
+from sprawl.cluster.metadata.image import TopicIdPartition
+from sprawl.storage.files.large_batches import Located, first_record
+from sprawl.storage.files.producers import ProducerStates
+from sprawl.storage.log.reading import LogRead
+from sprawl_protocol.batches import headers
+from sprawl_protocol.errors import ApiError, ErrorCode
+from sprawl_protocol.records import BatchHeader, newest_timestamp
+
+log = logging.getLogger("sprawl.tiers.reading")
+R = TypeVar("R")
+
+_READERS: Final = 1024
+"""Number of places that are remembered at which a read ended."""
+_AHEAD: Final = 4
+"""Chunks that one request fetches for a consumer that reads on."""
+
+
+@dataclass(frozen=True, slots=True)
+class ReadTimeouts:
+    """Seconds."""
+
+    read: float = 0.5
+    search: float = 30.0
+
+
+class Readers:
+    """Remembers where reads ended. A read that begins at such a place continues the former one."""
+
+    def __init__(self) -> None:
+        self._places: OrderedDict[tuple[TopicIdPartition, int], None] = OrderedDict()
+
+    def at(self, key: TopicIdPartition, offset: int) -> bool:
+        return (key, offset) in self._places
+
+    def went_on(self, key: TopicIdPartition, offset: int, to: int) -> None:
+        self._places.pop((key, offset), None)
+        self._places[(key, to)] = None
+        if len(self._places) > _READERS:
+            self._places.popitem(last=False)
+
+
+class TieredRecords:
+    """Implements `RemoteLog`."""
+
+    def __init__(
+        self,
+        key: TopicIdPartition,
+        catalogs: Catalogs,
+        fetching: TierFetching,
+        readers: Readers,
+        timeouts: Callable[[], ReadTimeouts],
+    ) -> None:
+        self._key = key
+        self._catalogs = catalogs
+        self._fetching = fetching
+        self._readers = readers
+        self._timeouts = timeouts
+
+    @property
+    def end_offset(self) -> int:
+        return self._catalogs[self._key].end_offset
+
+    @property
+    def epochs(self) -> tuple[tuple[int, int], ...]:
+        return tuple(self._catalogs[self._key].epochs())
+
+    def read_now(self, offset: int, max_bytes: int, until: int, minimum_one: bool) -> LogRead | None:
+        entry = self._segment_now(self._entry_at(offset, until), offset)
+        if entry is None or (manifest := self._fetching.manifest_now(self._key, entry.segment)) is None:
+            return None
+        try:
+            chunks = partial(self._fetching.chunk_now, manifest)
+            found = read_chunks(manifest, offset, max_bytes, min(until, entry.end_offset), chunks)
+        except (Missing, BadSegment):
+            return None
+        return self._given(entry, manifest, found, offset, max_bytes, minimum_one)
+
+    async def read(self, offset: int, max_bytes: int, until: int, minimum_one: bool) -> LogRead:
+        entry = self._entry_at(offset, until)
+        try:
+            async with asyncio.timeout(self._timeouts().read):
+                return await self._told(self._read(entry, offset, max_bytes, until, minimum_one))
+        except TimeoutError:
+            return LogRead([], 0, offset)  # the requests to the store go on
+
+    async def _read(self, entry: Entry, offset: int, max_bytes: int, until: int, minimum_one: bool) -> LogRead:
+        entry = await self._segment(entry, offset)
+        manifest = await self._fetching.manifest(self._key, entry.segment)
+        until = min(until, entry.end_offset)
+        reads_on = self._readers.at(self._key, offset)
+        ahead = _AHEAD - 1 if reads_on else min(max_bytes // manifest.chunk_bytes, _AHEAD - 1)
+        found = await self._having(
+            manifest, lambda chunks: read_chunks(manifest, offset, max_bytes, until, chunks), ahead
+        )
+        return self._given(entry, manifest, found, offset, max_bytes, minimum_one)
+
+    def _given(
+        self, entry: Entry, manifest: Manifest, found: LogRead, offset: int, max_bytes: int, minimum_one: bool
+    ) -> LogRead:
+        """Returns what the reader gets, and fetches the next chunks in advance."""
+        if not found.size:
+            # The offset lies in a gap at the segment's end; the next records are in the next segment.
+            return LogRead([], 0, max(offset, entry.end_offset))
+        if found.size > max_bytes and not minimum_one:
+            return LogRead([], 0, offset)
+        self._fetching.note_read(self._key, entry.segment, found.size)
+        if self._readers.at(self._key, offset):
+            self._fetch_ahead(manifest, found.next_offset)
+        self._readers.went_on(self._key, offset, found.next_offset)
+        found.aborted = manifest.aborted_within(offset, found.next_offset)
+        return found
+
+    def _entry_at(self, offset: int, until: int) -> Entry:
+        """Raises `ApiError`."""
+        entry = self._catalogs[self._key].at_or_after(offset)
+        if entry is None or entry.segment.base_offset >= until:
+            raise self._missing(offset)
+        return entry
+
+    def _segment_now(self, entry: Entry | None, offset: int) -> Entry | None:
+        """Looks into a page. Returns None, and begins to fetch the page, if it is not in memory."""
+        if entry is None or not entry.segment.paged:
+            return entry
+        segments = self._fetching.page_now(self._key, entry.segment)
+        return None if segments is None else entry.member(holding(segments, offset) or segments[0])
+
+    async def _segment(self, entry: Entry, offset: int) -> Entry:
+        """Raises `StoreError`."""
+        if not entry.segment.paged:
+            return entry
+        segments = await self._fetching.page(self._key, entry.segment)
+        return entry.member(holding(segments, offset) or segments[0])
+
+    async def _members(self, entry: Entry) -> list[Entry]:
+        """Raises `StoreError`."""
+        if not entry.segment.paged:
+            return [entry]
+        return list(map(entry.member, await self._fetching.page(self._key, entry.segment)))
+
+    async def chain_around(self, offsets: Iterable[int] | None) -> list[Entry]:
+        """Returns the chain, with segments in place of the pages that have these offsets. None: of all pages.
+
+        Raises `ApiError`."""
+        catalog = self._catalogs[self._key]
+        chain = catalog.chain
+        if offsets is None:
+            offsets = (page.base_offset for page in catalog.pages)
+        members: dict[str, list[Entry]] = {}
+
+        async def read(page: Entry) -> None:
+            members[page.segment.id] = await self._members(page)
+
+        if pages := list(filter(None, map(catalog.page_at, offsets))):
+            await self._told(side_by_side(pages, read, _AHEAD))
+        return [member for entry in chain for member in members.get(entry.segment.id, (entry,))]
+
+    async def put_aside(self, read: LogRead) -> FilePart | None:
+        return await self._fetching.put_aside(read.buffers)
+
+    def expect(self, offset: int, max_bytes: int) -> None:
+        entry = self._segment_now(self._catalogs[self._key].at_or_after(offset), offset)
+        if entry is None:
+            return
+        manifest = self._fetching.manifest_now(self._key, entry.segment)
+        if manifest is not None:
+            number, count = manifest.chunk_of(offset), 1 + min(max_bytes // manifest.chunk_bytes, _AHEAD - 1)
+            if not self._fetching.has(entry.segment, number):
+                self._fetching.ahead(self._key, manifest, number, count)
+
+    def _fetch_ahead(self, manifest: Manifest, offset: int) -> None:
+        """Keeps the chunks behind the last read on their way."""
+        here = manifest.chunk_of(offset)
+        last = len(manifest.chunks) - 1
+        nearest = next(
+            (n for n in range(here + 1, min(here + _AHEAD, last + 1)) if not self._fetching.has(manifest.segment, n)),
+            None,
+        )
+        if nearest is not None and nearest - here <= _AHEAD // 2:
+            self._fetching.ahead(self._key, manifest, nearest, _AHEAD)
+        elif last - here < _AHEAD:
+            end = manifest.segment.end_offset
+            following = self._segment_now(self._catalogs[self._key].at_or_after(end), end)
+            coming = None if following is None else self._fetching.manifest_now(self._key, following.segment)
+            if coming is not None and not self._fetching.has(coming.segment, 0):
+                self._fetching.ahead(self._key, coming, 0, _AHEAD)
+
+    async def _having(self, manifest: Manifest, look: Callable[[Chunks], R], ahead: int = 0) -> R:
+        """Fetches chunks until `look` has all that it needs, and returns its result. Raises `StoreError`,
+        `BadSegment`."""
+        held: dict[int, Content] = {}
+        while True:
+            try:
+                return look(held.get)
+            except Missing as missing:
+                number = missing.number
+            held[number] = await self._fetching.chunk(self._key, manifest, number, ahead)
+
+    # -- by time --------------------------------------------------------------------------------------------
+
+    async def first_at_or_after(self, timestamp: int, from_offset: int) -> Located | None:
+        try:
+            async with asyncio.timeout(self._timeouts().search):
+                return await self._told(self._search(self._catalogs[self._key].chain, timestamp, from_offset))
+        except TimeoutError:
+            raise ApiError(ErrorCode.REQUEST_TIMED_OUT, "the cloud tier did not answer in time: retry") from None
+
+    async def newest(self, from_offset: int) -> Located | None:
+        chain = [entry for entry in await self.chain_around([from_offset]) if entry.end_offset > from_offset]
+        largest = max((entry.segment.max_timestamp for entry in chain), default=-1)
+        return None if largest < 0 else await self.first_at_or_after(largest, from_offset)
+
+    async def _search(self, chain: Sequence[Entry], timestamp: int, from_offset: int) -> Located | None:
+        for entry in chain:
+            if entry.segment.max_timestamp < timestamp or entry.end_offset <= from_offset:
+                continue
+            if entry.segment.paged:
+                found = await self._search(await self._members(entry), timestamp, from_offset)
+            else:
+                manifest = await self._fetching.manifest(self._key, entry.segment)
+                number = manifest.chunk_with_time(timestamp, manifest.chunk_of(from_offset))
+                found = (
+                    None if number is None else await self._search_in(entry, manifest, number, timestamp, from_offset)
+                )
+            if found is not None:
+                return found
+        return None
+
+    async def _search_in(
+        self, entry: Entry, manifest: Manifest, number: int, timestamp: int, from_offset: int
+    ) -> Located | None:
+        """Searches from chunk `number` on."""
+        for each in range(number, len(manifest.chunks)):
+            for batches in await self._having(manifest, partial(beginning_in, manifest, each)):
+                late = partial(_batches_from, batches, timestamp, from_offset)
+                for position, header in await self._fetching.in_thread(late):
+                    if header.base_offset >= entry.end_offset:
+                        return None
+                    found = await first_record(
+                        batches[position:], header, timestamp, from_offset, self._fetching.in_thread
+                    )
+                    if found is not None:
+                        return found
+        return None
+
+    # -- for replicas ---------------------------------------------------------------------------------------
+
+    def beginning_now(self) -> Beginning | None:
+        catalog = self._catalogs[self._key]
+        if not catalog.length or (last := self._segment_now(catalog.chain[-1], catalog.end_offset - 1)) is None:
+            return None
+        producers = ProducerStates()
+        if last.end_offset >= last.segment.end_offset:
+            manifest = self._fetching.manifest_now(self._key, last.segment)
+            if manifest is None:
+                return None
+            with suppress(ValueError):
+                producers = ProducerStates.load(manifest.producers or b"")
+        return Beginning(last.end_offset, tuple(catalog.epochs()), producers)
+
+    async def beginning(self) -> Beginning:
+        """Returns the end of the tier's records, which must have some. Raises `StoreError`, `ValueError`."""
+        while (found := self.beginning_now()) is None:
+            try:
+                last = await self._segment(self._catalogs[self._key].chain[-1], self.end_offset - 1)
+                await self._fetching.manifest(self._key, last.segment)
+            except BadSegment as problem:
+                raise ValueError(f"the last segment in the tier: {problem}") from problem
+        return found
+
+    async def _told(self, work: Awaitable[R]) -> R:
+        """Turns errors into those that clients get."""
+        try:
+            return await work
+        except (StoreError, BadSegment) as problem:
+            log.error("%s-%d: read from the tier failed: %s", *self._key, problem)
+            raise ApiError(ErrorCode.KAFKA_STORAGE_ERROR, f"the cloud tier: {problem}") from problem
+
+    def _missing(self, offset: int) -> ApiError:
+        """Returns an error after which clients retry: the log's start may move, or this node may lack newer records."""
+        topic, partition = self._key
+        return ApiError(
+            ErrorCode.KAFKA_STORAGE_ERROR,
+            f"{topic}-{partition}: this node does not know offset {offset} in the cloud tier yet: retry",
+        )
+
+
+def _batches_from(batches: memoryview, timestamp: int, from_offset: int) -> list[tuple[int, BatchHeader]]:
+    """Returns batches that have a record as new as `timestamp`, at or behind `from_offset`."""
+    return [
+        (position, header)
+        for position, header in headers(batches)
+        if header.last_offset >= from_offset and newest_timestamp(batches, position, header) >= timestamp
+    ]

@@ -1,0 +1,206 @@
+"""Copies segments to the second region's bucket as soon as they are in the first.
+
+In: the segments that `Mirror` names. Out: the same objects under the same names; first the batches, then the manifest,
+which has their checksum. An object that is there already is not sent again. A failed copy is tried again after a
+growing pause, and delays no other. A few parts of a segment bound the memory, a setting bounds the bandwidth. Either
+bucket may be slow or away for any time.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from asyncio.tasks import sleep
+from collections.abc import AsyncIterator, Callable, Mapping, Sequence
+from typing import Final
+
+from sprawl.base.objects.contract import Content, ListedObject
+from sprawl.base.objects.errors import Corrupt, NotFound, StoreError
+from sprawl.base.objects.store import ObjectStore
+from sprawl.base.objects.streaming import list_all, stream
+from sprawl.base.runtime.pauses import pause_after
+from sprawl.broker.tiers.bucket.bucket import TierBucket
+from sprawl.broker.tiers.catalog.manifest import BadSegment, Manifest
+from sprawl.broker.tiers.catalog.pages import LostPage, list_outside, list_within, pack_page
+from sprawl.broker.tiers.catalog.segments import (
+    LOG,
+    MANIFEST,
+    TierSegment,
+    object_name,
+    objects_of,
+    page_name,
+    pages_prefix,
+    partition_prefix,
+)
+from sprawl.broker.tiers.region.mirror import DueCopy, Mirror
+from sprawl.cluster.metadata.image import TopicIdPartition
+from sprawl.storage.cleanup.walking import Pace
+
+log = logging.getLogger("sprawl.tiers.mirroring")
+
+_AT_ONCE: Final = 2
+_IDLE: Final = 1.0
+_LEAST_PAUSE: Final = 0.5
+_MOST_PAUSE: Final = 60.0
+
+
+class Mirroring:
+    def __init__(self, first: ObjectStore, bucket: TierBucket, mirror: Mirror, bytes_per_second: int) -> None:
+        """`bucket`: that of the second region."""
+        self._first = first
+        self._second = bucket.store
+        self._bucket = bucket
+        self._mirror = mirror
+        self._runtime = bucket.runtime
+        self._pace = Pace(lambda: bytes_per_second)
+        self._turn = asyncio.Lock()
+
+    async def run(self) -> None:
+        """Ends with the node."""
+        async with asyncio.TaskGroup() as tasks:
+            tasks.create_task(self._look())
+            for _ in range(_AT_ONCE):
+                tasks.create_task(self._work())
+
+    async def check(self, resting_pages: Callable[[TopicIdPartition], Sequence[TierSegment]]) -> None:
+        """Looks for segments that are missing in the second bucket, and has them copied again. Leaves out the segments
+        of resting pages. Raises `StoreError`."""
+        for key in self._mirror.keys():  # noqa: SIM118 - not a mapping
+            segments = [each.segment for each in self._mirror.in_bucket(key)]
+            listed = await self._listed(key)
+            resting = {page.id for page in resting_pages(key)}
+            suspected = [each for each in segments if each.id not in listed or (each.paged and each.id not in resting)]
+            lost = [each.id for each in suspected if not await self._are_there(key, each)]
+            if lost:
+                log.warning(
+                    "%d segments of %s-%d are missing in %s; copying them again", len(lost), *key, self._second.url
+                )
+                self._mirror.lost(key, lost)
+
+    # -- what is there --------------------------------------------------------------------------------------
+
+    async def _look(self) -> None:
+        failures = 0
+        while True:
+            try:
+                for key in self._mirror.unknown():
+                    self._mirror.found(key, await self._listed(key))
+                failures = 0
+            except StoreError as problem:
+                failures += 1
+                self._bucket.counters.copy_errors += 1
+                log.warning("second region: bucket not listed, retrying: %s", problem)
+            await sleep(pause_after(failures, _LEAST_PAUSE, _MOST_PAUSE, self._runtime.rng) if failures else _IDLE)
+
+    async def _listed(self, key: TopicIdPartition) -> set[str]:
+        """Returns the segments and pages whose objects are in the second bucket's list.
+
+        Puts pages that lack nothing else, or a new owner's backup would end before such a page."""
+        catalog = self._bucket.catalogs[key]
+        chain, pages = catalog.chain, catalog.pages
+        objects = {each.key: each async for each in list_all(self._second, pages_prefix(*key))} if pages else {}
+        async for outside in list_outside(self._second, lambda _: pages, partition_prefix(*key)):
+            objects |= {listed.key: listed for listed in outside}
+        found: set[str] = set()
+        for at, segment in enumerate(entry.segment for entry in chain):
+            if _is_listed(key, segment, objects):
+                found.add(segment.id)
+            elif segment.paged and len(found) == at and await self._has_segments_of(key, segment):
+                await self._put_page(key, segment)
+                found.add(segment.id)
+        return found
+
+    async def _are_there(self, key: TopicIdPartition, segment: TierSegment) -> bool:
+        if segment.paged:
+            return await self._is_there(page_name(*key, segment)) and await self._has_segments_of(key, segment)
+        name = object_name(*key, segment)
+        return await self._is_there(name + LOG, segment.size) and await self._is_there(name + MANIFEST)
+
+    async def _has_segments_of(self, key: TopicIdPartition, page: TierSegment) -> bool:
+        try:
+            unlisted = await self._unlisted(key, page)
+        except LostPage as problem:  # the backup here may be the only one that still has these segments
+            log.error("second region: %s", problem)
+            return await self._is_there(page_name(*key, page))
+        for segment in unlisted:
+            if not await self._are_there(key, segment):
+                return False
+        return True
+
+    async def _unlisted(self, key: TopicIdPartition, page: TierSegment) -> list[TierSegment]:
+        objects = await list_within(self._second, key, page)
+        return [part for part in await self._bucket.pages.segments(key, page) if not _is_listed(key, part, objects)]
+
+    async def _is_there(self, name: str, size: int | None = None, crc32c: int | None = None) -> bool:
+        """Looks the object up, because lists may be outdated."""
+        try:
+            info = await self._second.head(name)
+        except (NotFound, Corrupt):
+            return False
+        return size in (None, info.size) and (crc32c is None or info.crc32c in (None, crc32c))
+
+    # -- copying --------------------------------------------------------------------------------------------
+
+    async def _work(self) -> None:
+        while True:
+            due = self._mirror.next_due(self._runtime.clock.monotonic())
+            if due is None:
+                await sleep(_IDLE * (0.5 + self._runtime.rng.random()))
+                continue
+            due.under_way = True
+            try:
+                await self._copy(due.key, due.entry.segment)
+                self._mirror.copied(due)
+            except (StoreError, BadSegment) as problem:
+                self._failed(due, problem)
+            finally:
+                due.under_way = False
+
+    def _failed(self, due: DueCopy, problem: Exception) -> None:
+        segment_id = due.entry.segment.id
+        if isinstance(problem, NotFound) and due.entry not in self._bucket.catalogs[due.key].chain:
+            return  # deleted meanwhile
+        due.failures += 1
+        pause = pause_after(due.failures, _LEAST_PAUSE, _MOST_PAUSE, self._runtime.rng)
+        due.not_before = self._runtime.clock.monotonic() + pause
+        self._bucket.counters.copy_errors += 1
+        log.warning(
+            "second region: segment %s of %s-%d not copied, retrying in %.1f s: %s",
+            segment_id,
+            *due.key,
+            pause,
+            problem,
+        )
+
+    async def _copy(self, key: TopicIdPartition, segment: TierSegment) -> None:
+        """Raises `StoreError`, `BadSegment`."""
+        if segment.paged:
+            for member in await self._unlisted(key, segment):
+                await self._copy(key, member)
+            await self._put_page(key, segment)
+            return
+        name = object_name(*key, segment)
+        packed = await self._first.get(name + MANIFEST, crc32c=segment.manifest_crc32c)
+        manifest = await self._runtime.in_thread(lambda: Manifest.parse(packed))
+        if not await self._is_there(name + LOG, segment.size, manifest.crc32c):
+            await self._second.put_stream(name + LOG, self._bytes(name + LOG, manifest.crc32c), crc32c=manifest.crc32c)
+            await self._second.abort_uploads(name + LOG)  # left by nodes that died while they copied it
+        if not await self._is_there(name + MANIFEST, len(packed), segment.manifest_crc32c):
+            await self._second.put(name + MANIFEST, packed, crc32c=segment.manifest_crc32c)
+        self._bucket.counters.copied_segments += 1
+
+    async def _put_page(self, key: TopicIdPartition, page: TierSegment) -> None:
+        packed = pack_page(await self._bucket.pages.segments(key, page))
+        await self._second.put(page_name(*key, page), packed, crc32c=page.manifest_crc32c)
+
+    async def _bytes(self, name: str, crc32c: int) -> AsyncIterator[Content]:
+        async for piece in stream(self._first, name, crc32c=crc32c):
+            async with self._turn:
+                await self._pace.keep(len(piece))
+            self._bucket.counters.copied_bytes += len(piece)
+            yield piece
+
+
+def _is_listed(key: TopicIdPartition, segment: TierSegment, objects: Mapping[str, ListedObject]) -> bool:
+    names = objects_of(key, segment)
+    return all(name in objects for name in names) and (bool(segment.paged) or objects[names[0]].size == segment.size)

@@ -1,0 +1,69 @@
+"""Brings the catalog of a survivor up to what the bucket has, for `recover-quorum`. Pure.
+
+The lost nodes may have uploaded more segments, replaced or deleted known ones, and begun other journals. The survivor
+may also know more than the backup, which is written later.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Sequence
+from itertools import takewhile
+
+from sprawl.broker.diskless.tails import LeftRecords
+from sprawl.broker.tiers.backup.backup import BackedSegment
+from sprawl.broker.tiers.catalog.catalog import Catalog
+from sprawl.broker.tiers.catalog.records import RecordKind, TierRecord
+from sprawl.broker.tiers.restore.restore import newest_section
+
+
+def chain_of(catalog: Catalog) -> list[BackedSegment]:
+    return [BackedSegment(entry.segment, entry.end_offset) for entry in catalog.chain]
+
+
+def better_chain(
+    own: Sequence[BackedSegment], backed: Sequence[BackedSegment], exists: Callable[[BackedSegment], bool]
+) -> list[BackedSegment]:
+    """Returns the chain of the later leader, or the longer one, without segments that are gone."""
+
+    def rank(chain: Sequence[BackedSegment]) -> tuple[int, int, bool]:
+        last = next(filter(exists, reversed(chain)), None)
+        return (-1, -1, False) if last is None else (last.last_epoch, last.end_offset, all(map(exists, chain)))
+
+    return list(filter(exists, max(own, backed, key=rank)))
+
+
+def chain_records(
+    catalog: Catalog, chain: Sequence[BackedSegment], record: Callable[..., TierRecord]
+) -> Iterator[TierRecord]:
+    """Yields the records after which the catalog has this chain. It forgets other segments, and deletes no object."""
+    own = chain_of(catalog)
+    if own == chain:
+        return
+    same = [mine for mine, _ in takewhile(lambda pair: pair[0] == pair[1], zip(own, chain, strict=False))]
+    yield record(RecordKind.CUT, offset=same[-1].end_offset if same else 0)
+    for entry in (*catalog.chain[len(same) :], *catalog.unfinished):
+        yield record(RecordKind.DELETE_STARTED, segment_id=entry.segment.id)
+        yield record(RecordKind.DELETE_FINISHED, segment_id=entry.segment.id)
+    for backed in chain[len(same) :]:
+        yield record(RecordKind.COPY_STARTED, segment=backed.segment)
+        yield record(RecordKind.COPY_FINISHED, segment=backed.segment)
+        if backed.end_offset < backed.segment.end_offset:
+            yield record(RecordKind.CUT, offset=backed.end_offset)
+
+
+def journal_records(
+    catalog: Catalog, sections: Sequence[LeftRecords], log_start: int, record: Callable[..., TierRecord]
+) -> Iterator[TierRecord]:
+    """Yields the records after which a diskless partition, with its repaired chain, names its last leader's section."""
+    tail = catalog.tail
+    if log_start > tail.log_start:
+        yield record(RecordKind.START, offset=log_start)
+    own_first = sorted(sections, key=lambda left: left.section != tail.section)
+    newest = newest_section(own_first, chain_of(catalog))
+    if newest is not None and newest.base_offset > max(tail.log_end, log_start):
+        yield record(RecordKind.JOURNAL_RESTORED, section=newest.section, offset=newest.until)  # accepts the gap
+    elif newest is not None and newest.section != tail.section:
+        yield record(RecordKind.JOURNAL, section=newest.section, replaces=tail.section)
+        yield record(RecordKind.JOURNAL_LEFT, section=newest.section, offset=newest.until)
+    elif newest is None and any(left.section == tail.section for left in sections):
+        yield record(RecordKind.JOURNAL, section="", replaces=tail.section)

@@ -1,0 +1,362 @@
+"""Plans the restore of a cluster from its bucket: what it will have, and what it will lack.
+
+In: a backup, and the list of objects. Out: a `RestorePlan` with the start and end of each log, and the missing offsets.
+Pure.
+
+    log start            tier's end      committed when the backup was written
+       |  restored          |  not uploaded yet: lost  |  written since: lost, how much is not known
+       +--------------------+--------------------------+
+
+New records continue at the tier's end. A log without records in the tier is empty, and begins at its last known end, so
+that the offsets that groups have committed stay valid. The newest records of a diskless topic are in a journal, where
+its first leader finds them. All its records must be in the bucket, so each gap there is a `Loss` that is not expected.
+So is each gap in `_schemas`, which has a section of its own in the backup.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from dataclasses import dataclass, field, replace
+from typing import Final
+from uuid import UUID
+
+from sprawl.broker.diskless.tails import LeftRecords
+from sprawl.broker.tiers.backup.backup import BackedPartition, BackedSegment, BackedTopic, LogExtent
+from sprawl.broker.tiers.backup.backup_reading import Backup
+from sprawl.broker.tiers.catalog.records import RecordKind, TierRecord
+from sprawl.broker.tiers.catalog.segments import TierSegment, objects_of, page_name
+from sprawl.cluster.metadata.image import INTERNAL_TOPICS, SCHEMAS_TOPIC, TopicIdPartition
+from sprawl.cluster.metadata.recoveries import LEADER_EPOCHS_SKIPPED
+from sprawl_protocol.records import headers
+
+OFFSETS_TOPIC: Final = "__consumer_offsets"
+UNKNOWN: Final = -1
+
+
+@dataclass(frozen=True, slots=True)
+class Loss:
+    """Offsets that are lost, and the reason. `end` is exclusive, or `UNKNOWN`."""
+
+    start: int
+    end: int
+    why: str
+    expected: bool = True
+    """False if the bucket should have the records."""
+
+    def __str__(self) -> str:
+        offsets = f"from {self.start} on" if self.end == UNKNOWN else f"{self.start} to {self.end - 1}"
+        return f"{offsets}: {self.why}"
+
+
+@dataclass(frozen=True, slots=True)
+class Damage:
+    """A required object that is missing or incomplete."""
+
+    key: TopicIdPartition
+    segment_id: str
+    what: str
+    base_offset: int = -1
+    """Given if a page of the plan may list the segment."""
+
+
+@dataclass(frozen=True, slots=True)
+class RestoredPartition:
+    index: int
+    start: int
+    end: int
+    """Offset of the next record."""
+    leader_epoch: int
+    """Newer than the epochs of all restored records."""
+    segments: tuple[BackedSegment, ...]
+    claimed_epoch: int
+    losses: tuple[Loss, ...]
+    damages: tuple[Damage, ...]
+    left: LeftRecords | None = None
+    """The records behind the segments, if they are in a journal."""
+    batches: bytes = b""
+    """All records, if they are in the backup itself."""
+
+    @property
+    def in_journal(self) -> int:
+        """Returns the number of records that no segment has."""
+        if self.left is None:
+            return 0
+        behind = self.segments[-1].end_offset if self.segments else self.start
+        return self.end - max(behind, self.left.base_offset)
+
+
+@dataclass(frozen=True, slots=True)
+class RestoredTopic:
+    topic: BackedTopic
+    partitions: tuple[RestoredPartition, ...]
+
+    @property
+    def tiered(self) -> bool:
+        return any(partition.segments for partition in self.partitions)
+
+
+@dataclass(frozen=True, slots=True)
+class RestorePlan:
+    backup: Backup
+    topics: tuple[RestoredTopic, ...] = field(default=())
+
+    @property
+    def damages(self) -> list[Damage]:
+        return [damage for topic in self.topics for partition in topic.partitions for damage in partition.damages]
+
+
+def plan_restore(
+    backup: Backup, sizes: Mapping[str, int], left: Mapping[TopicIdPartition, Sequence[LeftRecords]] | None = None
+) -> RestorePlan:
+    """`sizes`: of the objects from `list_backed`, by their keys. `left`: what journals have of diskless topics."""
+    topics = [topic for topic in backup.cluster.topics if topic.name not in INTERNAL_TOPICS]
+    topics.sort(key=lambda topic: topic.name)
+    return RestorePlan(backup, tuple(_topic(backup, topic, sizes, left or {}) for topic in topics))
+
+
+def leave_out(plan: RestorePlan, damages: Iterable[Damage]) -> RestorePlan:
+    """Returns the plan without the damaged segments. Consumers skip a gap between two others."""
+    reasons = {damage.segment_id: damage.what for damage in damages}
+    topics = tuple(
+        replace(topic, partitions=tuple(_without(partition, reasons) for partition in topic.partitions))
+        for topic in plan.topics
+    )
+    return replace(plan, topics=topics)
+
+
+def _without(whole: RestoredPartition, reasons: Mapping[str, str]) -> RestoredPartition:
+    """`reasons`: by the ids of damaged segments."""
+    kept = tuple(backed for backed in whole.segments if backed.segment.id not in reasons)
+    gone = [backed for backed in whole.segments if backed.segment.id in reasons]
+    if not gone:
+        return whole
+    left = whole.left
+    first = kept[0].segment.base_offset if kept else whole.end if left is None else left.base_offset
+    end = whole.end if left is not None or not kept else kept[-1].end_offset
+    losses = [Loss(backed.segment.base_offset, backed.end_offset, reasons[backed.segment.id]) for backed in gone]
+    losses = sorted([*whole.losses, *losses], key=lambda loss: loss.start)
+    return replace(whole, segments=kept, start=max(whole.start, first), end=end, losses=tuple(losses), damages=())
+
+
+def _topic(
+    backup: Backup, topic: BackedTopic, sizes: Mapping[str, int], left: Mapping[TopicIdPartition, Sequence[LeftRecords]]
+) -> RestoredTopic:
+    partitions = []
+    for index, epoch in enumerate(topic.leader_epochs):
+        key = (topic.id, index)
+        backed = backup.tier.get(key)
+        section = newest_section(left.get(key, ()), () if backed is None else backed.segments)
+        traces = _Traces(key, topic.diskless, backed, backup.extents.get(key), section)
+        partitions.append(_partition(traces, epoch, sizes))
+    restored = RestoredTopic(topic, tuple(partitions))
+    return _with_schemas(restored, backup) if topic.name == SCHEMAS_TOPIC else restored
+
+
+def _with_schemas(restored: RestoredTopic, backup: Backup) -> RestoredTopic:
+    """Takes the schemas from their section, unless segments and journal have all of them."""
+    topic, (partition, *others) = restored.topic, restored.partitions
+    batches = without_open_transactions(backup.schemas or b"")
+    batch_headers = [header for _, header in headers(batches)]
+    section_end = batch_headers[-1].next_offset if batches else 0
+    has_records = bool(partition.segments) or partition.left is not None
+    has_gaps = partition.damages or any(loss.start < partition.end for loss in partition.losses)
+    if batches and (not has_records or has_gaps or partition.end < section_end):
+        topic = replace(topic, configs={key: value for key, value in topic.configs.items() if key != "diskless.enable"})
+        known_end = max(partition.end, *(loss.end for loss in partition.losses), section_end)
+        partition = RestoredPartition(
+            index=partition.index,
+            start=batch_headers[0].base_offset,
+            end=section_end,
+            leader_epoch=max(partition.leader_epoch, batch_headers[-1].partition_leader_epoch + LEADER_EPOCHS_SKIPPED),
+            segments=(),
+            claimed_epoch=partition.claimed_epoch,
+            losses=(Loss(section_end, known_end, "was not in the backup yet"),) if section_end < known_end else (),
+            damages=(),
+            batches=batches,
+        )
+    is_too_old = backup.cluster.records is None  # older versions saved no schemas, so the bucket is not damaged
+    losses = [
+        replace(loss, expected=loss.expected and is_too_old)
+        for loss in partition.losses
+        if loss.end != UNKNOWN or backup.schemas is None
+    ]
+    return RestoredTopic(topic, (replace(partition, losses=tuple(losses)), *others))
+
+
+def without_open_transactions(batches: bytes) -> bytes:
+    """Cuts off transactions without a marker, which a mirror may have. The registry would wait for their end."""
+    open_producers: set[int] = set()
+    size = 0
+    for position, header in headers(batches):
+        if header.is_control:
+            open_producers.discard(header.producer_id)
+        elif header.is_transactional:
+            open_producers.add(header.producer_id)
+        if not open_producers:
+            size = position + header.size
+    return batches[:size]
+
+
+@dataclass(frozen=True, slots=True)
+class _Traces:
+    """All that the backup and the journals say about one partition. Each of them may say nothing."""
+
+    key: TopicIdPartition
+    diskless: bool
+    backed: BackedPartition | None
+    extent: LogExtent | None
+    left: LeftRecords | None
+
+    @property
+    def chain(self) -> tuple[BackedSegment, ...]:
+        return () if self.backed is None else self.backed.segments
+
+    @property
+    def claimed_epoch(self) -> int:
+        return -1 if self.backed is None else self.backed.leader_epoch
+
+    @property
+    def log_start(self) -> int:
+        return 0 if self.extent is None else self.extent.start
+
+    @property
+    def committed(self) -> int:
+        return 0 if self.extent is None else self.extent.committed
+
+    @property
+    def newest_epoch(self) -> int:
+        of_segments = [epoch for backed in self.chain for epoch, _ in backed.segment.epochs]
+        of_leaders = [trace.leader_epoch for trace in (self.backed, self.extent, self.left) if trace is not None]
+        return max([*of_segments, *of_leaders], default=-1)
+
+
+def _partition(traces: _Traces, leader_epoch: int, sizes: Mapping[str, int]) -> RestoredPartition:
+    """Continues the log behind its journal section, or else behind its segments, or else leaves it empty."""
+    kept, losses = _kept_segments(traces, sizes)
+    tier_end = _tier_end(traces, kept)
+    left = traces.left if traces.left is not None and traces.left.end_offset > tier_end else None
+    if left is not None:
+        start = max(traces.log_start, kept[0].segment.base_offset if kept else left.base_offset)
+        end = left.end_offset
+        losses += _lost_in_journal(left, tier_end, start)
+    elif kept:
+        start = max(traces.log_start, kept[0].segment.base_offset)
+        end = tier_end
+    else:
+        start = end = max([traces.committed, traces.log_start, *(backed.end_offset for backed in traces.chain)])
+        if traces.log_start < end:
+            losses.append(Loss(traces.log_start, end, "no record was in the tier", expected=not traces.diskless))
+    return RestoredPartition(
+        index=traces.key[1],
+        start=start,
+        end=end,
+        leader_epoch=max(leader_epoch, traces.newest_epoch) + LEADER_EPOCHS_SKIPPED,
+        segments=tuple(kept),
+        claimed_epoch=traces.claimed_epoch,
+        losses=(*losses, *_lost_behind(traces, end)),
+        damages=tuple(damage for backed in kept for damage in _damages(traces.key, backed, sizes)),
+        left=left,
+    )
+
+
+def _kept_segments(traces: _Traces, sizes: Mapping[str, int]) -> tuple[list[BackedSegment], list[Loss]]:
+    """Returns the segments above the log's start, and the loss of the first ones if the bucket lacks these.
+
+    A cluster deletes no object that its backup names, and deletes the manifest of a segment first."""
+    needed = [backed for backed in traces.chain if backed.end_offset > traces.log_start]
+    first = next((at for at, backed in enumerate(needed) if objects_of(traces.key, backed.segment)[-1] in sizes), 0)
+    why = "deleted from the bucket by another program, such as a lifecycle rule"
+    losses = [
+        Loss(max(backed.segment.base_offset, traces.log_start), backed.end_offset, why, expected=False)
+        for backed in needed[:first]
+    ]
+    return needed[first:], losses
+
+
+def _tier_end(traces: _Traces, kept: Sequence[BackedSegment]) -> int:
+    """Returns the offset from which on a journal must have the records."""
+    if kept:
+        return kept[-1].end_offset
+    if traces.left is not None and traces.extent is None and traces.backed is not None:
+        return traces.left.base_offset  # its segments were deleted before the backup was written
+    return traces.log_start
+
+
+def _lost_in_journal(left: LeftRecords, tier_end: int, start: int) -> Iterable[Loss]:
+    if tier_end < left.base_offset:
+        yield Loss(tier_end, left.base_offset, "is in no segment and in no journal", expected=False)
+    yield from _undecided(left, start)
+
+
+def _lost_behind(traces: _Traces, end: int) -> Iterable[Loss]:
+    """Names the records behind the restored end. The newest segment of a log with a disk is never in the tier."""
+    if end < traces.committed:
+        why = "is in no journal" if traces.diskless else "was not uploaded yet"
+        yield Loss(end, traces.committed, why, expected=not traces.diskless)
+    elif not traces.diskless and (traces.extent is None or end > traces.committed):
+        yield Loss(end, UNKNOWN, "the backup does not tell how many records followed")
+
+
+def _undecided(left: LeftRecords, start: int) -> Iterable[Loss]:
+    """Names the transactions that the first leader will abort.
+
+    A coordinator acknowledges a commit before it writes the markers, and the bucket does not have its decision."""
+    for producer_id, offsets in left.undecided.items():
+        if offsets.stop > start:
+            why = (
+                f"the transaction of producer {producer_id} is aborted, though its commit may have been acknowledged; "
+                "read_uncommitted consumers get its records"
+            )
+            yield Loss(max(offsets.start, start), offsets.stop, why)
+
+
+def newest_section(sections: Iterable[LeftRecords], chain: Sequence[BackedSegment]) -> LeftRecords | None:
+    """Returns the section of the last leader; None if a later leader's records are in the segments.
+
+    The section that reaches farthest may be another. A former leader may have stored records after its successor had
+    read the section, and has not acknowledged them. With equal epochs, each section has the beginning of the same
+    records, because the last leader has copied the former section, or was about to."""
+    current = (left for left in sections if not chain or not 0 <= left.leader_epoch < chain[-1].last_epoch)
+    return max(current, key=lambda left: (left.leader_epoch, left.end_offset, -left.base_offset), default=None)
+
+
+def _damages(key: TopicIdPartition, backed: BackedSegment, sizes: Mapping[str, int]) -> Iterable[Damage]:
+    return (Damage(key, backed.segment.id, what) for what in _wrong(key, backed, sizes))
+
+
+def _wrong(key: TopicIdPartition, backed: BackedSegment, sizes: Mapping[str, int]) -> Iterable[str]:
+    if backed.segment.paged:
+        if (page := page_name(*key, backed.segment)) not in sizes:
+            yield f"{page} is missing or damaged, and so is a manifest of its {backed.segment.paged} segments"
+        return
+    log, manifest = objects_of(key, backed.segment)
+    if log not in sizes:
+        yield f"{log} is missing"
+    elif sizes[log] != backed.segment.size:
+        yield f"{log} has {sizes[log]} bytes, not {backed.segment.size}"
+    if manifest not in sizes:
+        yield f"{manifest} is missing"
+
+
+def tier_records(
+    topic_id: UUID, partition: RestoredPartition, node_id: int, now_ms: int, token: Callable[[], str]
+) -> list[TierRecord]:
+    """Returns the records that `__sprawl_tier` needs, so that nodes find the restored segments."""
+
+    def record(kind: RecordKind, segment: TierSegment | None = None, offset: int = -1) -> TierRecord:
+        epoch = max(partition.claimed_epoch, 0)
+        return TierRecord(
+            kind, topic_id, partition.index, epoch, node_id, now_ms, token(), segment=segment, offset=offset
+        )
+
+    records: list[TierRecord] = []
+    if not partition.segments and partition.start:  # the disk does not tell where a diskless log was
+        records.append(record(RecordKind.START, offset=partition.start))
+    for backed in partition.segments:
+        records += [record(RecordKind.COPY_STARTED, backed.segment), record(RecordKind.COPY_FINISHED, backed.segment)]
+        if backed.end_offset < backed.segment.end_offset:
+            records.append(record(RecordKind.CUT, offset=backed.end_offset))
+    if partition.left is not None:
+        left = partition.left
+        records.append(replace(record(RecordKind.JOURNAL_RESTORED, offset=left.until), section=left.section))
+    return records

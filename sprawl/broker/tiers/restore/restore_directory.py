@@ -1,0 +1,242 @@
+"""Writes the data directory for the first node of a cluster that is restored from its bucket.
+
+In: a `RestorePlan`, the states of producers and groups, and the node's id. Out: a directory from which the node starts
+as usual. It has the metadata as a snapshot, `__sprawl_tier` with the records of the bucket's segments, and
+`__consumer_offsets`. Each log is empty and begins where its part in the tier ends, like that of a replica that left its
+first segments to the tier. Sends no request to the bucket.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping, Sequence
+from contextlib import closing
+from dataclasses import dataclass, replace
+from typing import Final
+from uuid import UUID
+
+from sprawl.base.config.identity import SECRET_FILE, Identity, establish, new_secret, open_kept_twice
+from sprawl.base.config.topics import Durability, TopicConfig
+from sprawl.base.runtime import Runtime
+from sprawl.broker.diskless.tail_copy import write_now
+from sprawl.broker.tiers.catalog.catalog import Catalog
+from sprawl.broker.tiers.catalog.topic import CONFIGS, PARTITIONS, partition_of
+from sprawl.broker.tiers.restore.restore import OFFSETS_TOPIC, RestoredPartition, RestorePlan, tier_records
+from sprawl.cluster.controller.topic_rules.gate import TopicAdmission, admit_restored
+from sprawl.cluster.controller.wanted_replicas import Shortage, WantedReplicas
+from sprawl.cluster.metadata.cluster_state import floor_record
+from sprawl.cluster.metadata.delta import apply
+from sprawl.cluster.metadata.image import (
+    INTERNAL_TOPICS,
+    METADATA_TOPIC,
+    METADATA_TOPIC_ID,
+    SCHEMAS_TOPIC,
+    TIER_TOPIC,
+    ConfigKind,
+    MetadataImage,
+    PartitionImage,
+    TopicIdPartition,
+    TopicImage,
+)
+from sprawl.cluster.metadata.kept_settings import InheritedDefaults
+from sprawl.cluster.metadata.own_settings import setting_records
+from sprawl.cluster.metadata.records import (
+    MetadataRecord,
+    TopicRecord,
+)
+from sprawl.cluster.metadata.snapshots import MetadataSnapshotId, Snapshot, partition_record, write_snapshot
+from sprawl.cluster.metadata.voters import ReplicaKey, Voters
+from sprawl.cluster.raft.metadata_log import MetadataLog
+from sprawl.storage.files.producers import ProducerStates
+from sprawl.storage.log.log import Log
+from sprawl.storage.manager import LogManager, logs_to_restore
+from sprawl_protocol.identifiers import new_uuid, uuid_of
+from sprawl_protocol.primitives import NO_ID
+from sprawl_protocol.records import Record, build_batch, headers
+
+_SYNCED: Final = replace(TopicConfig(), retention_ms=-1, retention_bytes=-1, sprawl_durability=Durability.FSYNC)
+_REPLICAS: Final = 3
+"""Replication factor of internal topics, if there are so many nodes."""
+_OPEN_AT_ONCE: Final = 500
+"""Number of logs, because each needs some open files."""
+_BATCH: Final = 500
+"""Records in one batch."""
+_EPOCH: Final = 1
+"""Leader epoch of the metadata log."""
+
+
+@dataclass(frozen=True, slots=True)
+class Restored:
+    """Contents of the new directory besides the topics' data."""
+
+    cluster_id: str
+    node_id: int
+    others: Sequence[int]
+    """Nodes that will join, and get replicas."""
+    producers: Mapping[TopicIdPartition, bytes]
+    """Producer states at the end of the tier."""
+    groups: Mapping[int, Sequence[tuple[bytes, bytes]]]
+    """Records of `__consumer_offsets`, by its partition."""
+    metadata: Sequence[MetadataRecord]
+    """Feature levels, users, ACLs, quotas, and the note of the restore."""
+
+
+class _Homes:
+    """Places replicas: the first node has one of each partition, the others take turns, so that each leads some."""
+
+    def __init__(self, identity: Identity, others: Sequence[int], replicas: int) -> None:
+        self.me = identity.node_id
+        self.directory = uuid_of(identity.directory_id)
+        self._others = others
+        self._count = min(replicas, 1 + len(others))
+
+    def of(self, index: int) -> tuple[int, ...]:
+        others = [self._others[(index + n) % len(self._others)] for n in range(self._count - 1)]
+        at = index % self._count
+        return (*others[:at], self.me, *others[at:])
+
+
+async def build_directory(runtime: Runtime, directory: str, plan: RestorePlan, restored: Restored) -> Identity:
+    """The directory must be missing or empty. Raises `OSError`, `ApiError`, `ConfigError`."""
+    runtime.files.make_dirs(directory)
+    identity = _identify(runtime, directory, restored)
+    image = _image(runtime, plan, restored, identity)
+    wanted = [(topic.topic, partition) for topic in plan.topics for partition in topic.partitions]
+    for at in range(0, len(wanted), _OPEN_AT_ONCE):
+        async with logs_to_restore(runtime, directory) as logs:
+            for topic, partition in wanted[at : at + _OPEN_AT_ONCE]:
+                log = await logs.open(topic.id, topic.name, partition.index, _SYNCED)
+                await begin_log(log, partition, restored.producers.get((topic.id, partition.index), b""))
+    async with logs_to_restore(runtime, directory) as logs:
+        tier = image.topics[TIER_TOPIC]
+        now_ms = runtime.clock.wall_ms()
+        records: dict[int, list[tuple[bytes, bytes]]] = {}
+        for topic, partition in wanted:
+            found = tier_records(topic.id, partition, identity.node_id, now_ms, lambda: runtime.token_bytes(16).hex())
+            index = partition_of(tier, topic.id, partition.index)
+            records.setdefault(index, []).extend((each.key(), each.pack()) for each in found)
+        await _fill(runtime, logs, tier, records)
+        offsets = image.topics.get(OFFSETS_TOPIC)
+        if offsets is not None:
+            await _fill(runtime, logs, offsets, restored.groups)
+        await _keep_metadata(runtime, logs, image, identity)
+    return identity
+
+
+def _identify(runtime: Runtime, directory: str, restored: Restored) -> Identity:
+    with closing(open_kept_twice(runtime, directory)) as state:
+        identity = establish(state, runtime, node_id=restored.node_id, cluster_id=restored.cluster_id)
+    runtime.files.write_atomic(f"{directory}/{SECRET_FILE}", new_secret(runtime))
+    return identity
+
+
+# -- metadata --------------------------------------------------------------------------------------------------
+
+
+def _image(runtime: Runtime, plan: RestorePlan, restored: Restored, identity: Identity) -> MetadataImage:
+    records = [*restored.metadata, floor_record(plan.backup.cluster.schema_id_floor)]
+    for topic in plan.topics:
+        epochs = [each.leader_epoch for each in topic.partitions]
+        homes = _Homes(identity, restored.others, topic.topic.replicas)
+        records += _topic(topic.topic.name, topic.topic.id, epochs, homes)
+        if len(homes.of(0)) < topic.topic.replicas and topic.topic.name != SCHEMAS_TOPIC:
+            records.append(WantedReplicas(topic.topic.id, topic.topic.replicas, Shortage.RECOVERY).note())
+    taken = {topic.topic.id for topic in plan.topics}
+    own = _Homes(identity, restored.others, _REPLICAS)
+    records += _topic(TIER_TOPIC, new_uuid(runtime.token_bytes, taken), [0] * PARTITIONS, own)
+    for each in plan.backup.cluster.topics:
+        if each.name == OFFSETS_TOPIC:
+            records += _topic(each.name, each.id, [0] * len(each.leader_epochs), own)
+    records += restored_settings(plan).records
+    return apply(MetadataImage(identity.cluster_id), records, offset=len(records), epoch=_EPOCH)
+
+
+def restored_settings(plan: RestorePlan) -> TopicAdmission:
+    """Returns the records of all settings, and what the gate of topics reports about them."""
+    cluster = plan.backup.cluster
+    records = [
+        record
+        for kind, resources in cluster.configs.items()
+        for resource, settings in resources.items()
+        for record in setting_records(ConfigKind(kind), resource, settings)
+    ]
+    defaults = InheritedDefaults.of(cluster.defaults)
+    records += defaults.records
+    topics = [restored.topic for restored in plan.topics]
+    topics += [topic for topic in cluster.topics if topic.name == OFFSETS_TOPIC]
+    shapes = {topic.name: _shape(topic.name, len(topic.leader_epochs), topic.replicas) for topic in topics}
+    shapes[TIER_TOPIC] = _shape(TIER_TOPIC, PARTITIONS, _REPLICAS)
+    image = apply(MetadataImage(plan.backup.cluster_id, topics=shapes), records, offset=0)
+    admission = admit_restored(image, {TIER_TOPIC: CONFIGS} | {topic.name: topic.configs for topic in topics})
+    return TopicAdmission(records + admission.records, [*defaults.report, *admission.report])
+
+
+def _shape(name: str, partitions: int, replicas: int) -> TopicImage:
+    """Returns a topic without real nodes, because a plan has none yet."""
+    partition = PartitionImage(0, -1, 0, 0, tuple(range(replicas)), ())
+    return TopicImage(name, NO_ID, (partition,) * partitions, name in INTERNAL_TOPICS)
+
+
+def _topic(name: str, id_: UUID, leader_epochs: Sequence[int], homes: _Homes) -> Iterable[MetadataRecord]:
+    """Leaves the partitions without a leader: the controller elects the node when it has started."""
+    topic = TopicImage(name, id_, (), name in INTERNAL_TOPICS)
+    yield TopicRecord(name=name, topic_id=id_)
+    for index, epoch in enumerate(leader_epochs):
+        replicas = homes.of(index)
+        directories = tuple(homes.directory if each == homes.me else NO_ID for each in replicas)
+        partition = PartitionImage(index, -1, epoch, 0, replicas, (homes.me,), directories=directories)
+        yield partition_record(topic, partition)
+
+
+async def _keep_metadata(runtime: Runtime, logs: LogManager, image: MetadataImage, identity: Identity) -> None:
+    replica = await logs.open(METADATA_TOPIC_ID, METADATA_TOPIC, 0, _SYNCED)
+    voters = Voters({ReplicaKey(identity.node_id, uuid_of(identity.directory_id)): None})
+    data = write_snapshot(Snapshot(image, voters.to_record()), runtime.clock.wall_ms())
+    metadata = MetadataLog(replica, replica.directory, runtime, identity.cluster_id)
+    await metadata.install(data, MetadataSnapshotId(image.offset + 1, _EPOCH))
+
+
+# -- logs ------------------------------------------------------------------------------------------------------
+
+
+async def begin_log(log: Log, partition: RestoredPartition, producers: bytes) -> None:
+    """Begins an empty log where the restored part ends. `producers`: their states there, as dumped."""
+    if partition.batches:
+        await fill_with_batches(log, partition.batches)
+        return
+    if not partition.segments or partition.left is not None:  # its leader deletes the files of a diskless log
+        await log.truncation.reset_to(partition.end)
+        return
+    catalog = Catalog()
+    for record in tier_records(log.topic_id, partition, 0, 0, lambda: ""):
+        refusal = catalog.apply(record)
+        assert refusal is None, f"the backup has a chain that can be read: {refusal}"
+    states = ProducerStates.load(producers) if producers else ProducerStates()
+    # A marker may not have been uploaded, but the manifests list the aborted transactions among the records.
+    states.end_open_transactions()
+    await log.truncation.begin_behind_tier(partition.end, partition.start, catalog.epochs(), states)
+
+
+async def _fill(
+    runtime: Runtime, logs: LogManager, topic: TopicImage, records: Mapping[int, Sequence[tuple[bytes, bytes]]]
+) -> None:
+    now_ms = runtime.clock.wall_ms()
+    for partition in topic.partitions:
+        log = await logs.open(topic.id, topic.name, partition.index, _SYNCED)
+        await append_records(log, records.get(partition.index, ()), 0, now_ms)
+
+
+async def append_records(log: Log, records: Sequence[tuple[bytes, bytes]], epoch: int, now_ms: int) -> None:
+    for at in range(0, len(records), _BATCH):
+        some = records[at : at + _BATCH]
+        batch = build_batch([Record(n, now_ms, key, value, []) for n, (key, value) in enumerate(some)])
+        log.append(memoryview(batch), headers(batch), epoch, now_ms)
+        await log.make_stable()
+
+
+async def fill_with_batches(log: Log, batches: bytes) -> None:
+    """Replaces all records of the log. The batches keep their offsets."""
+    held = memoryview(bytearray(batches))
+    listed = headers(held)
+    await log.truncation.reset_to(listed[0][1].base_offset)
+    write_now(log, held, listed)
+    await log.make_stable()

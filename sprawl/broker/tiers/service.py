@@ -1,0 +1,517 @@
+"""Builds the cloud tier of a node from its parts, and runs them.
+
+In: settings, and the services of the node that the tier needs. Out: access to a partition's records in the tier
+(`cold`), the offset up to which the disk may delete a log (`tiered_until`), and the background work (`run`).
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from asyncio.tasks import sleep
+from collections.abc import Callable, Mapping
+from dataclasses import replace
+from typing import Final
+from uuid import UUID
+
+from sprawl.base.config.broker import BrokerConfig
+from sprawl.base.config.definitions import ConfigError
+from sprawl.base.config.identity import Identity
+from sprawl.base.contract.loads import NodeBackup
+from sprawl.base.contract.topics import StoreUse
+from sprawl.base.objects.directory import Directory
+from sprawl.base.objects.errors import ForeignBucket, StoreError, StoreUnavailable
+from sprawl.base.objects.opening import OpenStore, open_store
+from sprawl.base.objects.probe import MARKER, probe
+from sprawl.base.objects.store import ObjectStore
+from sprawl.base.objects.urls import BadUrl
+from sprawl.base.runtime import Runtime
+from sprawl.base.wire.client import ClientError
+from sprawl.broker.diskless.partitions import BrokerStanding, DisklessPartitions, JournalNames
+from sprawl.broker.diskless.writer import JOURNAL_POLICY, JournalLimits
+from sprawl.broker.internal_topics.common_topic import TopicDependencies
+from sprawl.broker.internal_topics.keyed_log import KeyedLog
+from sprawl.broker.partitions.manager import PartitionManager
+from sprawl.broker.partitions.partition import Partition
+from sprawl.broker.partitions.replica_reader import ReplicaReader
+from sprawl.broker.tiers.backup.backup_age import BackupAges
+from sprawl.broker.tiers.bucket.bucket import TierBucket
+from sprawl.broker.tiers.bucket.fence import BucketFence
+from sprawl.broker.tiers.bucket.former_objects import FormerObjects
+from sprawl.broker.tiers.catalog.catalog import SegmentState
+from sprawl.broker.tiers.catalog.catalogs import Catalogs
+from sprawl.broker.tiers.catalog.condensing import Condensing
+from sprawl.broker.tiers.catalog.counters import TierCounters
+from sprawl.broker.tiers.catalog.owned_partitions import OwnedPartitions
+from sprawl.broker.tiers.catalog.records import RecordKind, TierRecord
+from sprawl.broker.tiers.catalog.segments import LOG, TierSegment, object_name
+from sprawl.broker.tiers.catalog.topic import TierTopic
+from sprawl.broker.tiers.cleanup.deleted_topics import DeletedTopics
+from sprawl.broker.tiers.cleanup.scrubber import TierScrubber
+from sprawl.broker.tiers.cleanup.trash_keeper import TrashKeeper
+from sprawl.broker.tiers.journal_catalog import JournalCatalog
+from sprawl.broker.tiers.read.cache import ChunkCache
+from sprawl.broker.tiers.read.fetching import TierFetching
+from sprawl.broker.tiers.read.hot_segments import HotSegmentCache, HotSegments
+from sprawl.broker.tiers.read.reading import Readers, ReadTimeouts, TieredRecords
+from sprawl.broker.tiers.region.second_region import SecondRegion
+from sprawl.broker.tiers.restore.rehearsal import RestoreRehearsals
+from sprawl.broker.tiers.upload.archiver import ArchiverDependencies, Archivers, divergence
+from sprawl.broker.tiers.upload.backups import Backups, BucketContents, Catalogued, GroupRecords
+from sprawl.broker.tiers.upload.compacted_replicas import CompactedReplicas
+from sprawl.broker.tiers.upload.compacting import TierCompaction
+from sprawl.broker.tiers.upload.paging import pages_are_on, turn_pages_on
+from sprawl.broker.tiers.upload.segment_repair import DamagedSegments, NoteEvent, TierSegmentRepair
+from sprawl.broker.tiers.upload.uploads import Uploads
+from sprawl.cluster.calls.node_calls import NodeCalls
+from sprawl.cluster.controller.lifecycle import BrokerLifecycle
+from sprawl.cluster.metadata.image import ConfigKind, TopicIdPartition
+from sprawl.cluster.metadata.recoveries import last_recovery_id, recoveries_of
+from sprawl.storage.cleanup.cleaner import CleanerSettings
+from sprawl.storage.files.directory_stamps import DirectoryStamps
+from sprawl.storage.log.log import Log
+from sprawl.storage.manager import LogManager
+from sprawl_protocol.errors import ApiError, ErrorCode
+
+log = logging.getLogger("sprawl.tiers.service")
+
+_PROBE_PAUSE: Final = 15.0
+_SHORT_PROBE_PAUSE: Final = 2.0
+"""Diskless topics wait for a store that is back."""
+_LAST_BACKUP_SECONDS: Final = 2.0
+_LEAST_BACKUP_SECONDS: Final = 0.25
+_LOST_MARKER_SECONDS: Final = 86_400.0
+_LOOKS_FOR_PAGES: Final = 5
+_MONTH: Final = 30 * 86_400
+_PLACED_SHARE: Final = 0.5
+"""Share of the cache for segments that are read often. The rest is for chunks that were read last."""
+
+
+async def open_tier(config: BrokerConfig, runtime: Runtime, opened: OpenStore | None) -> ObjectStore:
+    """Opens the first region's store, and sends no request. `opened` replaces `open_store`. Raises `ConfigError`."""
+    if config.sprawl_tier_url:
+        return await _opened("sprawl.tier.url", config.sprawl_tier_url, runtime, opened)
+    if config.seeds:
+        raise ConfigError("sprawl.tier.url", "", "use a URL that all nodes of the cluster can reach.")
+    return ObjectStore(Directory(f"{config.data_dir}/tier", runtime), runtime)
+
+
+async def _opened(setting: str, url: str, runtime: Runtime, opened: OpenStore | None) -> ObjectStore:
+    try:
+        return await (opened or open_store)(url, runtime)
+    except (BadUrl, StoreError) as problem:
+        raise ConfigError(setting, url, str(problem)) from problem
+
+
+class TierService:
+    def __init__(
+        self,
+        config: BrokerConfig,
+        identity: Identity,
+        runtime: Runtime,
+        store: ObjectStore,
+        stamps: DirectoryStamps,
+        dependencies: TopicDependencies,
+        partitions: Callable[[], PartitionManager],
+        present: Callable[[], BrokerConfig],
+        records: Callable[[], KeyedLog],
+        group_records: GroupRecords,
+        note_event: NoteEvent,
+        surely_leading: Callable[[], bool],
+        unwritten: Callable[[Log], int | None],
+        calls: NodeCalls,
+    ) -> None:
+        """`records` gives the leaders of the tier's topic access to it, once partitions are open.
+
+        `group_records` returns the records of the groups that this node coordinates, for the backup. `note_event`
+        writes an event about a segment in the bucket. `surely_leading`: see `Replica`. `unwritten`: see
+        `RetentionLimits`.
+        """
+        self._config = config
+        self._identity = identity
+        self._runtime = runtime
+        self._quorum = quorum = dependencies.quorum
+        self._partitions = partitions
+        self._present = present
+        self.counters = TierCounters()
+        self.catalogs = Catalogs()
+        self._topic = TierTopic(dependencies, self.catalogs, surely_leading)
+        self._owned_partitions = OwnedPartitions(quorum, self._topic, self.catalogs, runtime.clock)
+        self._contents = Catalogued(self.catalogs)
+        self._readers = Readers()
+        self._store = store
+        self._stamps = stamps if config.sprawl_tier_url and not config.sprawl_diskless_node else None
+        self.fence = BucketFence(store, quorum, self._stamps, runtime.clock)
+        self._rehearsals = RestoreRehearsals(store, runtime, quorum)
+        self._refusal = ""
+        """The reason why the store has failed the test of the start, such as the backup of another cluster."""
+        self._trash_keeper: TrashKeeper | None = None
+        self._cache: ChunkCache | None = None
+        self._fetching: TierFetching | None = None
+        self._hot_segment_cache: HotSegmentCache | None = None
+        self.second_region: SecondRegion | None = None
+        if config.sprawl_tier_replica_url:
+            self.second_region = SecondRegion(config, runtime, self.catalogs, self._owned_partitions)
+        self._records = records
+        self._group_records = group_records
+        self.note_event = note_event
+        self._surely_leading = surely_leading
+        self._unwritten = unwritten
+        self.compacted_replicas = CompactedReplicas(calls, lambda: quorum.image, partitions)
+        self.damages = DamagedSegments()
+        self._elsewhere = ReplicaReader(identity.node_id, dependencies.peers, lambda: quorum.image)
+        self.diskless: DisklessPartitions | None = None
+        """Leads the diskless partitions of this node; None if it leads none."""
+        self._first_backups: Backups | None = None
+        """Writes the backup in the first region; None while the store is not usable."""
+        self._uploading: Archivers | None = None
+        age_ms, look_ms = config.sprawl_tier_backup_age_ms, config.remote_log_manager_task_interval_ms
+        self._ages = BackupAges(
+            partitions, self.catalogs, runtime.clock, look_ms / 1000, None if age_ms < 0 else age_ms / 1000
+        )
+        self.former: dict[str, FormerObjects] = {}
+        """By the URL of each region's store."""
+        self._started = 0.0
+        self._probed_store = asyncio.Event()
+        """Set while the store has all features that the tier needs, and is this cluster's."""
+
+    async def start(self, opened: OpenStore | None = None) -> None:
+        """Call it before partitions open. Sends no request to the store yet. Raises `ConfigError`, `OSError`.
+
+        `opened` opens the store in place of `open_store`."""
+        config, runtime = self._config, self._runtime
+        self._cache = ChunkCache(runtime, f"{config.data_dir}/tier-cache", config.sprawl_tier_cache_bytes)
+        await self._cache.start()
+        self._fetching = TierFetching(self._store, self._cache, runtime, self.counters, self._found_damaged)
+        hot_segments = HotSegments(int(config.sprawl_tier_cache_bytes * _PLACED_SHARE))
+        self._hot_segment_cache = HotSegmentCache(
+            hot_segments, self._fetching, self._cache, runtime.clock.monotonic, self.counters
+        )
+        if self.second_region is not None:
+            second = await _opened("sprawl.tier.replica.url", config.sprawl_tier_replica_url, runtime, opened)
+            fence = BucketFence(second, self._quorum, self._stamps, runtime.clock)
+            bucket = self._bucket(second, self.second_region.counters, fence, lambda: 0)  # the first has the trash
+            self.second_region.open(self._store, bucket, fence, self._backups)
+        self._quorum.subscribe(lambda before, after: self._topic.image_changed())
+        self._started = runtime.clock.monotonic()
+
+    @property
+    def usable(self) -> bool:
+        """Returns True if the store has answered, and is fit for the tier."""
+        return self._probed_store.is_set()
+
+    @property
+    def is_loading(self) -> bool:
+        return self._topic.is_loading
+
+    def lead_diskless(
+        self, lifecycle: BrokerLifecycle, logs: LogManager, partitions: PartitionManager, others: JournalNames | None
+    ) -> None:
+        """Call it after `start`, when the broker is registered. `others`: see `DisklessPartitions`."""
+        config = self._config
+        catalog = JournalCatalog(
+            self._identity.node_id, self._topic, self.catalogs, self._runtime, self.cold, self._probed_store
+        )
+        self.diskless = DisklessPartitions(
+            BrokerStanding(
+                self._identity.node_id,
+                lambda: lifecycle.epoch,
+                lambda: lifecycle.surely_active,
+                lifecycle.until_surely_active,
+            ),
+            self._runtime,
+            logs,
+            partitions,
+            self._store.lane(JOURNAL_POLICY),
+            catalog,
+            lambda: self._quorum.image,
+            self.cold,
+            JournalLimits.of(config),
+            config.sprawl_tier_delete_grace_ms / 1000,
+            config.sprawl_tier_orphan_grace_ms / 1000,
+            self._former_in(self._store),
+            self.fence.confirm,
+            others,
+        )
+
+    def store_use(self) -> StoreUse:
+        """Returns what this node's records wait for, and its requests to the store in a month at the present rate."""
+        writer = None if self.diskless is None else self.diskless.writer
+        share = _MONTH / max(self._runtime.clock.monotonic() - self._started, 1.0)
+        return StoreUse(
+            unstored_bytes=0 if writer is None else writer.unstored_bytes,
+            waiting_ms=0 if writer is None else round(writer.waiting_seconds * 1000),
+            journal_objects=0 if writer is None else writer.kept,
+            writes_per_month=round(self._store.requests.writes * share),
+            reads_per_month=round(self._store.requests.reads * share),
+        )
+
+    def cold(self, topic_id: UUID, partition: int) -> TieredRecords:
+        assert self._fetching is not None, "started"
+        return TieredRecords((topic_id, partition), self.catalogs, self._fetching, self._readers, self._timeouts)
+
+    def _timeouts(self) -> ReadTimeouts:
+        config = self._present()
+        return ReadTimeouts(
+            config.remote_fetch_max_wait_ms / 1000, config.remote_list_offsets_request_timeout_ms / 1000
+        )
+
+    @property
+    def backup_age(self) -> float:
+        """Seconds since this node's sections of the backup were last up to date; -1 if they never were."""
+        return self.counters.backup_age(self._runtime.clock.monotonic())
+
+    @property
+    def backup(self) -> NodeBackup:
+        return self._ages.of_node(self.backup_age)
+
+    @property
+    def report(self) -> NodeBackup:
+        """Adds to `backup` what this node has seen in the bucket."""
+        now, worked_at = self._runtime.clock.monotonic(), self._rehearsals.worked_at
+        problems = (self._refusal,) if self._refusal else self._rehearsals.problems
+        if now - self.fence.marker_lost_at < _LOST_MARKER_SECONDS:
+            problems += (f"another program has deleted {MARKER}, and the cluster has written it again",)
+        return replace(
+            self.backup,
+            rehearsed_seconds=None if worked_at is None or self._refusal else now - worked_at,
+            problems=problems,
+            trash_bytes=None if self._trash_keeper is None else self._trash_keeper.bytes_by_topic,
+            cache_bytes=None if self._cache is None else dict(self._cache.bytes_by_topic),
+        )
+
+    @property
+    def cached_bytes(self) -> int:
+        return 0 if self._cache is None else self._cache.disk_bytes
+
+    async def note_trim(self, partition: Partition) -> None:
+        """Returns once each later leader knows that the trimmed records skip the trash.
+
+        Raises `ApiError`, `TimeoutError`."""
+        key, offset = (partition.topic_id, partition.index), partition.trimmed_until
+        tail = self.catalogs[key].tail
+        if offset <= tail.log_start or not (partition.config.remote_storage_enable or tail.log_start < tail.tiered):
+            return
+        partition.replica.refuse_unless_leading()
+        node_id, epoch = self._identity.node_id, partition.leader_epoch
+        try:
+            refusal = await self._topic.write(
+                TierRecord.now(self._runtime, node_id, RecordKind.START, key, epoch, offset=offset)
+            )
+        except (ApiError, ClientError) as problem:
+            raise ApiError(ErrorCode.REQUEST_TIMED_OUT, f"{partition}: trim not noted in the tier: {problem}") from None
+        if refusal is not None:
+            raise ApiError(ErrorCode.NOT_LEADER_OR_FOLLOWER, f"{partition}: {refusal}")
+
+    async def forget_cached(self, topic_id: UUID) -> None:
+        if self._cache is not None:
+            await self._cache.drop_topic(topic_id)
+
+    def uploading(self, key: TopicIdPartition) -> set[str]:
+        """Returns the objects whose upload has begun, and has neither ended nor been given up."""
+        begun = (entry for entry in self.catalogs[key].unfinished if entry.state is SegmentState.COPY_STARTED)
+        return {object_name(*key, entry.segment) + LOG for entry in begun}
+
+    def _led(self) -> list[TopicIdPartition]:
+        return [(partition.topic_id, partition.index) for partition in self._partitions() if partition.leading]
+
+    def _found_damaged(self, key: TopicIdPartition, segment: TierSegment, what: str) -> None:
+        """Notes damage if this node leads the partition, because its leader repairs it."""
+        if key in self._led() and self.damages.found(key, segment.id, segment.base_offset, what):
+            log.error("%s-%d, offsets %d to %d in the tier: %s", *key, segment.base_offset, segment.end_offset, what)
+
+    def tiered_until(self, log: Log) -> int:
+        """Returns the offset up to which the tier has the same records as this log; -1 if it has none."""
+        catalog = self.catalogs[(log.topic_id, log.partition)]
+        end = catalog.end_offset
+        if end < 0:
+            return end
+        split = divergence(catalog.epochs(), end, log.epochs.entries, log.local_start_offset, log.log_end_offset)
+        return end if split is None else split
+
+    async def run(self) -> None:
+        """Ends with the node."""
+        async with asyncio.TaskGroup() as tasks:
+            tasks.create_task(self._topic.run())
+            tasks.create_task(self._ages.run())
+            tasks.create_task(self.compacted_replicas.run(lambda: self._present().log_cleaner_backoff_ms / 1000))
+            tasks.create_task(self._rehearsals.run())
+            tasks.create_task(self._condensing().run())
+            size, look_ms = self._config.sprawl_tier_page_segments, self._config.remote_log_manager_task_interval_ms
+            tasks.create_task(turn_pages_on(self._quorum, self.catalogs, size, _LOOKS_FOR_PAGES * look_ms / 1000))
+            if self.diskless is not None:
+                tasks.create_task(self.diskless.run())
+            while True:
+                await self._probed()
+                await self._work()
+
+    async def _work(self) -> None:
+        """Returns if the bucket has become another cluster's."""
+        config = self._config
+        bucket = self._bucket(self._store, self.counters, self.fence, lambda: self._present().sprawl_tier_trash_ms)
+        self._trash_keeper = TrashKeeper(
+            bucket, lambda: self._quorum.image, self._partitions, config.sprawl_tier_orphan_grace_ms / 1000
+        )
+        deleted_topics = DeletedTopics(bucket, lambda: self._quorum.image, config.sprawl_tier_orphan_grace_ms)
+        interval_ms, rate = config.sprawl_tier_verify_interval_ms, config.sprawl_tier_verify_bytes_per_second
+        self._first_backups = self._backups(bucket, self._contents, self._ages)
+        self._uploading = self._archivers(bucket)
+        try:
+            async with asyncio.TaskGroup() as tasks:
+                tasks.create_task(self._uploading.run())
+                tasks.create_task(deleted_topics.run())
+                tasks.create_task(self._trash_keeper.run())
+                tasks.create_task(self._first_backups.run())
+                tasks.create_task(TierScrubber(interval_ms, rate, bucket, self._led, self._found_damaged).run())
+                for former in self.former.values():
+                    tasks.create_task(former.watch(lambda: self._quorum.leading, self._topic_names, bucket.has))
+                if self.diskless is not None:
+                    tasks.create_task(self.diskless.sweep())
+                if self._cache is not None:
+                    tasks.create_task(self._cache.run())
+                if self._hot_segment_cache is not None:
+                    tasks.create_task(self._hot_segment_cache.run())
+                if self.second_region is not None:
+                    tasks.create_task(self.second_region.run())
+        except* ForeignBucket as lost:
+            self._probed_store.clear()
+            self._first_backups = self._uploading = self._trash_keeper = None
+            log.error("cloud tier: uploads and deletions stopped: %s", lost.exceptions[0])
+
+    async def back_up_schemas(self) -> None:
+        """Lets new schemas reach the bucket before the first records of diskless topics that name them."""
+        if self._first_backups is not None and self.diskless is not None:
+            await self._first_backups.write_schemas_now()
+
+    async def upload_before_stop(self) -> None:
+        """Brings the bucket up to date while this node still leads, for at most 8 seconds."""
+        uploading, backups = self._uploading, self._first_backups
+        if uploading is None or backups is None or self._ages.target_seconds is None:
+            return
+        await uploading.upload_before_stop()
+        try:
+            async with asyncio.timeout(_LAST_BACKUP_SECONDS):
+                await self._ages.look()
+                backups.renew_own_section()
+                self.fence.stamp_soon()
+                await backups.round()
+        except (TimeoutError, ForeignBucket) as problem:
+            log.warning("stopping without a last backup of metadata and offsets: %r", problem)
+
+    async def stop(self) -> None:
+        if self._fetching is not None:
+            await self._fetching.stop()
+        if self.second_region is not None:
+            await self.second_region.close()
+
+    async def _probed(self) -> None:
+        """Returns when the store is usable. Until then nothing is uploaded, and nothing leaves the disk."""
+        while True:
+            trial = self._runtime.token_bytes(8).hex()
+            now_ms = self._runtime.clock.wall_ms()
+            image = self._quorum.image
+            former = tuple(id_ for each in reversed(recoveries_of(image)) for id_ in (each.id, *each.replaced))
+            try:
+                await self.fence.before_claim()
+                await probe(
+                    self._store,
+                    self._identity.cluster_id,
+                    now_ms=now_ms,
+                    trial=trial,
+                    former=former[1:],
+                    recovery=last_recovery_id(image),
+                )
+                await self.fence.confirm()
+                self._probed_store.set()
+                self._refusal = ""
+                return
+            except StoreError as problem:
+                self._refusal = str(problem)
+                log.error("cloud tier: the store is not usable, retrying: %s", problem)
+                pause = _SHORT_PROBE_PAUSE if isinstance(problem, StoreUnavailable) else _PROBE_PAUSE
+                await sleep(pause * (0.5 + self._runtime.rng.random()))
+
+    def _condensing(self) -> Condensing:
+        interval = self._config.log_retention_check_interval_ms / 1000
+        return Condensing(self._owned_partitions, self._topic, self.catalogs, self._records(), self._runtime, interval)
+
+    def _bucket(
+        self, store: ObjectStore, counters: TierCounters, fence: BucketFence, trash_ms: Callable[[], int]
+    ) -> TierBucket:
+        me, grace_ms = self._identity, self._config.sprawl_tier_delete_grace_ms
+        return TierBucket(
+            me.cluster_id,
+            me.node_id,
+            store,
+            self._topic,
+            self.catalogs,
+            self._runtime,
+            counters,
+            grace_ms,
+            self._former_in(store),
+            fence.confirm,
+            trash_ms,
+        )
+
+    def _former_in(self, store: ObjectStore) -> FormerObjects:
+        former = FormerObjects(store, self._store, lambda: last_recovery_id(self._quorum.image))
+        return self.former.setdefault(store.url, former)
+
+    def _page_segments(self) -> int:
+        return self._config.sprawl_tier_page_segments if pages_are_on(self._quorum.image) else 0
+
+    def _topic_names(self) -> dict[UUID, str]:
+        return {topic.id: name for name, topic in self._quorum.image.topics.items()}
+
+    def _archivers(self, bucket: TierBucket) -> Archivers:
+        assert self._fetching is not None, "started"
+        config, uploads = self._config, Uploads(bucket, self._described)
+        repair = TierSegmentRepair(
+            self.damages,
+            uploads,
+            bucket,
+            self._fetching,
+            self._elsewhere,
+            lambda kind, subject, reason, **more: self.note_event(kind, subject, reason, **more),
+        )
+        dependencies = ArchiverDependencies(
+            bucket,
+            uploads,
+            repair,
+            TierCompaction(
+                lambda: CleanerSettings.of(self._present()),
+                bucket.store,
+                uploads,
+                self._runtime,
+                self._unwritten,
+                self.compacted_replicas.until,
+            ),
+            asyncio.Semaphore(config.sprawl_tier_uploads_max),
+            config.log_retention_check_interval_ms / 1000,
+            config.sprawl_tier_upload_timeout_ms / 1000,
+            self._ages,
+            self._unwritten,
+            self._page_segments,
+        )
+        return Archivers(self._partitions, dependencies, config.remote_log_manager_task_interval_ms / 1000)
+
+    def _backups(self, bucket: TierBucket, contents: BucketContents, ages: BackupAges | None = None) -> Backups:
+        interval = self._config.sprawl_tier_backup_interval_ms / 1000
+        if self._ages.target_seconds is not None:
+            interval = min(interval, max(self._ages.target_seconds / 4, _LEAST_BACKUP_SECONDS))
+        return Backups(
+            bucket,
+            self._owned_partitions,
+            contents,
+            self._quorum,
+            self._partitions,
+            self._group_records,
+            interval,
+            self._surely_leading,
+            ages,
+        )
+
+    def _described(self, topic_id: UUID) -> tuple[int, Mapping[str, str]]:
+        image = self._quorum.image
+        topic = image.topics_by_id.get(topic_id)
+        return (0, {}) if topic is None else (len(topic.partitions), image.config(ConfigKind.TOPIC, topic.name))

@@ -1,0 +1,74 @@
+"""Learns up to which offset no replica's disk has a replaced record. Only tombstones before it may expire.
+
+Once that holds for an offset, it holds for the rest of the leader's epoch: a new replica copies the leader's log.
+"""
+
+from __future__ import annotations
+
+from asyncio.tasks import sleep
+from collections.abc import Callable
+from typing import Final
+
+from sprawl.base.contract.tiers import COMPACTED_UNTIL, CompactedQuery
+from sprawl.base.runtime.turns import in_turns
+from sprawl.broker.partitions.manager import PartitionManager
+from sprawl.broker.partitions.partition import Partition
+from sprawl.cluster.calls.node_calls import NodeCalls
+from sprawl.cluster.metadata.image import MetadataImage
+
+_LEAST_PAUSE: Final = 0.25
+_LONGEST_PAUSE: Final = 60.0
+
+
+def _compacted_until(partition: Partition) -> int:
+    log = partition.log
+    return 0 if log.closed else max(min(log.index.compacted_until(), partition.high_watermark), log.local_start_offset)
+
+
+class CompactedReplicas:
+    def __init__(
+        self, calls: NodeCalls, image: Callable[[], MetadataImage], partitions: Callable[[], PartitionManager]
+    ) -> None:
+        self._calls = calls
+        self._image = image
+        self._partitions = partitions
+        self._until: dict[tuple[Partition, int], int] = {}
+        """By led partition and its leader epoch."""
+
+    def until(self, partition: Partition) -> int:
+        """Nodes up to version 0.5.0 do not answer, and tell only where their disks begin."""
+        return max(self._until.get((partition, partition.leader_epoch), 0), partition.replica.lowest_local_start)
+
+    async def answer(self, query: CompactedQuery) -> list[int]:
+        offsets = []
+        async for topic_id, index, epoch in in_turns(query.partitions):
+            partition = self._partitions().find_by_id(topic_id, index)
+            offsets.append(0 if partition is None or partition.leader_epoch != epoch else _compacted_until(partition))
+        return offsets
+
+    async def run(self, pause: Callable[[], float]) -> None:
+        """Ends with the node."""
+        while True:
+            await sleep(min(max(pause(), _LEAST_PAUSE), _LONGEST_PAUSE))
+            await self._look()
+
+    async def _look(self) -> None:
+        """Reads the leader's offset first. A follower that loses its disk after its answer then copies a clean log."""
+        own = {
+            (partition, partition.leader_epoch): _compacted_until(partition)
+            async for partition in in_turns(self._partitions())
+            if partition.leading and partition.config.compacts and partition.config.remote_storage_enable
+        }
+        self._until = {term: self._until.get(term, 0) for term in own}
+        replicas = {
+            (partition, epoch): state.replicas
+            for (partition, epoch), offset in own.items()
+            if offset > self._until[partition, epoch]
+            and (state := self._image().partition(partition.topic_id, partition.index))
+        }
+        query = CompactedQuery([(partition.topic_id, partition.index, epoch) for partition, epoch in replicas])
+        nodes = sorted({node for holders in replicas.values() for node in holders})
+        answers = (await self._calls.ask(COMPACTED_UNTIL, query, nodes=nodes)).by_node
+        for place, (term, holders) in enumerate(replicas.items()):
+            lowest = min(answers[node][place] if node in answers else 0 for node in holders)
+            self._until[term] = max(self._until[term], min(own[term], lowest))

@@ -1,0 +1,384 @@
+"""Compacts the cloud tier: writes segments again without the records that newer ones have replaced.
+
+In: a compacted topic's partition that this node leads, and its segments in the tier. Out: new segments with the same
+offsets, each published in place of the former (`catalog/catalog.py`), and the offset up to which the tier is compacted.
+The rules are those of the disk (`storage/cleanup/compaction.py`). A node has one run at a time, and handles one segment
+in each step, so that uploads and deletions go on between:
+
+    learn    from each segment that was never compacted: the newest offset of each key
+    rewrite  each segment from the first one on, if a record in it can go; small ones together
+
+A segment is replaced once its successor is complete in the bucket. A failure before that changes nothing.
+
+A tombstone may go only when no reader can find an older record of its key. But each replica compacts its disk in its
+own time: a consumer may read there a record that the tier has removed, and a damaged segment may be uploaded again from
+there. So `delete.retention.ms` begins for a tombstone with the first run after all disks have compacted or dropped it
+(`compacted_replicas.py`). That run learns the keys of these tombstones again, and so removes records that may have come
+back. The same holds for the markers of transactions, and the records of aborted ones. Only after that run does the
+tombstone's time begin on the disks.
+"""
+
+from __future__ import annotations
+
+import logging
+from asyncio.tasks import sleep
+from collections.abc import AsyncGenerator, AsyncIterator, Callable, Container, Iterable, Sequence
+from contextlib import aclosing
+from dataclasses import dataclass, field, replace
+from typing import Final
+
+from crc32c import crc32c
+
+from sprawl.base.objects.store import ObjectStore
+from sprawl.base.objects.streaming import stream
+from sprawl.base.objects.uploading import take
+from sprawl.base.runtime import Buffer, Runtime
+from sprawl.broker.partitions.partition import Partition
+from sprawl.broker.tiers.catalog.catalog import Catalog, Entry
+from sprawl.broker.tiers.catalog.manifest import BadSegment, Manifest
+from sprawl.broker.tiers.catalog.segments import LOG, MANIFEST, epochs_of, object_name
+from sprawl.broker.tiers.upload.uploads import Uploads
+from sprawl.cluster.metadata.image import TopicIdPartition
+from sprawl.storage.cleanup.cleaner import CleanerSettings, compacted, learn_keys, must_stay, retry_seconds
+from sprawl.storage.cleanup.compaction import Compactor, KeyMap, Rules
+from sprawl.storage.cleanup.log_retention import awaited_from
+from sprawl.storage.cleanup.walking import Pace
+from sprawl.storage.files.epochs import LeaderEpochs
+from sprawl.storage.files.large_batches import cost_of
+from sprawl.storage.files.segment import size_at
+from sprawl.storage.files.tombstones import TombstoneTally, WaitingTombstones
+from sprawl.storage.files.transactions import AbortedBatches
+from sprawl.storage.log.log import Log
+from sprawl_protocol.errors import ProtocolError
+from sprawl_protocol.records import HEADER_SIZE, BatchHeader, check_crc, read_header
+
+log = logging.getLogger("sprawl.tiers.compacting")
+
+_STEP: Final = 32 * 1024
+"""Work between two turns of other tasks, as `cost_of` counts it."""
+_ABANDONED: Final = 600.0
+"""Seconds without a step after which a run has ended, because another node leads."""
+
+
+@dataclass(slots=True)
+class _CompactionRun:
+    key: TopicIdPartition
+    leader_epoch: int
+    start: int
+    """Keys are learnt from here on: the records were never compacted, or not on all disks by the last run."""
+    until: int
+    dated_from: int
+    dated_until: int
+    """Tombstones and markers in between get their delete horizon."""
+    stepped: float
+    newest: KeyMap
+    unfinished: set[int] = field(default_factory=set)
+    """Producers that have a batch left, of a transaction whose marker comes later."""
+    tally: TombstoneTally = field(default_factory=TombstoneTally)
+    learning: bool = True
+    at: int = 0
+    """All segments below are done."""
+
+
+@dataclass(frozen=True, slots=True)
+class Compacted:
+    """Offsets for the tier's records at the end of a run."""
+
+    until: int
+    dated_until: int
+
+
+class _MergedSegments:
+    """Segments that follow each other and become one."""
+
+    def __init__(self, sources: Sequence[tuple[Entry, Manifest]]) -> None:
+        self.sources = sources
+        self.aborted = _aborted_in(manifest for _, manifest in sources)
+
+
+class TierCompaction:
+    def __init__(
+        self,
+        settings: Callable[[], CleanerSettings],
+        store: ObjectStore,
+        uploads: Uploads,
+        runtime: Runtime,
+        unwritten: Callable[[Log], int | None],
+        compacted_on_disks: Callable[[Partition], int],
+    ) -> None:
+        """`unwritten`: see `RetentionLimits`."""
+        self._compacted_on_disks = compacted_on_disks
+        self._waiting: dict[TopicIdPartition, WaitingTombstones] = {}
+        self._unwritten = unwritten
+        self._settings = settings
+        self._store = store
+        self._uploads = uploads
+        self._runtime = runtime
+        self._pace = Pace(lambda: settings().bytes_per_second)
+        self._run: _CompactionRun | None = None
+        self._failures: dict[TopicIdPartition, int] = {}
+        self._look_again: dict[TopicIdPartition, float] = {}
+
+    def due(self, partition: Partition, catalog: Catalog) -> bool:
+        """Returns True if `step` has work. Called often."""
+        config, now = partition.config, self._runtime.clock.monotonic()
+        if not self._settings().enabled or not config.compacts or not config.remote_storage_enable:
+            return False
+        if self._runtime.clock.in_doubt:
+            return False  # tombstones go by their age
+        key = (partition.topic_id, partition.index)
+        if self._run is not None and now - self._run.stepped < _ABANDONED:
+            return self._run.key == key
+        if config.remote_log_copy_disable or self._look_again.get(key, 0.0) > now:
+            return False
+        self._look_again[key] = now + self._settings().backoff
+        now_ms, on_disks = self._runtime.clock.wall_ms(), self._compacted_on_disks(partition)
+        until = dirty_until(partition, catalog, now_ms, self._unwritten(partition.log))
+        if until is None:
+            if key not in self._waiting or not self._waiting[key].are_due(on_disks, now_ms):
+                return False
+            until = catalog.compacted_until
+        dated_from = catalog.dated_until
+        dated_until = max(min(on_disks, until), dated_from)
+        start = dated_from if dated_until > dated_from else catalog.compacted_until
+        self._run = _CompactionRun(
+            key, partition.leader_epoch, start, until, dated_from, dated_until, now, KeyMap(self._settings().most_keys)
+        )
+        return True
+
+    def is_running(self, key: TopicIdPartition) -> bool:
+        run = self._run
+        return run is not None and run.key == key and self._runtime.clock.monotonic() - run.stepped < _ABANDONED
+
+    def keep(self, led: Container[TopicIdPartition]) -> None:
+        """Forgets partitions that were deleted, or that other nodes lead now."""
+        self._look_again = {key: time for key, time in self._look_again.items() if key in led}
+        self._failures = {key: count for key, count in self._failures.items() if key in led}
+        self._waiting = {key: waiting for key, waiting in self._waiting.items() if key in led}
+
+    async def step(self, partition: Partition, catalog: Catalog, leader_epoch: int) -> Compacted | None:
+        """Returns None until the run has ended. Raises as `Uploads.publish`."""
+        run = self._run
+        if run is None or (run.leader_epoch, run.dated_from) != (leader_epoch, catalog.dated_until):
+            self._run = None
+            return None
+        run.stepped = self._runtime.clock.monotonic()
+        entry = catalog.at_or_after(run.at)
+        try:
+            if entry is not None and entry.segment.base_offset < run.until:
+                await (self._learn(run, entry) if run.learning else self._rewrite(run, catalog, entry, partition))
+                if run.newest.left_some and not run.learning:  # the disks must keep later tombstones, too
+                    run.dated_until = min(run.dated_until, entry.segment.base_offset)
+                return None
+        except BaseException as problem:
+            self._run = None
+            self._failures[run.key] = self._failures.get(run.key, 0) + 1
+            self._look_again[run.key] = run.stepped + retry_seconds(self._failures[run.key])
+            if isinstance(problem, ProtocolError):
+                raise BadSegment(f"{partition} cannot be compacted in the tier: {problem}") from problem
+            raise
+        if run.learning:
+            run.learning, run.at = False, 0
+            return None
+        self._run = None
+        self._failures.pop(run.key, None)
+        self._waiting[run.key] = WaitingTombstones() if run.newest.left_some else run.tally.waiting
+        if not partition.log.closed:
+            partition.log.index.note_tombstones(run.tally)
+        log.info("%s: compacted the tier up to offset %d", partition, run.until)
+        return Compacted(run.until, min(run.dated_until, run.until))
+
+    async def _learn(self, run: _CompactionRun, entry: Entry) -> None:
+        """Stops the run's range where memory ends."""
+        run.at = entry.end_offset
+        if entry.end_offset <= run.start:
+            return
+        manifest = await self._manifest(run.key, entry)
+        aborted = _aborted_in([manifest])
+        async for data, header in self._batches(entry, manifest, run.key):
+            if header.last_offset < run.start or header.base_offset >= entry.end_offset:
+                continue
+            if not run.newest.has_room_for(header):
+                run.until = header.base_offset
+                return
+            await learn_keys(run.newest, data, header, aborted, self._runtime.in_thread)
+
+    async def _rewrite(self, run: _CompactionRun, catalog: Catalog, entry: Entry, partition: Partition) -> None:
+        """Writes a segment again, or several small ones as one."""
+        run.at = entry.end_offset
+        if entry.end_offset != entry.segment.end_offset:
+            run.newest.left_some = True
+            return  # the log was cut within the segment
+        sources: list[tuple[Entry, Manifest]] = []
+        for neighbour in neighbours(catalog, entry, run.until, partition.config.max_segment_bytes):
+            manifest = await self._manifest(run.key, neighbour)
+            if sources and manifest.chunks[0].offset < neighbour.segment.base_offset:
+                break  # its first batch is also the last one of the segment before
+            sources.append((neighbour, manifest))
+        last, manifest = sources[-1]
+        run.at = last.end_offset
+        rules = Rules(
+            newest=run.newest,
+            until=run.until,
+            now_ms=self._runtime.clock.wall_ms(),
+            delete_retention_ms=partition.config.delete_retention_ms,
+            dated_from=run.dated_from,
+            dated_until=min(run.dated_until, run.until),
+            last_of_producers=partition.log.producers.last_offsets(),
+            epochs_without_batches=partition.log.producers.epochs_without_batches(),
+            stable_end=partition.last_stable_offset,
+            awaited_from=awaited_from(partition.log),
+            tally=run.tally,
+        )
+        part, unfinished = _MergedSegments(sources), set(run.unfinished)
+        if last is entry and not await self._would_change(run, part, rules, unfinished):
+            run.unfinished = unfinished
+            return
+        segment = replace(
+            entry.segment,
+            id=self._uploads.new_id(),
+            end_offset=last.end_offset,
+            epochs=epochs_of(source.segment for source, _ in sources),
+            manifest_crc32c=-1,
+        )
+        unfinished = set(run.unfinished)
+        async with aclosing(take(self._rewritten(run, part, rules, unfinished), self._uploads.chunk_bytes)) as pieces:
+            published = await self._uploads.publish(
+                partition,
+                segment,
+                pieces,
+                manifest.producers,
+                run.leader_epoch,
+                part.aborted,
+                replaces=entry.segment.id,
+            )
+        run.unfinished = unfinished
+        if not published:
+            self._run = None
+
+    async def _would_change(
+        self, run: _CompactionRun, part: _MergedSegments, rules: Rules, unfinished: set[int]
+    ) -> bool:
+        """Reads up to the first record that would go, so that no segment is uploaded without a change."""
+        async with aclosing(self._compacted(run, part, rules, unfinished)) as batches:
+            async for _, changed in batches:
+                if changed:
+                    return True
+        return False
+
+    async def _rewritten(
+        self, run: _CompactionRun, part: _MergedSegments, rules: Rules, unfinished: set[int]
+    ) -> AsyncIterator[Buffer]:
+        end, wanted = -1, part.sources[-1][0].end_offset
+        async with aclosing(self._compacted(run, part, rules, unfinished)) as batches:
+            async for batch, _ in batches:
+                end = read_header(batch).next_offset
+                yield batch
+        if end != wanted:
+            raise BadSegment(f"compacted, the segment would end at offset {end}, not {wanted}")
+
+    async def _compacted(
+        self, run: _CompactionRun, part: _MergedSegments, rules: Rules, unfinished: set[int]
+    ) -> AsyncGenerator[tuple[Buffer, bool], None]:
+        """Yields batches, and True from the first change on."""
+        compactor: Compactor | None = None
+        epochs = LeaderEpochs(epochs_of(entry.segment for entry, _ in part.sources)).within
+        for entry, manifest in part.sources:
+            async for data, header in self._batches(entry, manifest, run.key):
+                if compactor is None:  # its first batch may begin before it
+                    start = min(entry.segment.base_offset, header.base_offset)
+                    compactor = Compactor(rules, start, epochs, part.aborted, unfinished)
+                for batch in await compacted(compactor, data, header, self._runtime.in_thread):
+                    yield batch, compactor.changed
+        if compactor is not None:
+            for batch in compactor.finish():
+                yield batch, compactor.changed
+
+    # -- reading segments -----------------------------------------------------------------------------------
+
+    async def _manifest(self, key: TopicIdPartition, entry: Entry) -> Manifest:
+        packed = await self._store.get(object_name(*key, entry.segment) + MANIFEST)
+        if crc32c(packed) != entry.segment.manifest_crc32c:
+            raise BadSegment(f"the manifest of segment {entry.segment.id} is damaged")
+        return await self._runtime.in_thread(lambda: Manifest.parse(packed))
+
+    async def _batches(
+        self, entry: Entry, manifest: Manifest, key: TopicIdPartition
+    ) -> AsyncGenerator[tuple[memoryview, BatchHeader], None]:
+        """Yields each batch, and its header. Raises `StoreError`, `BadSegment`."""
+        name = object_name(*key, entry.segment) + LOG
+        left, step = b"", 0
+        async for piece in stream(self._store, name, crc32c=manifest.crc32c):
+            await self._pace.keep(len(piece))
+            data = memoryview(left + piece)
+            at = 0
+            while (size := _size_of_batch(data, at)) is not None:
+                batch = data[at : at + size]
+                header = _checked(batch, name)
+                yield batch, header
+                at, step = at + size, step + cost_of(header)
+                if step >= _STEP:
+                    step = 0
+                    await sleep(0)
+            left = bytes(data[at:])
+        if left:
+            raise BadSegment(f"{name} ends within a batch")
+
+
+def _aborted_in(manifests: Iterable[Manifest]) -> AbortedBatches:
+    return AbortedBatches(aborted for manifest in manifests for aborted in manifest.aborted)
+
+
+def neighbours(catalog: Catalog, first: Entry, until: int, segment_bytes: int) -> list[Entry]:
+    """Returns `first` and the next entries that fit into one segment with it. Each is smaller than half of one.
+    Pure."""
+    run, size = [first], first.segment.size
+    for following in (entry for entry in catalog.chain if entry.segment.base_offset > first.segment.base_offset):
+        size += following.segment.size
+        follows = (
+            run[-1].end_offset == following.segment.base_offset and following.end_offset == following.segment.end_offset
+        )
+        small = 2 * max(run[-1].segment.size, following.segment.size) < segment_bytes and size <= segment_bytes
+        if not follows or not small or following.end_offset > until:
+            break
+        run.append(following)
+    return run
+
+
+def dirty_until(partition: Partition, catalog: Catalog, now_ms: int, lacking: int | None) -> int | None:
+    """Returns the offset up to which the tier should be compacted now; None if too little is new, and
+    `max.compaction.lag.ms` has not passed. `lacking`: see `RetentionLimits`. Pure."""
+    config, until = partition.config, catalog.compacted_until
+    clean = dirty = 0
+    is_overdue = False
+    for entry in catalog.chain:
+        if entry.end_offset <= catalog.compacted_until:
+            clean += entry.segment.size
+            continue
+        newest = entry.segment.max_timestamp if entry.segment.max_timestamp >= 0 else entry.since_ms
+        if must_stay(config, now_ms - newest, entry.end_offset, lacking):
+            break
+        dirty += entry.segment.size
+        until = entry.end_offset
+        is_overdue = is_overdue or now_ms - min(newest, entry.since_ms) > config.max_compaction_lag_ms
+    return until if dirty and (is_overdue or dirty / (clean + dirty) >= config.min_cleanable_dirty_ratio) else None
+
+
+def _size_of_batch(data: memoryview, at: int) -> int | None:
+    """Returns None if the batch is incomplete."""
+    if len(data) - at < HEADER_SIZE:
+        return None
+    size = size_at(data, at)
+    if size < HEADER_SIZE:
+        raise BadSegment(f"no batch at byte {at}")
+    return size if len(data) - at >= size else None
+
+
+def _checked(batch: memoryview, name: str) -> BatchHeader:
+    try:
+        header = read_header(batch)
+    except ProtocolError as problem:
+        raise BadSegment(f"{name}: {problem}") from problem
+    if not check_crc(batch, 0, header):
+        raise BadSegment(f"{name}: the batch at offset {header.base_offset} has a wrong checksum")
+    return header

@@ -1,0 +1,187 @@
+"""Joins small segments in the tier, because each segment costs requests when it is read, checked or deleted.
+
+A diskless partition with little traffic closes 35,000 segments in a year. Joined, about 80 remain. The joined segment
+has the same batches, and replaces its sources with one record (`catalog/catalog.py`). A failure before that changes
+nothing.
+
+Retention deletes whole segments. So a joined segment has at most a fiftieth of the topic's retention.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import AsyncIterator, Container, Sequence
+from contextlib import aclosing
+from dataclasses import dataclass
+from functools import partial
+from typing import Final, Self
+
+from sprawl.base.config.topics import TopicConfig
+from sprawl.base.objects.contract import Content
+from sprawl.base.objects.errors import Corrupt, NotFound
+from sprawl.base.objects.streaming import stream
+from sprawl.base.objects.uploading import take
+from sprawl.broker.partitions.partition import Partition
+from sprawl.broker.tiers.bucket.bucket import TierBucket
+from sprawl.broker.tiers.catalog.catalog import Catalog, Entry
+from sprawl.broker.tiers.catalog.manifest import BadSegment, Manifest
+from sprawl.broker.tiers.catalog.segments import LOG, MANIFEST, TierSegment, epochs_of, object_name
+from sprawl.broker.tiers.upload.uploads import Uploads
+from sprawl.storage.files.transactions import AbortedBatches
+
+log = logging.getLogger("sprawl.tiers.joining")
+
+_FEWEST: Final = 8
+_MOST: Final = 128
+"""Segments that become one. Uploads of the partition wait while they are read, and later while they are deleted."""
+_GROWTH: Final = 4
+"""A joined segment is so many times as large as its largest source, so that a record is copied a few times only."""
+_MOST_BYTES: Final = 256 * 1024 * 1024
+_MOST_MS: Final = 7 * 86_400_000
+_PARTS_OF_RETENTION: Final = 50
+_SET_ASIDE: Final = 600.0
+"""Seconds until a partition is tried again whose join failed."""
+
+
+@dataclass(frozen=True, slots=True)
+class JoinLimits:
+    """The largest joined segment."""
+
+    size: int
+    span_ms: int
+
+    @classmethod
+    def of(cls, config: TopicConfig) -> Self:
+        size = min(config.internal_segment_bytes or config.segment_bytes, _MOST_BYTES)
+        span_ms = _MOST_MS
+        if config.deletes and config.retention_bytes >= 0:
+            size = min(size, config.retention_bytes // _PARTS_OF_RETENTION)
+        if config.deletes and config.retention_ms >= 0:
+            span_ms = min(span_ms, config.retention_ms // _PARTS_OF_RETENTION)
+        return cls(size, span_ms)
+
+
+def segments_to_join(
+    chain: Sequence[Entry], limits: JoinLimits, compacted_until: int = 0, left_out: Container[str] = ()
+) -> Sequence[Entry]:
+    """Returns the oldest neighbours that should become one segment, or nothing. Pure.
+
+    The times of a segment begin with the newest one of its predecessor. So the chain's first segment stays as it is.
+    Compacted segments are not joined with others, because compaction counts their bytes. `left_out`: ids of segments.
+    """
+    for first in range(1, len(chain) - _FEWEST + 1):
+        oldest_ms = newest_ms = chain[first - 1].segment.max_timestamp
+        size = largest = count = 0
+        for at in range(first, min(first + _MOST, len(chain))):
+            segment = chain[at].segment
+            size += segment.size
+            largest = max(largest, segment.size)
+            oldest_ms = min(oldest_ms, segment.max_timestamp)
+            newest_ms = max(newest_ms, segment.max_timestamp)
+            follows = at == first or chain[at - 1].end_offset == segment.base_offset != compacted_until
+            fits = size <= limits.size and newest_ms - oldest_ms <= limits.span_ms
+            if not follows or not fits or not _is_joinable(chain[at], limits) or segment.id in left_out:
+                break
+            if at - first + 1 >= _FEWEST and largest * _GROWTH <= size:
+                count = at - first + 1
+        if count:
+            return chain[first : first + count]
+    return ()
+
+
+def _is_joinable(entry: Entry, limits: JoinLimits) -> bool:
+    """Returns False for a page, a large segment, or a cut one. Also for one without timestamps, because its
+    retention counts from its upload."""
+    segment = entry.segment
+    is_small = not segment.paged and segment.size * _FEWEST < limits.size
+    return is_small and entry.end_offset == segment.end_offset and segment.max_timestamp > 0
+
+
+class SegmentJoining:
+    """Joins the segments of one partition, for its leader."""
+
+    def __init__(self, partition: Partition, bucket: TierBucket, uploads: Uploads) -> None:
+        self._partition = partition
+        self._bucket = bucket
+        self._uploads = uploads
+        self._runtime = bucket.runtime
+        self._key = (partition.topic_id, partition.index)
+        self._finished_at = -1
+        """The tier's end at which nothing was left to join."""
+        self._not_before = 0.0
+        self._left_out: set[str] = set()
+        """Ids of segments that are damaged, or whose first batch begins in their predecessor."""
+
+    def due(self, catalog: Catalog) -> bool:
+        """Returns True if `join` may have work. Called often."""
+        config = self._partition.config
+        return (
+            catalog.end_offset != self._finished_at
+            and len(catalog) > _FEWEST
+            and config.remote_storage_enable
+            and not config.remote_log_copy_disable
+            and self._runtime.clock.monotonic() >= self._not_before
+            and len(catalog.unfinished) < _MOST  # the sources of former joins go first
+        )
+
+    async def join(self, catalog: Catalog, leader_epoch: int) -> None:
+        """Makes one joined segment, if there is any to make. Raises as `Uploads.publish`."""
+        end, limits = catalog.end_offset, JoinLimits.of(self._partition.config)
+        sources = await self._runtime.in_thread(
+            partial(segments_to_join, catalog.chain, limits, catalog.compacted_until, self._left_out)
+        )
+        if not sources:
+            self._finished_at = end
+            return
+        try:
+            await self._publish([entry.segment for entry in sources], leader_epoch)
+        except _Unjoinable as problem:
+            self._left_out.add(problem.segment_id)
+            log.warning("%s: segment %s in the tier is not joined: %s", self._partition, problem.segment_id, problem)
+        except BaseException:
+            self._not_before = self._runtime.clock.monotonic() + _SET_ASIDE
+            raise
+
+    async def _publish(self, sources: Sequence[TierSegment], leader_epoch: int) -> None:
+        manifests = [await self._manifest(segment) for segment in sources]
+        joined = TierSegment(
+            self._uploads.new_id(),
+            sources[0].base_offset,
+            sources[-1].end_offset,
+            sum(segment.size for segment in sources),
+            max(segment.max_timestamp for segment in sources),
+            epochs_of(sources),
+        )
+        aborted = AbortedBatches(transaction for manifest in manifests for transaction in manifest.aborted)
+        async with aclosing(take(self._bytes_of(manifests), self._uploads.chunk_bytes)) as pieces:
+            await self._uploads.publish(
+                self._partition, joined, pieces, manifests[-1].producers, leader_epoch, aborted, replaces=sources[0].id
+            )
+
+    async def _manifest(self, segment: TierSegment) -> Manifest:
+        """Raises `_Unjoinable`, `StoreError`."""
+        name = object_name(*self._key, segment) + MANIFEST
+        try:
+            packed = await self._bucket.store.get(name, crc32c=segment.manifest_crc32c)
+            manifest = await self._runtime.in_thread(partial(Manifest.parse, packed))
+        except (BadSegment, Corrupt, NotFound) as problem:
+            raise _Unjoinable(segment.id, str(problem)) from problem
+        if not manifest.chunks or manifest.chunks[0].offset < segment.base_offset:
+            raise _Unjoinable(segment.id, "its first batch begins in the segment before it")
+        return manifest
+
+    async def _bytes_of(self, manifests: Sequence[Manifest]) -> AsyncIterator[Content]:
+        """Raises as `_manifest`, at the latest behind a segment's last byte. So no upload with damage is completed."""
+        for manifest in manifests:
+            name = object_name(*self._key, manifest.segment) + LOG
+            try:
+                async for piece in stream(self._bucket.store, name, crc32c=manifest.crc32c):
+                    yield piece
+            except (Corrupt, NotFound) as problem:
+                raise _Unjoinable(manifest.segment.id, str(problem)) from problem
+
+
+class _Unjoinable(Exception):
+    def __init__(self, segment_id: str, why: str) -> None:
+        super().__init__(why)
+        self.segment_id = segment_id

@@ -1,0 +1,169 @@
+"""Moves the old segments of a partition's catalog to pages (`catalog/pages.py`), and back before one of them changes.
+
+    first segments      page  page  page      newest segments
+    retention deletes   read on demand        uploads add them, and small ones are joined
+
+The leader puts a page, and then writes one record. So a crash leaves at most an object that no record names. Compacted
+topics have no pages, because each run of compaction reads all their segments.
+"""
+
+from __future__ import annotations
+
+import logging
+from asyncio.tasks import sleep
+from collections.abc import Awaitable, Callable, Collection, Sequence
+from functools import partial
+from typing import Final
+
+from sprawl.base.objects.errors import StoreError
+from sprawl.broker.partitions.partition import Partition
+from sprawl.broker.tiers.bucket.bucket import TierBucket
+from sprawl.broker.tiers.catalog.catalog import Catalog, Entry, digest_of
+from sprawl.broker.tiers.catalog.catalogs import Catalogs
+from sprawl.broker.tiers.catalog.pages import page_of
+from sprawl.broker.tiers.catalog.records import RecordKind
+from sprawl.broker.tiers.catalog.segments import page_name
+from sprawl.cluster.metadata.capabilities import Capability, brokers_without
+from sprawl.cluster.metadata.image import MetadataImage
+from sprawl.cluster.metadata.records import FeatureLevelRecord
+from sprawl.cluster.raft.quorum import MetadataQuorum
+from sprawl_protocol.errors import ApiError
+
+log = logging.getLogger("sprawl.tiers.paging")
+
+_KEPT: Final = 30
+"""Segments at each end of the chain that stay in memory. Joining needs up to seven of each size."""
+_STEP: Final = 60
+"""The fewest segments that are moved at a time. The last page grows by such steps."""
+_MOST_EPOCHS: Final = 10_000
+"""Keeps the record that opens a page below the limit of a batch."""
+_SET_ASIDE: Final = 60.0
+"""Seconds until a partition is tried again after the store has failed."""
+_FEATURE: Final = Capability.CATALOG_PAGES.feature
+
+
+def pages_are_on(image: MetadataImage) -> bool:
+    return bool(image.features.get(_FEATURE))
+
+
+async def turn_pages_on(quorum: MetadataQuorum, catalogs: Catalogs, size: int, interval: float) -> None:
+    """Lets the controller raise the feature's level once a partition fills a page. Older versions then refuse to start,
+    because they would delete the segments of pages as orphans."""
+    while not pages_are_on(quorum.image):
+        await quorum.until_leading()
+        await sleep(interval)
+        if not quorum.in_charge or brokers_without(quorum.proposed, Capability.CATALOG_PAGES):
+            continue
+        if any(catalog.pages or 0 < size < catalog.length for catalog in catalogs.all()):
+            try:
+                await quorum.propose([FeatureLevelRecord(name=_FEATURE, feature_level=1)])
+                log.info("cloud tier: the catalog gets pages; versions before 0.6.0 cannot run this cluster any more")
+            except ApiError as problem:
+                log.info("cloud tier: pages not turned on, retrying: %s", problem)
+
+
+def entries_to_page(chain: Sequence[Entry], size: int, damaged: Collection[int] = ()) -> Sequence[Entry]:
+    """Returns the oldest neighbours that should become a page of up to `size` segments, or nothing. Pure.
+
+    The first of them may be a page with room left. `damaged`: base offsets of segments that await their repair."""
+    kept, step = (max(min(most, size // 2), 1) for most in (_KEPT, _STEP))
+    first = next((at for at, entry in enumerate(chain[:kept]) if entry.segment.paged), kept)
+    run: list[Entry] = []
+    count = epochs = 0
+    for entry in chain[max(first, 1) : -kept]:
+        segment = entry.segment
+        is_fit = entry.end_offset == segment.end_offset and segment.max_timestamp > 0
+        is_fit = is_fit and segment.base_offset not in damaged and segment.paged + step <= size
+        follows = bool(run) and run[-1].end_offset == segment.base_offset and not segment.paged
+        if not (is_fit and follows and count < size and epochs < _MOST_EPOCHS):
+            if run and count - run[0].segment.paged >= step:
+                return run
+            run, count, epochs = [], 0, 0
+        if is_fit:
+            run.append(entry)
+            count += segment.count
+            epochs += len(segment.epochs)
+    return run if run and count - run[0].segment.paged >= step else ()
+
+
+class CatalogPaging:
+    """Writes and opens the pages of one partition, for its leader."""
+
+    def __init__(
+        self,
+        partition: Partition,
+        bucket: TierBucket,
+        write: Callable[..., Awaitable[None]],
+        new_id: Callable[[], str],
+        page_segments: Callable[[], int],
+        damaged: Callable[[], Collection[int]],
+    ) -> None:
+        """`write` takes a leader epoch, a kind of record and its fields. `page_segments` returns 0 for no new pages."""
+        self._partition = partition
+        self._bucket = bucket
+        self._write = write
+        self._new_id = new_id
+        self._page_segments = page_segments
+        self._damaged = damaged
+        self._clock = bucket.runtime.clock
+        self._key = (partition.topic_id, partition.index)
+        self._finished_at: tuple[object, ...] = ()
+        self._next_opening = 0.0
+        self._next_page = 0.0
+
+    @property
+    def _catalog(self) -> Catalog:
+        return self._bucket.catalogs[self._key]
+
+    @property
+    def due(self) -> bool:
+        """Returns True if `step` has work. Called often."""
+        return self._page_to_open() is not None or bool(self._entries_to_page())
+
+    async def step(self, leader_epoch: int) -> None:
+        """Opens or writes one page. A failure of the store holds up no upload. Raises as `write`."""
+        page = self._page_to_open()
+        try:
+            if page is not None:
+                await self.open(page, leader_epoch)
+            elif sources := self._entries_to_page():
+                await self._write_page(sources, leader_epoch)
+        except StoreError as problem:
+            if page is None:
+                self._next_page = self._clock.monotonic() + _SET_ASIDE
+            else:
+                self._next_opening = self._clock.monotonic() + _SET_ASIDE
+            log.warning("%s: page of the catalog not changed, retrying: %s", self._partition, problem)
+
+    async def open(self, page: Entry, leader_epoch: int) -> None:
+        """Puts the segments of a page back into the catalog. Raises `StoreError`, and as `write`."""
+        segments = await self._bucket.pages.segments(self._key, page.segment)
+        await self._write(leader_epoch, RecordKind.PAGE_OPENED, segment_id=page.segment.id, segments=segments)
+
+    def _page_to_open(self) -> Entry | None:
+        catalog = self._catalog
+        if not catalog.pages or self._clock.monotonic() < self._next_opening:
+            return None
+        if self._partition.config.compacts:
+            return catalog.page_at(catalog.pages[0].base_offset)
+        return next(filter(None, map(catalog.page_at, (catalog.start_offset, *self._damaged()))), None)
+
+    def _entries_to_page(self) -> Sequence[Entry]:
+        catalog, size = self._catalog, self._page_segments()
+        if not size or self._partition.config.compacts or self._clock.monotonic() < self._next_page:
+            return ()
+        damaged = self._damaged()
+        state = (catalog.end_offset, catalog.length, size, len(damaged))
+        if state == self._finished_at:
+            return ()
+        sources = entries_to_page(catalog.chain, size, damaged)
+        self._finished_at = () if sources else state
+        return sources
+
+    async def _write_page(self, sources: Sequence[Entry], leader_epoch: int) -> None:
+        bucket = self._bucket
+        segments = [entry.segment async for entry in bucket.pages.walk(self._key, sources)]
+        page, packed = await bucket.runtime.in_thread(partial(page_of, self._new_id(), segments))
+        await bucket.confirm()
+        await bucket.store.put(page_name(*self._key, page), packed, if_absent=True)
+        await self._write(leader_epoch, RecordKind.PAGE_WRITTEN, segment=page, replaces=digest_of(sources))

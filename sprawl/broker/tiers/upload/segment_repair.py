@@ -1,0 +1,296 @@
+"""Repairs a damaged segment in the bucket: uploads it again, in place of the damaged one (`catalog/catalog.py`).
+
+In: damaged segments of a partition that this node leads. Out: a new segment with the same offsets, and an event. The
+batches come piece by piece from any sound copy: this node's disk or its cache of the tier, or another replica. If only
+the manifest is damaged, they come from the segment's own object. Each batch is checked: its checksum, its offsets, and
+its leader epoch, which the tier's records have. The segment is read twice, first for its aborted transactions, because
+a disk may have records of them that compaction has removed from the tier.
+
+If no copy is sound, the records are refused. This is logged once, and the repair is tried again from time to time.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import AsyncGenerator, Collection
+from contextlib import aclosing
+from dataclasses import dataclass, replace
+from functools import partial
+from typing import Final, Protocol
+
+from sprawl.base.objects.errors import StoreError
+from sprawl.base.runtime import Buffer
+from sprawl.base.runtime.pauses import pause_after
+from sprawl.base.wire.client import ClientError
+from sprawl.broker.partitions.partition import Partition
+from sprawl.broker.partitions.replica_reader import ReplicaReader
+from sprawl.broker.tiers.bucket.bucket import TierBucket
+from sprawl.broker.tiers.catalog.catalog import Catalog, Entry, SegmentState
+from sprawl.broker.tiers.catalog.manifest import BadSegment
+from sprawl.broker.tiers.catalog.segments import LOG, object_name
+from sprawl.broker.tiers.read.fetching import TierFetching
+from sprawl.broker.tiers.upload.uploads import Uploads
+from sprawl.cluster.metadata.image import TopicIdPartition
+from sprawl.storage.cleanup.walking import whole_batches
+from sprawl.storage.files.transactions import AbortedBatches, TransactionIndexEntry
+from sprawl.storage.log.reading import LogRead
+from sprawl_protocol.errors import ApiError, ProtocolError
+from sprawl_protocol.records import headers
+from sprawl_protocol.transaction_markers import read_marker
+
+log = logging.getLogger("sprawl.tiers.segment_repair")
+
+_REPAIR_ERRORS: Final = (
+    StoreError,
+    ApiError,
+    ClientError,
+    ProtocolError,
+    TimeoutError,
+    OSError,
+    ValueError,
+    BadSegment,
+)
+_EMPTY_READS: Final = 20
+"""The tier may answer so often in a row that the records are being fetched."""
+
+
+class NoteEvent(Protocol):
+    """As `EventLog.note`."""
+
+    def __call__(self, kind: str, subject: str, reason: str, **more: object) -> None: ...
+
+
+class TierSegmentRepair:
+    def __init__(
+        self,
+        damages: DamagedSegments,
+        uploads: Uploads,
+        bucket: TierBucket,
+        fetching: TierFetching,
+        elsewhere: ReplicaReader,
+        note_event: NoteEvent,
+    ) -> None:
+        self.damages = damages
+        self._uploads = uploads
+        self._bucket = bucket
+        self._fetching = fetching
+        self._elsewhere = elsewhere
+        self._clock = bucket.runtime.clock
+        self._note_event = note_event
+
+    def due(self, key: TopicIdPartition) -> bool:
+        return bool(self.damages.due(key, self._clock.monotonic()))
+
+    async def repair(self, partition: Partition, catalog: Catalog, leader_epoch: int) -> None:
+        """Repairs all segments of a partition that are due. `leader_epoch` has claimed the partition."""
+        key = (partition.topic_id, partition.index)
+        for damage in self.damages.due(key, self._clock.monotonic()):
+            entry = catalog.get(damage.segment_id)
+            if entry is None and catalog.page_at(damage.base_offset) is not None:  # `paging.py` opens the page
+                damage.not_before = self._clock.monotonic() + _LEAST_PAUSE
+                continue
+            if entry is None or entry.state is not SegmentState.COPY_FINISHED:
+                self.damages.over(key, damage.segment_id)
+                continue
+            if await self._repair(partition, entry, leader_epoch, damage):
+                self.damages.over(key, damage.segment_id)
+            else:
+                self.damages.remains(damage, self._clock.monotonic())
+
+    async def _repair(self, partition: Partition, entry: Entry, leader_epoch: int, damage: DamagedSegment) -> bool:
+        segment = entry.segment
+        offsets = {"start": segment.base_offset, "end": entry.end_offset}
+        anew = replace(segment, end_offset=entry.end_offset, manifest_crc32c=-1)
+        producers, manifest_is_sound = await self._producers(partition, entry)
+        sources = [self._from_replicas]
+        if not manifest_is_sound:
+            sources.append(self._from_object)
+        why: Exception | None = None
+        for source in sources:
+            try:
+                aborted = await self._aborted(partition, entry, source(partition, entry))
+                published = await self._uploads.publish(
+                    partition,
+                    replace(anew, id=self._uploads.new_id()),
+                    source(partition, entry),
+                    producers,
+                    leader_epoch,
+                    aborted,
+                    replaces=segment.id,
+                    dated=segment.base_offset,  # a disk may have records that compaction removed from the tier
+                )
+            except _REPAIR_ERRORS as problem:
+                why = problem
+                log.info("%s: offsets %s not uploaded again, retrying later: %r", partition, offsets, problem)
+                continue
+            if published:
+                self._bucket.counters.repaired_segments += 1
+                self._note_event("tier-mended", str(partition), f"uploaded again: {damage.what}", **offsets)
+            return published
+        if damage.tries == 0:
+            reason = f"{damage.what}; no replica has the records, so reads of them fail: {why}"
+            log.error("%s, offsets %s: %s", partition, offsets, reason)
+            self._note_event("tier-damaged", str(partition), reason, **offsets)
+        return False
+
+    async def _producers(self, partition: Partition, entry: Entry) -> tuple[bytes | None, bool]:
+        """Producer states at the segment's end, and whether its manifest can be read."""
+        noted = partition.log.index.producers_at(entry.end_offset)
+        try:
+            manifest = await self._fetching.manifest((partition.topic_id, partition.index), entry.segment)
+        except (StoreError, BadSegment):
+            return noted, False
+        whole = entry.end_offset == entry.segment.end_offset
+        return (manifest.producers if whole and manifest.producers is not None else noted), True
+
+    async def _aborted(
+        self, partition: Partition, entry: Entry, pieces: AsyncGenerator[Buffer, None]
+    ) -> AbortedBatches:
+        """Reads the segment, and on until each of its transactions is decided. Raises as `_from_replicas`."""
+        outcomes = TransactionOutcomes(entry.end_offset)
+        async with aclosing(pieces):
+            async for batches in whole_batches(pieces, self._fetching.in_thread):
+                await self._fetching.in_thread(partial(outcomes.take, batches))
+        offset = entry.end_offset
+        while not outcomes.decided:
+            read = await self._read(partition, offset, self._uploads.chunk_bytes)
+            for buffer in read.buffers:
+                await self._fetching.in_thread(partial(outcomes.take, buffer))
+            offset = read.next_offset
+        return AbortedBatches(outcomes.aborted)
+
+    # -- sources --------------------------------------------------------------------------------------------
+
+    async def _from_replicas(self, partition: Partition, entry: Entry) -> AsyncGenerator[Buffer, None]:
+        """Raises `ApiError` if no replica has them."""
+        offset, size = entry.segment.base_offset, self._uploads.chunk_bytes
+        waiting = bytearray()
+        while offset < entry.end_offset:
+            read = await self._read(partition, offset, size)
+            for buffer in read.buffers:
+                waiting += _below(buffer, entry.end_offset)
+            offset = read.next_offset
+            while len(waiting) >= size:
+                yield bytes(waiting[:size])
+                del waiting[:size]
+        if waiting:
+            yield bytes(waiting)
+
+    async def _read(self, partition: Partition, offset: int, size: int) -> LogRead:
+        read = await self._here(partition, offset, size)
+        return read if read is not None else await self._elsewhere.read(partition, offset, size)
+
+    async def _here(self, partition: Partition, offset: int, size: int) -> LogRead | None:
+        for _ in range(_EMPTY_READS):
+            try:
+                read = await partition.read(offset, size, partition.high_watermark, minimum_one=True)
+            except ApiError:
+                return None
+            if read.size:
+                return read
+        return None
+
+    async def _from_object(self, partition: Partition, entry: Entry) -> AsyncGenerator[Buffer, None]:
+        """Reads the segment's own object, without its manifest. Raises `StoreError`, `BadSegment`."""
+        segment, size = entry.segment, self._uploads.chunk_bytes
+        if entry.end_offset != segment.end_offset:
+            raise BadSegment("the log was cut within the segment, and only the manifest has the place")
+        name = object_name(partition.topic_id, partition.index, segment) + LOG
+        for at in range(0, segment.size, size):
+            data = await self._bucket.store.get(name, at, min(size, segment.size - at))
+            if len(data) != min(size, segment.size - at):
+                raise BadSegment(f"{name} ends at byte {at + len(data)}, not {segment.size}")
+            yield data
+
+
+def _below(buffer: Buffer, end: int) -> Buffer:
+    """Returns the batches that begin below `end`."""
+    for position, header in headers(buffer):
+        if header.base_offset >= end:
+            return memoryview(buffer)[:position]
+    return buffer
+
+
+class TransactionOutcomes:
+    """Finds the aborted transactions of a segment whose manifest is lost, by the markers in it and behind it."""
+
+    def __init__(self, end_offset: int) -> None:
+        """`end_offset`: the segment's, exclusive."""
+        self._end = end_offset
+        self._open: dict[int, int] = {}
+        """First offsets in the segment, by producer id."""
+        self.aborted: list[TransactionIndexEntry] = []
+
+    @property
+    def decided(self) -> bool:
+        """Every transaction with a batch in the segment has a marker, as far as batches have come."""
+        return not self._open
+
+    def take(self, batches: Buffer) -> None:
+        """Raises `ProtocolError`."""
+        for position, header in headers(batches):
+            if header.is_control:
+                first = self._open.pop(header.producer_id, None)
+                marker = read_marker(batches, position, header)
+                if first is not None and marker is not None and not marker.commit:
+                    offset = header.base_offset
+                    stable = min(self._open.values(), default=offset + 1)
+                    self.aborted.append(TransactionIndexEntry(header.producer_id, first, offset, stable))
+            elif header.is_transactional and header.base_offset < self._end:
+                self._open.setdefault(header.producer_id, header.base_offset)
+
+
+_LEAST_PAUSE: Final = 10.0
+_MOST_PAUSE: Final = 3600.0
+
+
+@dataclass(slots=True)
+class DamagedSegment:
+    segment_id: str
+    base_offset: int
+    what: str
+    tries: int = 0
+    not_before: float = 0.0
+    """Monotonic seconds."""
+
+
+class DamagedSegments:
+    """Lists the segments that readers and the scrubber found damaged, and when their repair is due. Covers only
+    partitions that this node leads."""
+
+    def __init__(self) -> None:
+        self._known: dict[TopicIdPartition, dict[str, DamagedSegment]] = {}
+
+    def __len__(self) -> int:
+        return sum(map(len, self._known.values()))
+
+    def found(self, key: TopicIdPartition, segment_id: str, base_offset: int, what: str) -> bool:
+        """Returns True if the damage was not known."""
+        known = self._known.setdefault(key, {})
+        if segment_id in known:
+            return False
+        known[segment_id] = DamagedSegment(segment_id, base_offset, what)
+        return True
+
+    def offsets(self, key: TopicIdPartition) -> set[int]:
+        return {damage.base_offset for damage in self._known.get(key, {}).values()}
+
+    def due(self, key: TopicIdPartition, now: float) -> list[DamagedSegment]:
+        return [each for each in self._known.get(key, {}).values() if each.not_before <= now]
+
+    def remains(self, damage: DamagedSegment, now: float) -> None:
+        """The repair failed. The next one is due later, because another replica may be back then."""
+        damage.not_before = now + pause_after(damage.tries, _LEAST_PAUSE, _MOST_PAUSE)
+        damage.tries += 1
+
+    def over(self, key: TopicIdPartition, segment_id: str) -> None:
+        """The segment is repaired, or not needed any more."""
+        known = self._known.get(key, {})
+        known.pop(segment_id, None)
+        if not known:
+            self._known.pop(key, None)
+
+    def keep(self, led: Collection[TopicIdPartition]) -> None:
+        """Forgets partitions that other nodes lead now."""
+        for key in [key for key in self._known if key not in led]:
+            del self._known[key]

@@ -1,0 +1,185 @@
+"""Uploads a closed part of a log to the object store, and publishes it.
+
+In: the part's bytes, and the leader epoch. Out: two objects and two records, in this order: record "copy started",
+batches, manifest, record "copy finished". A failure leaves a segment that was started and never finished; the
+partition's leader deletes it after a grace time. Each batch is checked on its way, so that no damage is uploaded. A
+thread reads and checks the bytes, as many at a time as are sent in one part, so that they do not come in faster than
+they are sent.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import AsyncIterator, Callable, Mapping
+from dataclasses import replace
+from functools import partial
+from typing import Any, Final
+from uuid import UUID
+
+from crc32c import crc32c
+
+from sprawl.base.contract.tiers import TrashReason
+from sprawl.base.runtime import Buffer
+from sprawl.broker.partitions.partition import Partition
+from sprawl.broker.tiers.bucket.bucket import TierBucket
+from sprawl.broker.tiers.catalog.manifest import CHUNK_BYTES, BadSegment, ManifestBuilder, Origin
+from sprawl.broker.tiers.catalog.records import RecordKind
+from sprawl.broker.tiers.catalog.segments import LOG, MANIFEST, TierSegment, object_name
+from sprawl.broker.tiers.upload.ordered_uploads import Turn
+from sprawl.cluster.metadata.image import TopicIdPartition
+from sprawl.storage.files.transactions import AbortedBatches
+from sprawl.storage.log.log_reader import ClosedPart
+
+log = logging.getLogger("sprawl.tiers.uploads")
+
+_AT_ONCE: Final = 8
+"""Chunks that are read together: one part of the upload (`sprawl.base.objects.store.Policy`)."""
+
+
+class Uploads:
+    def __init__(
+        self,
+        bucket: TierBucket,
+        described: Callable[[UUID], tuple[int, Mapping[str, str]]],
+        chunk_bytes: int = CHUNK_BYTES,
+    ) -> None:
+        """`described`: returns the number of a topic's partitions, and its settings."""
+        self._bucket = bucket
+        self._runtime = bucket.runtime
+        self._described = described
+        self.chunk_bytes = chunk_bytes
+
+    def new_id(self) -> str:
+        """See `bucket/former_objects.py`."""
+        return self._bucket.former.recovery_id() + self._runtime.token_bytes(16).hex()
+
+    async def copy(self, partition: Partition, part: ClosedPart, leader_epoch: int, turn: Turn) -> bool:
+        """Publishes a part of the log on the disk. Raises as `publish`."""
+        segment, aborted = self._segment_of(part), AbortedBatches(part.aborted)
+        return await self.publish(
+            partition, segment, self._pieces(part), part.producers, leader_epoch, aborted, turn=turn
+        )
+
+    async def store(self, partition: Partition, part: ClosedPart, leader_epoch: int) -> TierSegment:
+        """Uploads a part without any record, for a stopping node: the tier's topic may have lost its leaders already.
+
+        A restore finds the objects anyway (`backup/later_segments.py`). Without `announce`, the cluster deletes them as
+        orphans later. Raises as `publish`."""
+        segment, aborted = self._segment_of(part), AbortedBatches(part.aborted)
+        return await self._put(partition, segment, self._pieces(part), part.producers, leader_epoch, aborted)
+
+    async def announce(self, partition: Partition, stored: TierSegment, leader_epoch: int) -> bool:
+        """Publishes a result of `store`. Returns and raises as `publish`."""
+        key = (partition.topic_id, partition.index)
+        if await self._void(RecordKind.COPY_STARTED, key, leader_epoch, segment=stored):
+            return False
+        return await self._finish(partition, stored, leader_epoch)
+
+    def _segment_of(self, part: ClosedPart) -> TierSegment:
+        return TierSegment(
+            self.new_id(), part.base_offset, part.end_offset, part.size, part.segment.max_timestamp, part.epochs
+        )
+
+    async def publish(
+        self,
+        partition: Partition,
+        segment: TierSegment,
+        pieces: AsyncIterator[Buffer],
+        producers: bytes | None,
+        leader_epoch: int,
+        aborted: AbortedBatches,
+        replaces: str = "",
+        dated: int = -1,
+        turn: Turn | None = None,
+    ) -> bool:
+        """`pieces` have `chunk_bytes` each, or a multiple of that, the last one excepted; `aborted`: knows the batches
+        of a piece when the piece comes; `replaces`: the segment whose place it takes; `dated`: as in the record;
+        `turn`: waited for once all is in the store, before it counts.
+
+        Returns False if another node leads by now. Raises `StoreError`, `ApiError`, `ClientError`, `TimeoutError`,
+        `OSError`, `ValueError`, `BadSegment`: the caller may try again, with another id.
+        """
+        key = (partition.topic_id, partition.index)
+        if await self._void(RecordKind.COPY_STARTED, key, leader_epoch, segment=segment):
+            return False
+        finished = await self._put(partition, segment, pieces, producers, leader_epoch, aborted)
+        if turn is not None:
+            await turn()
+        return await self._finish(partition, finished, leader_epoch, replaces, dated)
+
+    async def _put(
+        self,
+        partition: Partition,
+        segment: TierSegment,
+        pieces: AsyncIterator[Buffer],
+        producers: bytes | None,
+        leader_epoch: int,
+        aborted: AbortedBatches,
+    ) -> TierSegment:
+        """Puts batches and manifest. Returns the segment with its true size and checksum."""
+        await self._bucket.confirm()
+        name = object_name(partition.topic_id, partition.index, segment)
+        builder = ManifestBuilder(segment.base_offset, segment.end_offset, self.chunk_bytes, segment.epochs, aborted)
+        info = await self._bucket.store.put_stream(name + LOG, self._looked_at(pieces, builder), if_absent=True)
+        manifest = builder.finish(self._origin(partition, leader_epoch), segment, producers)
+        if info.size != manifest.segment.size or info.crc32c not in (None, manifest.crc32c):
+            raise BadSegment(f"the store has other bytes of {name + LOG}: {info.size} of {manifest.segment.size}")
+        packed = await self._runtime.in_thread(manifest.pack)
+        await self._bucket.store.put(name + MANIFEST, packed, if_absent=True)
+        return replace(manifest.segment, manifest_crc32c=crc32c(packed))
+
+    async def _finish(
+        self, partition: Partition, finished: TierSegment, leader_epoch: int, replaces: str = "", dated: int = -1
+    ) -> bool:
+        key = (partition.topic_id, partition.index)
+        if partition.leader_epoch != leader_epoch or not partition.leading:
+            return False
+        if await self._void(
+            RecordKind.COPY_FINISHED, key, leader_epoch, segment=finished, replaces=replaces, dated=dated
+        ):
+            await self._bucket.discard_segment(object_name(*key, finished), TrashReason.REPLACED)
+            return False
+        self._bucket.counters.copied_segments += 1
+        self._bucket.counters.copied_bytes += finished.size
+        log.info("%s: uploaded offsets %d to %d", partition, finished.base_offset, finished.end_offset - 1)
+        return True
+
+    async def _void(self, kind: RecordKind, key: TopicIdPartition, leader_epoch: int, **fields: Any) -> bool:
+        """Writes a record. Returns True if it is void."""
+        refusal = await self._bucket.write(kind, key, leader_epoch, **fields)
+        if refusal is not None:
+            self._bucket.counters.copies_refused += 1
+            log.info("%s-%d: %s ignored: %s", *key, kind.value, refusal)
+        return refusal is not None
+
+    def _origin(self, partition: Partition, leader_epoch: int) -> Origin:
+        partitions, configs = self._described(partition.topic_id)
+        return Origin(
+            self._bucket.cluster_id,
+            partition.topic,
+            partition.topic_id,
+            partition.index,
+            partitions,
+            configs,
+            leader_epoch,
+            self._bucket.node_id,
+            self._runtime.clock.agreed_ms(),
+        )
+
+    async def _looked_at(self, pieces: AsyncIterator[Buffer], builder: ManifestBuilder) -> AsyncIterator[Buffer]:
+        def look(piece: Buffer) -> None:
+            for at in range(0, len(piece), self.chunk_bytes):
+                builder.feed(memoryview(piece)[at : at + self.chunk_bytes])
+
+        async for piece in pieces:
+            await self._runtime.in_thread(partial(look, piece))
+            yield piece
+
+    async def _pieces(self, part: ClosedPart) -> AsyncIterator[Buffer]:
+        at, most = 0, _AT_ONCE * self.chunk_bytes
+        while at < part.size:
+            piece = await part.read(at, most)
+            if len(piece) != min(most, part.size - at):
+                raise BadSegment(f"{part.segment.file.path} ends at byte {part.position + at + len(piece)}")
+            yield piece
+            at += len(piece)

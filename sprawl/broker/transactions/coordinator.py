@@ -1,0 +1,213 @@
+"""The transaction coordinator that request handlers call: checks a request, finds the shard of its id, passes it on.
+
+Input: requests free of wire versions. Output: answers, or `ApiError` with the error for the client. Holds no state.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection
+from collections.abc import Set as AbstractSet
+from dataclasses import dataclass
+from typing import Final
+
+from sprawl.base.config.broker import BrokerConfig
+from sprawl.base.runtime.turns import in_turns
+from sprawl.broker.coordinators.led_partitions import CoordinatorTopicSettings, LedPartitions
+from sprawl.broker.transactions.metadata import (
+    ProducerIdentity,
+    TransactionMetadata,
+    TransactionPartition,
+    TransactionProtocol,
+    TransactionStatus,
+)
+from sprawl.broker.transactions.shard import TransactionShard
+from sprawl_protocol.errors import ApiError, ErrorCode
+from sprawl_protocol.text import MAX_TEXT_BYTES
+
+_MOST_CLIENTS: Final = 10_000
+
+
+@dataclass(frozen=True, slots=True)
+class TransactionFilter:
+    """Empty collections and None let every transaction through."""
+
+    producer_ids: Collection[int] = ()
+    states: Collection[str] = ()
+    """Names of states, as in Kafka's responses."""
+    open_for_ms: int | None = None
+    """Lets transactions through that began longer ago."""
+    matches: Callable[[str], bool] | None = None
+    """Decides on transactional ids."""
+
+
+class TransactionCoordinator:
+    def __init__(
+        self,
+        led: LedPartitions[TransactionShard],
+        settings: TransactionSettings,
+        now_ms: Callable[[], int],
+    ) -> None:
+        self._led = led
+        self.clients: dict[str, str] = {}
+        """The client that has lately begun with each transactional id here, for people."""
+        self._settings = settings
+        self._now_ms = now_ms
+
+    async def init_producer_id(
+        self, transactional_id: str, timeout_ms: int, claimed: ProducerIdentity | None
+    ) -> ProducerIdentity:
+        """`claimed` is the identity that the producer had before, if it sends one. Raises `ApiError`."""
+        _check_id(transactional_id)
+        longest = self._settings.max_timeout_ms
+        if not 0 < timeout_ms <= longest:
+            raise ApiError(
+                ErrorCode.INVALID_TRANSACTION_TIMEOUT,
+                f"transaction.timeout.ms is {timeout_ms}, but must be between 1 and the broker's "
+                f"transaction.max.timeout.ms ({longest}): lower the one or raise the other",
+            )
+        shard = self._led.shard_of(transactional_id)
+        return await shard.init_producer_id(transactional_id, timeout_ms, claimed)
+
+    async def add_partitions(
+        self,
+        transactional_id: str,
+        identity: ProducerIdentity,
+        partitions: AbstractSet[TransactionPartition],
+        protocol: TransactionProtocol,
+        *,
+        may_wait: bool = True,
+    ) -> None:
+        """Adds all partitions or none. Raises `ApiError`.
+
+        With `may_wait`, waits for a moment if the last transaction is about to complete.
+        """
+        _check_id(transactional_id)
+        shard = self._led.shard_of(transactional_id)
+        await shard.add_partitions(transactional_id, identity, partitions, protocol, may_wait=may_wait)
+
+    def missing(
+        self, transactional_id: str, identity: ProducerIdentity, partitions: AbstractSet[TransactionPartition]
+    ) -> AbstractSet[TransactionPartition]:
+        """Returns the partitions that do not take part in the open transaction. Raises `ApiError`."""
+        _check_id(transactional_id)
+        shard = self._led.shard_of(transactional_id)
+        return shard.missing(transactional_id, identity, partitions)
+
+    async def end_transaction(
+        self, transactional_id: str, identity: ProducerIdentity, protocol: TransactionProtocol, *, commit: bool
+    ) -> ProducerIdentity:
+        """Returns the identity for the next transaction. Raises `ApiError`."""
+        _check_id(transactional_id)
+        shard = self._led.shard_of(transactional_id)
+        return await shard.end_transaction(transactional_id, identity, protocol, commit=commit)
+
+    # Administration
+
+    def describe(self, transactional_id: str) -> TransactionMetadata:
+        """Raises `ApiError`."""
+        _check_id(transactional_id)
+        description = self._led.shard_of(transactional_id).describe(transactional_id)
+        if description is None:
+            raise ApiError(
+                ErrorCode.TRANSACTIONAL_ID_NOT_FOUND, f"transactional id {transactional_id!r} is unknown or has expired"
+            )
+        return description
+
+    async def list_transactions(self, wanted: TransactionFilter) -> list[tuple[str, TransactionMetadata]]:
+        """Lists the transactional ids that this node coordinates. Raises `ApiError` while it loads one of its
+        partitions."""
+        for led in self._led.all_led():
+            if led.shard is None:
+                raise ApiError(ErrorCode.COORDINATOR_LOAD_IN_PROGRESS, f"{led.name} is still loading: try again")
+        now_ms, shards = self._now_ms(), [shard for _, shard in self._led.loaded()]
+        return [
+            (transactional_id, metadata)
+            async for transactional_id, metadata in in_turns(
+                entry for shard in shards for entry in shard.all_metadata()
+            )
+            if _passes(wanted, transactional_id, metadata, now_ms)
+        ]
+
+    def unfinished(self) -> list[tuple[str, TransactionMetadata]]:
+        """Returns the transactions that are open or wait for their markers."""
+        return [entry for _, shard in self._led.loaded() for entry in shard.unfinished().items()]
+
+    def note_client(self, transactional_id: str, client: str) -> None:
+        self.clients.pop(transactional_id, None)
+        self.clients[transactional_id] = client
+        if len(self.clients) > _MOST_CLIENTS:
+            del self.clients[next(iter(self.clients))]
+
+    def count_unfinished(self) -> int:
+        """Returns the number of transactions that are open or wait for their markers."""
+        return sum(len(shard.unfinished()) for _, shard in self._led.loaded())
+
+    def longest_open_ms(self) -> int:
+        """Returns the age of the oldest transaction without all its markers; 0 if there is none."""
+        now_ms = self._now_ms()
+        ages = (
+            now_ms - metadata.started_ms for _, shard in self._led.loaded() for metadata in shard.unfinished().values()
+        )
+        return max(ages, default=0)
+
+
+def unknown_states(names: Collection[str]) -> list[str]:
+    """Returns the names that are no states of a transaction."""
+    known = {status.label for status in TransactionStatus}
+    return [name for name in names if name not in known]
+
+
+def _passes(wanted: TransactionFilter, transactional_id: str, metadata: TransactionMetadata, now_ms: int) -> bool:
+    return (
+        (not wanted.producer_ids or metadata.producer_id in wanted.producer_ids)
+        and (not wanted.states or metadata.status.label in wanted.states)
+        and (wanted.open_for_ms is None or now_ms - metadata.started_ms > wanted.open_for_ms)
+        and (wanted.matches is None or wanted.matches(transactional_id))
+    )
+
+
+def _check_id(transactional_id: str) -> None:
+    if not transactional_id:
+        raise ApiError(ErrorCode.INVALID_REQUEST, "the transactional id must not be empty")
+    if len(transactional_id.encode()) > MAX_TEXT_BYTES:
+        raise ApiError(
+            ErrorCode.INVALID_REQUEST,
+            f"a transactional id of {len(transactional_id)} characters is too long: "
+            f"the limit is {MAX_TEXT_BYTES} bytes",
+        )
+
+
+TOPIC: Final = "__transaction_state"
+
+
+@dataclass(frozen=True, slots=True)
+class TransactionSettings:
+    max_timeout_ms: int
+    id_expiration_ms: int
+    timeout_check_interval_ms: int
+    expiration_check_interval_ms: int
+    topic: CoordinatorTopicSettings
+    """`__transaction_state` as Kafka creates it. The journal compacts the topic, not the log cleaner."""
+    marker_retry_ms: int = 50
+    """Pause before a marker is sent again. It doubles with each attempt, up to a second."""
+
+    @classmethod
+    def of(cls, config: BrokerConfig) -> TransactionSettings:
+        return cls(
+            max_timeout_ms=config.transaction_max_timeout_ms,
+            id_expiration_ms=config.transactional_id_expiration_ms,
+            timeout_check_interval_ms=config.transaction_abort_timed_out_transaction_cleanup_interval_ms,
+            expiration_check_interval_ms=config.transaction_remove_expired_transaction_cleanup_interval_ms,
+            topic=CoordinatorTopicSettings(
+                topic=TOPIC,
+                partitions=config.transaction_state_log_num_partitions,
+                replication_factor=config.transaction_state_log_replication_factor,
+                config={
+                    "cleanup.policy": "compact",
+                    "compression.type": "uncompressed",
+                    "min.insync.replicas": str(config.transaction_state_log_min_isr),
+                    "segment.bytes": str(config.transaction_state_log_segment_bytes),
+                    "unclean.leader.election.enable": "false",
+                },
+            ),
+        )

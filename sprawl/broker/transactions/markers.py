@@ -1,0 +1,280 @@
+"""The markers that partitions still need after the decision on a transaction, and the answers of partition leaders.
+
+`MarkerSender` sends the markers. All else is pure.
+
+A request that the sender has given up may still arrive. With a producer whose epoch stays, its marker would end a later
+transaction in one partition only. So a leader refuses markers that were sent to another leader epoch, and those that
+are older than a request which replaced them (`MarkerFence`).
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Awaitable, Callable, Collection, Iterable, Iterator, Sequence
+from dataclasses import dataclass
+from itertools import zip_longest
+from typing import Final
+from uuid import UUID
+
+from sprawl.base.runtime.pauses import pause_after
+from sprawl.base.wire.client import ClientError
+from sprawl.broker.transactions.metadata import (
+    ProducerIdentity,
+    TransactionMetadata,
+    TransactionPartition,
+    TransactionProtocol,
+    TransactionStatus,
+    indexes_by_topic,
+)
+from sprawl.broker.transactions.node_batches import NodeBatches
+from sprawl.broker.transactions.topic_ids import WireName, wire_names, with_namesakes
+from sprawl.cluster.metadata.deleted_topics import find_kept
+from sprawl.cluster.metadata.image import MetadataImage
+from sprawl.cluster.metadata.voters import NOBODY
+from sprawl_protocol.errors import ApiError, ErrorCode
+from sprawl_protocol.messages import (
+    TopicPartitionIndexes,
+    WritableTxnMarker,
+    WriteTxnMarkersRequest,
+    WriteTxnMarkersResponse,
+)
+
+_ENDED: Final = frozenset(
+    {
+        ErrorCode.NONE,
+        # The partition has seen a newer epoch of the producer, so that this transaction cannot be open there.
+        ErrorCode.INVALID_PRODUCER_EPOCH,
+    }
+)
+"""Answers after which a partition needs no marker. All others are answered by another attempt."""
+
+
+@dataclass(eq=False, slots=True)
+class PendingMarkers:
+    """The markers of one decided transaction."""
+
+    transactional_id: str
+    identity: ProducerIdentity
+    commit: bool
+    protocol: TransactionProtocol
+    coordinator_epoch: int
+    remaining: set[TransactionPartition]
+    """The partitions that have no marker yet."""
+    all_written: Callable[[], None]
+    """Is called once no partition remains, unless the markers are cancelled."""
+    owe: Callable[[UUID], None] | None = None
+    """Is called with a deleted topic that can come back. None: its markers wait for the topic."""
+    attempts: int = 0
+    """Number of times that markers had to be sent again."""
+    settled: bool = False
+    """True if no marker is to be sent any more."""
+
+    @classmethod
+    def of(
+        cls,
+        transactional_id: str,
+        decision: TransactionMetadata,
+        coordinator_epoch: int,
+        all_written: Callable[[], None],
+    ) -> PendingMarkers:
+        return cls(
+            transactional_id,
+            decision.identity,
+            commit=decision.status is TransactionStatus.PREPARE_COMMIT,
+            protocol=decision.protocol,
+            coordinator_epoch=coordinator_epoch,
+            remaining=set(decision.partitions),
+            all_written=all_written,
+        )
+
+    def cancel(self) -> None:
+        """This node no longer coordinates the transaction. The next coordinator sends all markers again."""
+        self.settled = True
+
+    def written(self, partitions: Iterable[TransactionPartition]) -> None:
+        """These partitions need no marker any more."""
+        self.remaining.difference_update(partitions)
+        if not self.remaining and not self.settled:
+            self.settled = True
+            self.all_written()
+
+
+LeaderMarkers = tuple[PendingMarkers, Collection[TransactionPartition]]
+"""The markers of a transaction for one leader, with the partitions that it leads."""
+
+
+def _on_wire(
+    markers: PendingMarkers, partitions: Iterable[TransactionPartition], image: MetadataImage, wire_name: WireName
+) -> WritableTxnMarker:
+    epochs: dict[tuple[str, int], int] = {}
+    for partition in partitions:
+        live = image.partition(partition.topic_id, partition.partition)
+        epochs[wire_name(partition), partition.partition] = -1 if live is None else live.leader_epoch
+    topics = indexes_by_topic(epochs)
+    return WritableTxnMarker(
+        producer_id=markers.identity.producer_id,
+        producer_epoch=markers.identity.epoch,
+        transaction_result=markers.commit,
+        topics=[TopicPartitionIndexes(name=name, partition_indexes=indexes) for name, indexes in topics.items()],
+        coordinator_epoch=markers.coordinator_epoch,
+        transaction_version=int(markers.protocol),
+        leader_epochs=[epochs[name, index] for name, indexes in topics.items() for index in indexes],
+    )
+
+
+class MarkerFence:
+    """Recognizes requests for markers that their sender may have given up."""
+
+    def __init__(self) -> None:
+        self._newest: dict[int, int] = {}
+        """The highest sender epoch of each node."""
+
+    def check(self, node_id: int, sender_epoch: int) -> None:
+        """Raises `ApiError` for such a request. Nodes of earlier releases send the epoch -1, and always pass."""
+        if 0 <= sender_epoch < self._newest.get(node_id, -1):
+            raise ApiError(ErrorCode.REQUEST_TIMED_OUT, f"node {node_id} has sent newer markers: send these again")
+        self._newest[node_id] = max(sender_epoch, self._newest.get(node_id, -1))
+
+
+def answers_of(
+    batch: Sequence[LeaderMarkers], response: WriteTxnMarkersResponse, wire_name: WireName
+) -> Iterator[tuple[PendingMarkers, dict[TransactionPartition, ErrorCode]]]:
+    """Yields the answer for each partition. A partition that the response leaves out has UNKNOWN_SERVER_ERROR."""
+    for (markers, partitions), result in zip_longest(batch, response.markers[: len(batch)]):
+        codes = {
+            (topic.name, partition.partition_index): ErrorCode(partition.error_code)
+            for topic in (() if result is None else result.topics)
+            for partition in topic.partitions
+        }
+        yield (
+            markers,
+            {
+                partition: codes.get((wire_name(partition), partition.partition), ErrorCode.UNKNOWN_SERVER_ERROR)
+                for partition in partitions
+            },
+        )
+
+
+def needs_no_marker(answer: ErrorCode) -> bool:
+    """False if the marker must be sent again."""
+    return answer in _ENDED
+
+
+log: Final = logging.getLogger("sprawl.transactions.markers")
+
+_TRANSACTIONS_PER_REQUEST: Final = 100
+_LONGEST_PAUSE_MS: Final = 1000
+_WARN_EVERY: Final = 20
+"""Attempts, which are a second apart by then."""
+_EPOCHS_PER_OFFSET: Final = 1 << 24
+"""Sender epochs begin at the metadata offset times this, so that they also grow when the sending node restarts."""
+
+
+AskLeader = Callable[[int, WriteTxnMarkersRequest, str], Awaitable[WriteTxnMarkersResponse]]
+"""Takes the node, the request and a lane. Requests in different lanes do not wait for each other.
+
+Raises `ClientError`, `ApiError`.
+"""
+
+
+class MarkerSender:
+    """Sends markers of decided transactions to the leaders of their partitions, until each partition has one.
+
+    The markers for one leader travel together, and a dead leader delays only its own partitions. A marker that was not
+    written is sent again, to the leader that the partition then has. Partitions of topics that are gone for
+    good need no marker.
+    """
+
+    def __init__(self, image: Callable[[], MetadataImage], ask: AskLeader, retry_ms: int) -> None:
+        self._image = image
+        self._ask = ask
+        self._retry_ms = retry_ms
+        self._batches = NodeBatches("markers", self._send_batch, _TRANSACTIONS_PER_REQUEST)
+        self._waiting: list[LeaderMarkers] = []
+        """Markers for deleted topics that can come back."""
+        self._sender_epochs: dict[int, int] = {}
+        """By receiving node."""
+        self._stopped = False
+
+    async def stop(self) -> None:
+        self._stopped = True
+        await self._batches.stop()
+
+    def image_changed(self, old: MetadataImage | None, new: MetadataImage) -> None:
+        if old is None or old.notes_version != new.notes_version:
+            waiting, self._waiting = self._waiting, []
+            for markers, partitions in waiting:
+                asyncio.get_running_loop().call_soon(self._route, markers, partitions)
+
+    def targets(self, partitions: Iterable[TransactionPartition]) -> set[TransactionPartition]:
+        """Returns the partitions that get markers, if a transaction has added these."""
+        return with_namesakes(self._image(), partitions)
+
+    def send(self, markers: PendingMarkers) -> None:
+        """Returns at once. `markers` reports when all are written."""
+        self._route(markers, tuple(markers.remaining))
+
+    def _route(self, markers: PendingMarkers, partitions: Iterable[TransactionPartition]) -> None:
+        if self._stopped or markers.settled:
+            return
+        image = self._image()
+        deleted: list[TransactionPartition] = []
+        kept: list[TransactionPartition] = []
+        by_leader: dict[int, list[TransactionPartition]] = {}
+        for partition in partitions:
+            live = image.partition(partition.topic_id, partition.partition)
+            if live is not None:
+                by_leader.setdefault(live.leader, []).append(partition)
+            elif find_kept(image, partition.topic_id) is not None:
+                kept.append(partition)
+            else:
+                log.info("%s: %s was deleted and needs no marker", markers.transactional_id, partition)
+                deleted.append(partition)
+        for leader, led in by_leader.items():
+            if leader == NOBODY:
+                self._route_later(markers, led, "no leader")
+            else:
+                self._batches.put(leader, (markers, led))
+        if markers.owe is not None:
+            for topic_id in sorted({partition.topic_id for partition in kept}):
+                markers.owe(topic_id)
+        elif kept:
+            self._waiting.append((markers, kept))
+        markers.written(deleted)
+
+    def _route_later(self, markers: PendingMarkers, partitions: Iterable[TransactionPartition], reason: str) -> None:
+        pause = pause_after(markers.attempts, self._retry_ms, _LONGEST_PAUSE_MS)
+        markers.attempts += 1
+        if markers.attempts % _WARN_EVERY == 0:
+            log.warning(
+                "%s: no marker in %s after %d attempts, retrying; read_committed consumers wait there: %s",
+                markers.transactional_id,
+                ", ".join(map(str, partitions)),
+                markers.attempts,
+                reason,
+            )
+        asyncio.get_running_loop().call_later(pause / 1000, self._route, markers, partitions)
+
+    async def _send_batch(self, node_id: int, lane: str, items: list[LeaderMarkers]) -> None:
+        batch = [item for item in items if not item[0].settled]
+        if not batch:
+            return
+        image = self._image()
+        wire_name = wire_names(image)
+        request = WriteTxnMarkersRequest(
+            markers=[_on_wire(markers, partitions, image, wire_name) for markers, partitions in batch],
+            sender_epoch=self._sender_epochs.setdefault(node_id, image.offset * _EPOCHS_PER_OFFSET),
+        )
+        try:
+            response = await self._ask(node_id, request, lane)
+        except (ClientError, ApiError) as problem:
+            self._sender_epochs[node_id] += 1
+            for markers, partitions in batch:
+                self._route_later(markers, partitions, f"node {node_id}: {problem}")
+            return
+        for markers, answers in answers_of(batch, response, wire_name):
+            refused = {partition: answer for partition, answer in answers.items() if not needs_no_marker(answer)}
+            if refused:
+                self._route_later(markers, tuple(refused), next(iter(refused.values())).name)
+            markers.written(answers.keys() - refused.keys())

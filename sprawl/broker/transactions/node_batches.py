@@ -1,0 +1,55 @@
+"""Collects items for other nodes and sends them in batches, a few at a time to each node.
+
+The first item leaves at once. Items that come while all lanes of a node are busy travel together. A node that does not
+answer delays only its own items.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable
+from typing import Final, Generic, TypeVar
+
+from sprawl.base.runtime.tasks import cancel_all
+
+ItemT = TypeVar("ItemT")
+
+_LANES: Final = 4
+"""Batches on their way to one node. One that waits for slow replicas must not delay all others."""
+
+SendBatch = Callable[[int, str, list[ItemT]], Awaitable[None]]
+"""Takes the node, the lane and the items. Answers to requests in one lane come in order. Must not raise."""
+
+
+class NodeBatches(Generic[ItemT]):
+    def __init__(self, name: str, send: SendBatch[ItemT], most: int) -> None:
+        """`most` limits the items of a batch."""
+        self._name = name
+        self._send = send
+        self._most = most
+        self._queues: dict[int, list[ItemT]] = {}
+        self._workers: dict[tuple[int, int], asyncio.Task[None]] = {}
+        """Worker tasks by node id and lane."""
+
+    def put(self, node_id: int, item: ItemT) -> None:
+        queue = self._queues.get(node_id)
+        if queue is not None:
+            queue.append(item)
+            return
+        self._queues[node_id] = [item]
+        lane = next((candidate for candidate in range(_LANES) if (node_id, candidate) not in self._workers), None)
+        if lane is not None:  # otherwise the first free lane continues with the queue
+            name = f"{self._name} for node {node_id} ({lane})"
+            self._workers[node_id, lane] = asyncio.create_task(self._serve(node_id, lane), name=name)
+
+    async def stop(self) -> None:
+        await cancel_all(self._workers.values())
+
+    async def _serve(self, node_id: int, lane: int) -> None:
+        try:
+            while queue := self._queues.pop(node_id, None):
+                if len(queue) > self._most:
+                    self._queues[node_id] = queue[self._most :]
+                await self._send(node_id, f"{self._name}-{lane}", queue[: self._most])
+        finally:
+            del self._workers[node_id, lane]

@@ -1,0 +1,107 @@
+"""Assembles the transaction coordinator of a node.
+
+`topic` runs a `TransactionShard` for each partition of `__transaction_state` that this node leads. Handlers call
+`coordinator`.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable
+from typing import Final
+
+from sprawl.base.runtime import Clock
+from sprawl.broker.coordinators.journal import CoordinatorJournal
+from sprawl.broker.coordinators.led_partitions import Sweep
+from sprawl.broker.coordinators.topic import CoordinatorNode, CoordinatorTopic
+from sprawl.broker.internal_topics.keyed_log import KeyedLog
+from sprawl.broker.transactions.coordinator import TransactionCoordinator, TransactionSettings
+from sprawl.broker.transactions.markers import AskLeader, MarkerSender
+from sprawl.broker.transactions.shard import TakeProducerId, TransactionShard
+from sprawl.cluster.metadata.image import MetadataImage
+from sprawl.cluster.metadata.recoveries import first_valid_producer_id
+
+
+class TransactionService:
+    def __init__(
+        self,
+        clock: Clock,
+        settings: TransactionSettings,
+        node: CoordinatorNode,
+        log: KeyedLog,
+        take_producer_id: TakeProducerId,
+        ask_leader: AskLeader,
+    ) -> None:
+        """`ask_leader` sends markers to the leaders of partitions."""
+        self._sender = MarkerSender(node.image, ask_leader, settings.marker_retry_ms)
+
+        def make_shard(journal: CoordinatorJournal) -> TransactionShard:
+            return TransactionShard(
+                journal,
+                clock.agreed_ms,
+                take_producer_id,
+                self._sender,
+                settings.marker_retry_ms / 1000,
+                first_valid_producer_id(node.image()),
+            )
+
+        self.topic: Final = CoordinatorTopic(settings.topic, node, log, make_shard, sweeps_of(settings))
+        self.coordinator: Final = TransactionCoordinator(self.topic.led, settings, clock.agreed_ms)
+
+    def image_changed(self, old: MetadataImage | None, new: MetadataImage) -> None:
+        self.topic.image_changed(old, new)
+        self._sender.image_changed(old, new)
+
+    async def stop(self) -> None:
+        """Stops all tasks. Waiting requests get NOT_COORDINATOR."""
+        await self.topic.stop()
+        await self._sender.stop()
+
+
+def sweeps_of(settings: TransactionSettings) -> list[Sweep[TransactionShard]]:
+    return [
+        # Consumers wait for the end of each transaction, whatever the time is.
+        Sweep(
+            "timeouts of transactions",
+            settings.timeout_check_interval_ms,
+            TransactionShard.abort_overdue,
+            forgets=False,
+        ),
+        Sweep(
+            "expiry of transactional ids",
+            settings.expiration_check_interval_ms,
+            lambda shard: shard.expire(settings.id_expiration_ms),
+        ),
+    ]
+
+
+_OWN_RANGES: Final = 2**32
+"""The first link moves a cluster's producer ids above this number. Lower ones may be those of another cluster."""
+
+
+class ProducerIds:
+    """Requests the next block when the present one is used up. A crash loses the unused ids of a block."""
+
+    def __init__(
+        self,
+        allocate_block: Callable[[], Awaitable[tuple[int, int]]],
+        highest: Callable[[], int] = int,
+        lowest: Callable[[], int] = int,
+    ) -> None:
+        """`highest` returns the end of the cluster's latest block, `lowest` the first id since its last recovery."""
+        self._lowest = lowest
+        self._highest = highest
+        self._allocate_block = allocate_block
+        self._next = 0
+        self._end = 0
+        self._lock = asyncio.Lock()
+
+    async def take(self) -> int:
+        """Returns the next producer id. Raises the controller's error if it assigns no block."""
+        async with self._lock:
+            if not self._lowest() <= self._next < self._end or self._end < _OWN_RANGES <= self._highest():
+                first, count = await self._allocate_block()
+                self._next, self._end = first, first + count
+            producer_id = self._next
+            self._next += 1
+            return producer_id

@@ -1,0 +1,354 @@
+"""Decides on the requests of one transactional id (KIP-98, KIP-360, KIP-890). No I/O, no clock.
+
+Each method either refuses a request with an `ApiError`, or returns the metadata that the log must hold before the
+request is answered. None means that the log holds it already. The caller reports the result of each write with
+`written` or `not_written`. Until then, only more partitions can be added.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Set as AbstractSet
+from dataclasses import replace
+from typing import Final
+
+from sprawl.broker.transactions.metadata import (
+    LAST_EPOCH,
+    NO_EPOCH,
+    NO_PRODUCER_ID,
+    TRANSITIONS,
+    ProducerIdentity,
+    TransactionMetadata,
+    TransactionPartition,
+    TransactionProtocol,
+    TransactionStatus,
+)
+from sprawl_protocol.errors import ApiError, ErrorCode
+
+_PREPARED: Final = {True: TransactionStatus.PREPARE_COMMIT, False: TransactionStatus.PREPARE_ABORT}
+_COMPLETED: Final = {True: TransactionStatus.COMPLETE_COMMIT, False: TransactionStatus.COMPLETE_ABORT}
+_VERB: Final = {True: "committed", False: "aborted"}
+
+
+class TransactionStateMachine:
+    def __init__(self, metadata: TransactionMetadata | None = None, first_valid_id: int = 0) -> None:
+        """`metadata` is the latest state in the log; None if the transactional id is new."""
+        self._first_valid_id = first_valid_id
+        self._written = metadata
+        self._proposed = metadata
+        """The latest state that the log holds, or will hold if no write fails."""
+        self._writes = 0
+        """Number of writes in progress."""
+
+    @property
+    def metadata(self) -> TransactionMetadata | None:
+        """The latest state in the log; None if the log has none."""
+        return self._written
+
+    @property
+    def is_blank(self) -> bool:
+        """True if the log has no state of this transactional id and gets none."""
+        return self._written is None and not self._writes
+
+    @property
+    def is_former(self) -> bool:
+        """True if the producer id is from before a recovery. Any instance may have any of its epochs."""
+        return self._written is not None and self._written.producer_id < self._first_valid_id
+
+    @property
+    def needs_producer_id(self) -> bool:
+        """True if the next request may use up the epochs of the producer id, so that it needs a fresh id."""
+        return self._written is None or self._written.epoch >= LAST_EPOCH or self.is_former
+
+    # Writes
+
+    def written(self, metadata: TransactionMetadata | None) -> None:
+        """`metadata` is in the log now. None is a tombstone."""
+        self._written = metadata
+        self._writes -= 1
+
+    def not_written(self) -> None:
+        self._writes -= 1
+        if not self._writes:
+            self._proposed = self._written
+
+    def _propose(self, metadata: TransactionMetadata) -> TransactionMetadata:
+        before = self._proposed
+        if before is not None:
+            assert metadata.status in TRANSITIONS[before.status], f"no transition: {before} to {metadata}"
+        self._proposed = metadata
+        self._writes += 1
+        return metadata
+
+    # InitProducerId
+
+    def init_producer_id(
+        self, timeout_ms: int, claimed: ProducerIdentity | None, fresh_id: int | None, now_ms: int
+    ) -> TransactionMetadata:
+        """`claimed` is the identity that the producer had before, if it sends one.
+
+        With an open transaction, the result has the state PrepareAbort. The producer must then ask again.
+        """
+        current = self._written
+        if self._writes:
+            raise _busy("another request of this transactional id is being written")
+        if current is None or (self.is_former and current.is_finished):
+            assert fresh_id is not None, "a new transactional id needs a producer id"
+            new = TransactionMetadata(fresh_id, 0, timeout_ms, TransactionStatus.EMPTY, now_ms)
+            return self._propose(new)
+        if current.is_decided:
+            raise _busy("the markers of the last transaction are not all written")
+        if self.is_former:
+            return self._propose(self._aborted(current, NO_EPOCH, fresh_id, now_ms, is_fence=True))
+        repeated = claimed is not None and _is_previous(current, claimed)
+        if claimed is not None and claimed != current.identity and not repeated:
+            raise _fenced(claimed, current)
+        previous = NO_EPOCH if claimed is None else claimed.epoch
+        if current.status is TransactionStatus.ONGOING:
+            if repeated:
+                raise _fenced(claimed or current.identity, current)
+            return self._propose(self._aborted(current, previous, fresh_id, now_ms, is_fence=True))
+        ready = replace(
+            current,
+            status=TransactionStatus.EMPTY,
+            timeout_ms=timeout_ms,
+            started_ms=-1,
+            updated_ms=now_ms,
+            previous_producer_id=current.producer_id,
+            previous_epoch=previous,
+            is_fence=False,
+        )
+        if repeated and not current.is_fence:
+            return self._propose(replace(ready, previous_producer_id=current.previous_producer_id))
+        if current.epoch < LAST_EPOCH:
+            return self._propose(replace(ready, epoch=current.epoch + 1))
+        assert fresh_id is not None, "the epochs are used up, so the producer needs a new id"
+        return self._propose(replace(ready, producer_id=fresh_id, epoch=0))
+
+    # AddPartitionsToTxn, AddOffsetsToTxn
+
+    def add_partitions(
+        self,
+        identity: ProducerIdentity,
+        partitions: AbstractSet[TransactionPartition],
+        protocol: TransactionProtocol,
+        now_ms: int,
+    ) -> TransactionMetadata | None:
+        """Several additions may be written at once, because leaders of several partitions may ask at the same time."""
+        latest = self._proposed
+        if self._writes and (latest is None or latest.status is not TransactionStatus.ONGOING):
+            raise _busy("another request of this transactional id is being written")
+        if latest is None:
+            raise _unknown(identity)
+        if latest.is_decided:  # checked before the identity, because the producer may already have the next one
+            raise _busy("the markers of the last transaction are not all written")
+        _check_identity(identity, latest)
+        written = self._written
+        if written is not None and written.status is TransactionStatus.ONGOING and partitions <= written.partitions:
+            return None
+        is_open = latest.status is TransactionStatus.ONGOING
+        return self._propose(
+            replace(
+                latest,
+                status=TransactionStatus.ONGOING,
+                partitions=latest.partitions | partitions,
+                protocol=protocol,
+                started_ms=latest.started_ms if is_open else now_ms,
+                updated_ms=now_ms,
+                previous_producer_id=latest.producer_id,
+            )
+        )
+
+    def missing(
+        self, identity: ProducerIdentity, partitions: AbstractSet[TransactionPartition]
+    ) -> AbstractSet[TransactionPartition]:
+        """Returns the partitions that do not take part in the open transaction. Raises `ApiError`."""
+        current = self._written
+        if current is None:
+            raise _unknown(identity)
+        _check_identity(identity, current)
+        if current.is_decided:
+            raise _busy("the markers of the last transaction are not all written")
+        return partitions - current.partitions
+
+    # EndTxn
+
+    def end(
+        self,
+        identity: ProducerIdentity,
+        *,
+        commit: bool,
+        protocol: TransactionProtocol,
+        fresh_id: int | None,
+        now_ms: int,
+    ) -> TransactionMetadata | None:
+        """Commits or aborts. None: this was done before."""
+        current = self._written
+        if current is None:
+            raise _unknown(identity)
+        if protocol is TransactionProtocol.V2:
+            return self._end_raising_epoch(current, identity, fresh_id, now_ms, commit=commit)
+        _check_identity(identity, current)
+        self._check_idle(current)
+        if current.status is TransactionStatus.ONGOING:
+            return self._propose(replace(current, status=_PREPARED[commit], protocol=protocol, updated_ms=now_ms))
+        if current.status is _COMPLETED[commit]:
+            return None
+        raise _not_open(current, commit=commit)
+
+    def _end_raising_epoch(
+        self,
+        current: TransactionMetadata,
+        identity: ProducerIdentity,
+        fresh_id: int | None,
+        now_ms: int,
+        *,
+        commit: bool,
+    ) -> TransactionMetadata | None:
+        self._check_idle(current)  # checked before the identity, because the producer may already have the next one
+        if (
+            current.status in _COMPLETED.values()
+            and current.protocol is TransactionProtocol.V2
+            and not current.is_fence
+            and _is_previous(current, identity)
+        ):
+            _check_repeated(current, identity, commit=commit)
+            return None
+        _check_identity(identity, current)
+        if current.status is TransactionStatus.ONGOING:
+            return self._propose(_raised(current, commit=commit, fresh_id=fresh_id, now_ms=now_ms))
+        if commit:
+            raise _not_open(current, commit=commit)
+        # The client may not know that the transaction has no partitions yet.
+        begun = replace(current, started_ms=now_ms, partitions=frozenset())
+        return self._propose(_raised(begun, commit=False, fresh_id=fresh_id, now_ms=now_ms))
+
+    def complete(self, now_ms: int) -> TransactionMetadata:
+        """All partitions have their markers."""
+        current = self._written
+        assert current is not None and current.is_decided, f"no decided transaction: {current}"
+        following = current.next_identity
+        return self._propose(
+            replace(
+                current,
+                status=_COMPLETED[current.status is TransactionStatus.PREPARE_COMMIT],
+                producer_id=following.producer_id,
+                epoch=following.epoch,
+                previous_producer_id=current.producer_id,
+                next_producer_id=NO_PRODUCER_ID,
+                partitions=frozenset(),
+                updated_ms=now_ms,
+            )
+        )
+
+    # Timeouts
+
+    def is_overdue(self, now_ms: int) -> bool:
+        """True if the open transaction is older than its timeout, or than a recovery."""
+        current = self._written
+        return (
+            current is not None
+            and current.status is TransactionStatus.ONGOING
+            and not self._writes
+            and (current.started_ms + current.timeout_ms < now_ms or self.is_former)
+        )
+
+    def abort_overdue(self, fresh_id: int | None, now_ms: int) -> TransactionMetadata | None:
+        """Raises the epoch, so that the producer cannot go on writing. None if the transaction has ended meanwhile.
+
+        The producer gets the raised epoch when it recovers: by InitProducerId, or with V2 when it aborts.
+        """
+        current = self._written
+        if current is None or not self.is_overdue(now_ms):
+            return None
+        return self._propose(self._aborted(current, current.epoch, fresh_id, now_ms, is_fence=False))
+
+    def expire(self, unused_since_ms: int) -> bool:
+        """True if the transactional id was not used since then. The caller must write its tombstone."""
+        current = self._written
+        if current is None or self._writes or not current.is_finished or current.updated_ms > unused_since_ms:
+            return False
+        self._proposed = None
+        self._writes += 1
+        return True
+
+    def _aborted(
+        self, current: TransactionMetadata, previous_epoch: int, fresh_id: int | None, now_ms: int, *, is_fence: bool
+    ) -> TransactionMetadata:
+        raised = _raised(current, commit=False, fresh_id=fresh_id, now_ms=now_ms)
+        return replace(raised, protocol=current.protocol, previous_epoch=previous_epoch, is_fence=is_fence)
+
+    def _check_idle(self, current: TransactionMetadata) -> None:
+        if self._writes or current.is_decided:
+            raise _busy("the last request or transaction is not finished")
+
+
+def _raised(current: TransactionMetadata, *, commit: bool, fresh_id: int | None, now_ms: int) -> TransactionMetadata:
+    """Decides a transaction with the next epoch. Its markers then fence all records that come late."""
+    if current.epoch >= LAST_EPOCH:
+        assert fresh_id is not None, "the epochs are used up, so the producer needs a new id"
+    return replace(
+        current,
+        status=_PREPARED[commit],
+        protocol=TransactionProtocol.V2,
+        epoch=current.epoch + 1,
+        next_producer_id=NO_PRODUCER_ID if current.epoch < LAST_EPOCH or fresh_id is None else fresh_id,
+        previous_producer_id=current.producer_id,
+        previous_epoch=current.epoch,
+        updated_ms=now_ms,
+        is_fence=False,
+    )
+
+
+def _is_previous(current: TransactionMetadata, identity: ProducerIdentity) -> bool:
+    """True if the producer had this identity until its last request, whose answer may be lost."""
+    if identity.epoch == NO_EPOCH or identity.epoch != current.previous_epoch:
+        return False
+    if current.epoch == 0 and identity.epoch == LAST_EPOCH:
+        return identity.producer_id == current.previous_producer_id
+    return identity.producer_id == current.producer_id
+
+
+def _check_repeated(current: TransactionMetadata, identity: ProducerIdentity, *, commit: bool) -> None:
+    if current.status is _COMPLETED[commit]:
+        return
+    if commit:
+        # The transaction was aborted because of its timeout, while the commit was on its way. INVALID_TXN_STATE would
+        # end a Kafka Streams thread for good (KAFKA-20785).
+        raise _fenced(identity, current)
+    raise _not_open(current, commit=commit)
+
+
+def _check_identity(identity: ProducerIdentity, current: TransactionMetadata) -> None:
+    if identity.producer_id != current.producer_id:
+        raise ApiError(
+            ErrorCode.INVALID_PRODUCER_ID_MAPPING,
+            f"the transactional id belongs to producer {current.producer_id}, not {identity.producer_id}",
+        )
+    if identity.epoch != current.epoch or current.is_fence or identity.epoch > LAST_EPOCH:
+        raise _fenced(identity, current)
+
+
+def _fenced(identity: ProducerIdentity, current: TransactionMetadata) -> ApiError:
+    return ApiError(
+        ErrorCode.PRODUCER_FENCED,
+        f"{identity} is fenced: a newer producer uses the transactional id, or its transaction has timed out "
+        f"(the present epoch is {current.epoch})",
+    )
+
+
+def _unknown(identity: ProducerIdentity) -> ApiError:
+    return ApiError(
+        ErrorCode.INVALID_PRODUCER_ID_MAPPING,
+        f"the transactional id of producer {identity.producer_id} is unknown or has expired: initialize the producer",
+    )
+
+
+def _busy(reason: str) -> ApiError:
+    return ApiError(ErrorCode.CONCURRENT_TRANSACTIONS, f"{reason}: try again")
+
+
+def _not_open(current: TransactionMetadata, *, commit: bool) -> ApiError:
+    return ApiError(
+        ErrorCode.INVALID_TXN_STATE,
+        f"no transaction can be {_VERB[commit]}: the state of the transactional id is {current.status.label}",
+    )

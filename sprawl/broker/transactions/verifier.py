@@ -1,0 +1,110 @@
+"""Asks transaction coordinators about partitions, for the partition leaders of this node (KIP-890).
+
+A leader asks before it appends the first batch of a transaction. The questions for one coordinator travel together, as
+AddPartitionsToTxn requests of version 4 and newer.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable, Mapping, Sequence
+from typing import Final
+from uuid import UUID
+
+from sprawl.base.wire.client import ClientError
+from sprawl.broker.transactions.metadata import TransactionPartition, indexes_by_topic
+from sprawl.broker.transactions.node_batches import NodeBatches
+from sprawl.broker.transactions.topic_ids import wire_names
+from sprawl.cluster.metadata.image import MetadataImage
+from sprawl.cluster.metadata.voters import NOBODY
+from sprawl_protocol.errors import ApiError, ErrorCode
+from sprawl_protocol.messages import (
+    AddPartitionsToTxnRequest,
+    AddPartitionsToTxnResponse,
+    AddPartitionsToTxnTopic,
+    AddPartitionsToTxnTransaction,
+)
+
+_PER_REQUEST: Final = 200
+
+TopicPartition = tuple[str, int, UUID]
+Question = tuple[AddPartitionsToTxnTransaction, asyncio.Future[Mapping[tuple[str, int], ErrorCode]]]
+
+
+AskCoordinator = Callable[[int, AddPartitionsToTxnRequest, str], Awaitable[AddPartitionsToTxnResponse]]
+"""Takes the node, the request and a lane. Requests in different lanes do not wait for each other.
+
+Raises `ClientError`, `ApiError`.
+"""
+
+
+class CoordinatorClient:
+    """Implements `TransactionVerifier` of `sprawl.broker.partitions.transaction_verification`."""
+
+    def __init__(
+        self, coordinator_of: Callable[[str], int | None], ask: AskCoordinator, image: Callable[[], MetadataImage]
+    ) -> None:
+        """`coordinator_of` returns the node that coordinates a transactional id, if there is one."""
+        self._coordinator_of = coordinator_of
+        self._ask = ask
+        self._image = image
+        self._batches: NodeBatches[Question] = NodeBatches("verification", self._send_batch, _PER_REQUEST)
+
+    async def stop(self) -> None:
+        await self._batches.stop()
+
+    async def verify(
+        self,
+        transactional_id: str,
+        producer_id: int,
+        producer_epoch: int,
+        partitions: Sequence[TopicPartition],
+        *,
+        add: bool,
+    ) -> Mapping[TopicPartition, ErrorCode]:
+        """Returns the partitions that may not be written to, each with its error. Raises `ApiError`."""
+        node_id = self._coordinator_of(transactional_id)
+        if node_id is None or node_id == NOBODY:
+            raise ApiError(
+                ErrorCode.COORDINATOR_NOT_AVAILABLE, f"transactional id {transactional_id!r} has no coordinator now"
+            )
+        wire_name = wire_names(self._image())
+        on_wire = {partition: (wire_name(TransactionPartition(*partition)), partition[1]) for partition in partitions}
+        topics = indexes_by_topic(on_wire.values())
+        transaction = AddPartitionsToTxnTransaction(
+            transactional_id=transactional_id,
+            producer_id=producer_id,
+            producer_epoch=producer_epoch,
+            verify_only=not add,
+            topics=[AddPartitionsToTxnTopic(name=name, partitions=indexes) for name, indexes in topics.items()],
+        )
+        answer: asyncio.Future[Mapping[tuple[str, int], ErrorCode]] = asyncio.get_running_loop().create_future()
+        self._batches.put(node_id, (transaction, answer))
+        refused = await answer
+        return {partition: refused[sent] for partition, sent in on_wire.items() if sent in refused}
+
+    async def _send_batch(self, node_id: int, lane: str, questions: list[Question]) -> None:
+        waiting = [question for question in questions if not question[1].done()]
+        try:
+            request = AddPartitionsToTxnRequest(transactions=[transaction for transaction, _ in waiting])
+            response = await self._ask(node_id, request, lane)
+            if response.error_code:
+                raise ApiError(ErrorCode(response.error_code), f"node {node_id} refuses to verify transactions")
+            if len(response.results_by_transaction) != len(waiting):
+                raise ApiError(ErrorCode.COORDINATOR_NOT_AVAILABLE, f"node {node_id} has not answered all questions")
+        except (ClientError, ApiError) as problem:
+            code = problem.code if isinstance(problem, ApiError) else ErrorCode.NETWORK_EXCEPTION
+            for _, answer in waiting:
+                if not answer.done():
+                    answer.set_exception(ApiError(code, f"the transaction coordinator does not answer: {problem}"))
+            return
+        for (_, answer), result in zip(waiting, response.results_by_transaction, strict=True):
+            if not answer.done():
+                answer.set_result(
+                    {
+                        (topic.name, partition.partition_index): ErrorCode(partition.partition_error_code)
+                        for topic in result.topic_results
+                        for partition in topic.results_by_partition
+                        if partition.partition_error_code
+                    }
+                )

@@ -1,4 +1,0 @@
-"""Sends and answers Sprawl's own calls between nodes, which `sprawl.contract` declares.
-
-Read `node_calls.py` first.
-"""

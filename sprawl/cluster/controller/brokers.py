@@ -1,0 +1,196 @@
+"""Decides on brokers: registration, the right to lead, and the partitions of a broker that restarts.
+
+Pure: an image and a request in, records out, or an `ApiError`. A broker is fenced from its registration until it has
+caught up with the metadata. A fenced broker leads nothing."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+from typing import Final
+from uuid import UUID
+
+from sprawl.cluster.controller import leadership
+from sprawl.cluster.controller.leadership import RulesOf
+from sprawl.cluster.metadata.addresses import own_weight
+from sprawl.cluster.metadata.capabilities import Capability, supports
+from sprawl.cluster.metadata.deleted_topics import give_up_all
+from sprawl.cluster.metadata.features import SUPPORTED
+from sprawl.cluster.metadata.image import CLUSTER_WIDE, BrokerImage, ConfigKind, ListenerImage, MetadataImage
+from sprawl.cluster.metadata.own_settings import (
+    setting_records,
+)
+from sprawl.cluster.metadata.records import (
+    BrokerRegistrationChangeRecord,
+    MetadataRecord,
+    UnregisterBrokerRecord,
+)
+from sprawl.cluster.metadata.snapshots import broker_record
+from sprawl_protocol.errors import ApiError, ErrorCode
+
+PARTITIONS_AT_ONCE: Final = 256
+"""Partitions that change with the state of a broker in one batch. It holds the event loop of each node for 5 ms.
+`rest` has the others."""
+WEIGHT: Final = "sprawl.weight"
+FULL: Final = 100
+"""The percentage of its weight that a node has after its ramp."""
+RAMP: Final = "sprawl.weight.ramp"
+RAMP_STEP_PERCENT: Final = 25
+
+
+@dataclass(frozen=True, slots=True)
+class BrokerRegistration:
+    id: int
+    cluster_id: str
+    incarnation: UUID
+    """Id of the process; each start has a new one."""
+    listeners: tuple[ListenerImage, ...]
+    directories: tuple[UUID, ...]
+    rack: str | None = None
+    features: Mapping[str, tuple[int, int]] = field(default_factory=lambda: SUPPORTED)
+
+
+def register(image: MetadataImage, request: BrokerRegistration, rules_of: RulesOf) -> list[MetadataRecord]:
+    """Begins a life: the broker is fenced, and loses its leaderships and its places in ISRs.
+
+    The broker's epoch is the offset of the first record. Raises `ApiError`.
+    """
+    if request.cluster_id != image.cluster_id:
+        raise ApiError(
+            ErrorCode.INCONSISTENT_CLUSTER_ID,
+            f"Broker {request.id} belongs to cluster {request.cluster_id}, this is cluster {image.cluster_id}.",
+        )
+    for name, level in image.features.items():
+        least, greatest = request.features.get(name, (0, 0))
+        if not least <= level <= greatest:
+            raise ApiError(
+                ErrorCode.UNSUPPORTED_VERSION,
+                f"Broker {request.id} supports {name} from {least} to {greatest}, the cluster has it at {level}.",
+            )
+    present = image.brokers.get(request.id)
+    if (
+        present is not None
+        and present.incarnation == request.incarnation
+        and present.directories == request.directories
+    ):
+        return []  # asked twice: the first answer was lost
+    if present is not None and present.active and not _same_disk(present, request):
+        raise ApiError(
+            ErrorCode.DUPLICATE_BROKER_REGISTRATION,
+            f"Another active broker with the id {request.id} and another data directory is registered. Give this "
+            "one another id, or stop the other one.",
+        )
+    broker = BrokerImage(
+        id=request.id,
+        listeners=request.listeners,
+        rack=request.rack,
+        epoch=image.offset + 1,
+        fenced=True,
+        incarnation=request.incarnation,
+        directories=request.directories,
+        features=request.features,
+    )
+    registered: list[MetadataRecord] = [broker_record(broker)]
+    if not supports(broker, Capability.UNDELETE) or (
+        present is not None and not supports(present, Capability.UNDELETE)
+    ):
+        registered += give_up_all(image, request.id)
+    if present is None:
+        return registered + _first_step(image, request.id)
+    if _same_disk(present, request):
+        return registered + leadership.broker_gone(image, request.id, rules_of, PARTITIONS_AT_ONCE)
+    return registered + leadership.disk_lost(image, request.id, rules_of)
+
+
+def _first_step(image: MetadataImage, broker_id: int) -> list[MetadataRecord]:
+    """A node that is new among others that hold something is given its share in steps, not all at once."""
+    if not image.topics:
+        return []
+    return [own_setting(broker_id, RAMP, str(RAMP_STEP_PERCENT))]
+
+
+def own_setting(broker_id: int, key: str, value: str | None) -> MetadataRecord:
+    (record,) = setting_records(ConfigKind.BROKER, str(broker_id), {key: value})
+    return record
+
+
+def unfence(image: MetadataImage, broker_id: int, epoch: int, rules_of: RulesOf) -> list[MetadataRecord]:
+    """Allows a broker to lead. It becomes leader where no other replica can be. Raises `ApiError`."""
+    broker = current(image, broker_id, epoch)
+    if not broker.fenced:
+        return []
+    record = BrokerRegistrationChangeRecord(broker_id=broker_id, broker_epoch=epoch, fenced=-1)
+    return [record, *leadership.broker_back(image, broker, rules_of, PARTITIONS_AT_ONCE)]
+
+
+def fence(image: MetadataImage, broker_id: int, rules_of: RulesOf) -> list[MetadataRecord]:
+    """Fences a silent broker: other replicas lead its partitions, and it leaves all in-sync sets."""
+    broker = image.brokers.get(broker_id)
+    if broker is None or broker.fenced:
+        return []
+    record = BrokerRegistrationChangeRecord(broker_id=broker_id, broker_epoch=broker.epoch, fenced=1)
+    return [record, *leadership.broker_gone(image, broker_id, rules_of, PARTITIONS_AT_ONCE)]
+
+
+def begin_shutdown(image: MetadataImage, broker_id: int, epoch: int, rules_of: RulesOf) -> list[MetadataRecord]:
+    """Moves leadership away from a broker that wants to stop, as far as other replicas can lead. Raises `ApiError`."""
+    broker = current(image, broker_id, epoch)
+    if broker.fenced or broker.shutting_down:
+        return []
+    record = BrokerRegistrationChangeRecord(broker_id=broker_id, broker_epoch=epoch, in_controlled_shutdown=1)
+    return [record, *leadership.broker_gone(image, broker_id, rules_of, PARTITIONS_AT_ONCE)]
+
+
+def rest(image: MetadataImage, broker_id: int, rules_of: RulesOf) -> list[MetadataRecord]:
+    """Continues a change of many partitions that a broker's return or end has begun. Returns nothing once all have
+    changed."""
+    broker = image.brokers.get(broker_id)
+    if broker is None:
+        return []
+    if broker.active:
+        return leadership.broker_back(image, broker, rules_of, PARTITIONS_AT_ONCE)
+    return leadership.broker_gone(image, broker_id, rules_of, PARTITIONS_AT_ONCE)
+
+
+def unregister(image: MetadataImage, broker_id: int, rules_of: RulesOf) -> list[MetadataRecord]:
+    """Also ends a drain, so that a later broker with this id gets replicas. Raises `ApiError`."""
+    broker = image.brokers.get(broker_id)
+    if broker is None:
+        raise ApiError(ErrorCode.BROKER_ID_NOT_REGISTERED, f"Broker {broker_id} is not registered.")
+    record = UnregisterBrokerRecord(broker_id=broker_id, broker_epoch=broker.epoch)
+    is_drained = float(image.config(ConfigKind.BROKER, str(broker_id)).get(WEIGHT, 1)) == 0
+    end_of_drain = [own_setting(broker_id, WEIGHT, None)] if is_drained else []
+    return [*leadership.broker_gone(image, broker_id, rules_of), record, *end_of_drain]
+
+
+def current(image: MetadataImage, broker_id: int, epoch: int) -> BrokerImage:
+    """Raises `ApiError` if the broker is not registered with that epoch."""
+    broker = image.brokers.get(broker_id)
+    if broker is None:
+        raise ApiError(ErrorCode.BROKER_ID_NOT_REGISTERED, f"Broker {broker_id} is not registered.")
+    if broker.epoch != epoch:
+        raise ApiError(
+            ErrorCode.STALE_BROKER_EPOCH,
+            f"Broker {broker_id} has epoch {broker.epoch}, not {epoch}: it has restarted.",
+        )
+    return broker
+
+
+def _same_disk(present: BrokerImage, request: BrokerRegistration) -> bool:
+    """The same directories mean the same broker started again: no two processes can have a directory open."""
+    return bool(present.directories) and present.directories == request.directories
+
+
+def weight_of(image: MetadataImage, broker_id: int, default: float = 1.0) -> float:
+    """Returns the present weight of a node, reduced while it ramps up. The cluster's setting overrides the node's
+    own."""
+    broker = image.brokers.get(broker_id)
+    own = None if broker is None else own_weight(broker)
+    weight = setting_of(image, broker_id, WEIGHT, default if own is None else own)
+    return weight * setting_of(image, broker_id, RAMP, FULL) / FULL
+
+
+def setting_of(image: MetadataImage, broker_id: int, key: str, default: float) -> float:
+    own = image.config(ConfigKind.BROKER, str(broker_id)).get(key)
+    value = own if own is not None else image.config(ConfigKind.BROKER, CLUSTER_WIDE).get(key)
+    return default if value is None else float(value)

@@ -1,0 +1,284 @@
+"""Describes the settings in force and their sources, for DescribeConfigs.
+
+Each setting becomes one `ConfigEntry` with every source of its value, the winning one first, in the order of Kafka 4.4.
+Sensitive values are never returned.
+
+Kafka lists a default only under the setting's own name: not `log.retention.hours` for `log.retention.ms`. Kafka also
+hides values that were set under such another name. Sprawl lists them, because they are in force.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Container, Iterator, Mapping, Sequence
+from dataclasses import dataclass, replace
+from enum import IntEnum
+from typing import Final
+
+from sprawl.base.config.broker import BROKER_DEFINITIONS, BrokerConfig
+from sprawl.base.config.definitions import ConfigType, Definition, text_of
+from sprawl.base.config.groups import GROUP_DEFINITIONS, MAX_DELAY
+from sprawl.base.config.ignored_settings import custom_definition, inert_definitions
+from sprawl.base.config.listeners import plain_key
+from sprawl.base.config.telemetry import CLIENT_METRICS_DEFINITIONS
+from sprawl.base.config.topics import TOPIC_DEFINITIONS, TopicConfig
+from sprawl.cluster.controller.wanted_replicas import former_replicas_of
+from sprawl.cluster.metadata.addresses import host_label, start_command
+from sprawl.cluster.metadata.cluster_state import STATE_TOPICS
+from sprawl.cluster.metadata.growth_minimum import GROWTH_MINIMUM, copies_needed
+from sprawl.cluster.metadata.image import CLUSTER_WIDE, FORMER_REPLICAS, BrokerImage, ConfigKind, MetadataImage
+from sprawl.cluster.metadata.machines import machine_key
+from sprawl.cluster.metadata.mirrors import LINK, RETENTION
+from sprawl.cluster.metadata.own_settings import (
+    PROTECTION,
+)
+from sprawl.cluster.metadata.settings import ClusterSettings
+
+
+class ConfigSource(IntEnum):
+    """The numbers are those of DescribeConfigs answers."""
+
+    TOPIC = 1
+    DYNAMIC_BROKER = 2
+    DYNAMIC_DEFAULT_BROKER = 3
+    STATIC_BROKER = 4
+    DEFAULT = 5
+    BROKER_LOGGER = 6
+    CLIENT_METRICS = 7
+    GROUP = 8
+
+
+@dataclass(frozen=True, slots=True)
+class ConfigOrigin:
+    """A place that gives the key a value, under this name there."""
+
+    name: str
+    value: str | None
+    source: ConfigSource
+
+
+@dataclass(frozen=True, slots=True)
+class ConfigEntry:
+    name: str
+    value: str | None
+    """None if the setting has no value, or a secret one."""
+    source: ConfigSource
+    type: ConfigType
+    documentation: str
+    read_only: bool
+    sensitive: bool
+    origins: tuple[ConfigOrigin, ...]
+
+
+class TopicDescriptions:
+    """Describes settings of topics. Describes what topics inherit from this node once, not for each topic."""
+
+    def __init__(self, settings: ClusterSettings) -> None:
+        self._settings = settings
+        self._broker: BrokerConfig | None = None
+        """The settings of this node that `_inherited` describes."""
+        self._inherited: Mapping[str, ConfigEntry] = {}
+
+    def of_topic(self, image: MetadataImage, name: str) -> list[ConfigEntry]:
+        own = image.config(ConfigKind.TOPIC, name)
+        entries = self.of(image, self._settings.topic(image, name), own)
+        if name not in STATE_TOPICS or PROTECTION in own:
+            return entries
+        protected = _entry(TOPIC_DEFINITIONS[PROTECTION], "true", (), read_only=False)
+        return [protected if entry.name == PROTECTION else entry for entry in entries]
+
+    def of(self, image: MetadataImage, config: TopicConfig, own: Mapping[str, str]) -> list[ConfigEntry]:
+        """Describes the settings of a topic that may not exist yet. `config` is the effect of `own`."""
+        broker = self._settings.broker(image)
+        if broker is not self._broker:
+            self._inherited = {each.name: each for each in self._describe_inherited(image, broker)}
+            self._broker = broker
+        entries = dict(self._inherited)
+        for name in RETENTION if LINK in own else ():  # see `OwnTopicSettings.in_force`
+            unlimited = [ConfigOrigin(name, "-1", ConfigSource.DEFAULT)]
+            entries[name] = _entry(TOPIC_DEFINITIONS[name], "-1", unlimited, read_only=False)
+        for name in own:
+            if name in TOPIC_DEFINITIONS:  # internal ones are described once they are set
+                value = text_of(config.value_of(name))
+                inherited = entries[name].origins if name in entries else ()
+                origins = [ConfigOrigin(name, value, ConfigSource.TOPIC), *inherited]
+                entries[name] = _entry(TOPIC_DEFINITIONS[name], value, origins, read_only=False)
+        return list(entries.values())
+
+    def _describe_inherited(self, image: MetadataImage, broker: BrokerConfig) -> Iterator[ConfigEntry]:
+        config, places = TopicConfig.accepted({}, broker), _places(self._settings, image)
+        for name, definition in TOPIC_DEFINITIONS.items():
+            if not definition.internal:
+                origins = _broker_origins(places, [synonym.name for synonym in definition.synonyms])
+                yield _entry(definition, text_of(config.value_of(name)), origins, read_only=False)
+
+
+def describe_broker(settings: ClusterSettings, image: MetadataImage) -> list[ConfigEntry]:
+    """Describes the settings of this node."""
+    broker = settings.broker(image)
+    entries, places = [], _places(settings, image)
+    custom = _custom_definitions(places) | _listener_definitions(broker)
+    for name, definition in {**custom, **inert_definitions(), **BROKER_DEFINITIONS}.items():
+        if definition.internal and all(name not in values for values, _ in places):
+            continue
+        plain = plain_key(name)
+        names = _BROKER_SYNONYMS.get(name, [name]) if plain is None else [name, plain]
+        origins = _broker_origins(places, names)
+        if name in _NODE_ID:
+            value: str | None = settings.node_name
+        elif name in BROKER_DEFINITIONS:
+            value = text_of(broker.value_of(name))
+        else:
+            value = origins[0].value if origins else None
+        read_only = not definition.dynamic or name in custom
+        entries.append(_entry(definition, value, origins, read_only=read_only))
+    return entries
+
+
+def describe_fenced_broker(broker: BrokerImage) -> list[ConfigEntry]:
+    """Describes what is known of a broker that cannot answer itself."""
+    definition = BROKER_DEFINITIONS["sprawl.start.command"]
+    origin = ConfigOrigin(definition.name, start_command(broker), ConfigSource.STATIC_BROKER)
+    return [_entry(definition, origin.value, [origin], read_only=True)]
+
+
+def describe_all_brokers(settings: ClusterSettings, image: MetadataImage) -> list[ConfigEntry]:
+    """Describes the settings that apply to all brokers and were changed while they ran."""
+    entries = []
+    for name, value in _cluster_wide(settings, image).items():
+        known = BROKER_DEFINITIONS.get(name) or inert_definitions().get(name)
+        definition = known or custom_definition(name)
+        if definition is not None:
+            origin = ConfigOrigin(name, value, ConfigSource.DYNAMIC_DEFAULT_BROKER)
+            entries.append(_entry(definition, value, [origin], read_only=known is None))
+    return entries
+
+
+def describe_former_replicas(image: MetadataImage, topic: str) -> list[ConfigEntry]:
+    """Returns an entry while the topic waits for replicas. It is no setting, so requests must name it."""
+    count = former_replicas_of(image, image.topics[topic].id)
+    text = "Number of replicas before the cluster was recovered or restored."
+    entry = ConfigEntry(FORMER_REPLICAS, str(count), ConfigSource.DEFAULT, ConfigType.INT, text, True, False, ())
+    return [entry] if count else []
+
+
+def describe_growth_minimum(settings: ClusterSettings, image: MetadataImage, topic: str) -> list[ConfigEntry]:
+    """Returns an entry while writes need fewer copies than `min.insync.replicas`. Requests must name it."""
+    configured = settings.topic(image, topic).min_insync_replicas
+    copies = copies_needed(image, topic, configured)
+    text = "Number of in-sync replicas that `acks=all` needs until the topic has grown."
+    entry = ConfigEntry(GROWTH_MINIMUM, str(copies), ConfigSource.DEFAULT, ConfigType.INT, text, True, False, ())
+    return [entry] if copies < configured else []
+
+
+def describe_machines(image: MetadataImage, keys: Container[str]) -> Iterator[ConfigEntry]:
+    """Describes the machines of the brokers that `keys` name. Any node knows them, also of stopped brokers."""
+    for broker in image.brokers.values():
+        if (key := machine_key(broker.id)) in keys:
+            origin = ConfigOrigin(key, host_label(broker), ConfigSource.STATIC_BROKER)
+            yield replace(_entry(BROKER_DEFINITIONS["sprawl.host"], origin.value, [origin], read_only=True), name=key)
+
+
+def describe_group(settings: ClusterSettings, image: MetadataImage, name: str) -> list[ConfigEntry]:
+    own = image.config(ConfigKind.GROUP, name)
+    entries, places = [], _places(settings, image)
+    for key, definition in GROUP_DEFINITIONS.items():
+        if definition.internal and key not in own:
+            continue
+        origins = _broker_origins(places, [_GROUP_SYNONYMS.get(key, f"group.{key}")])
+        origins = origins or [ConfigOrigin(key, text_of(definition.default), ConfigSource.DEFAULT)]
+        if key in own:
+            origins.insert(0, ConfigOrigin(key, own[key], ConfigSource.GROUP))
+        entries.append(_entry(definition, origins[0].value, origins, read_only=False))
+    return entries
+
+
+def describe_client_metrics(image: MetadataImage, name: str) -> list[ConfigEntry]:
+    own = image.config(ConfigKind.CLIENT_METRICS, name)
+    return [
+        _entry(
+            definition,
+            own.get(key, text_of(definition.default)),
+            [ConfigOrigin(key, own[key], ConfigSource.CLIENT_METRICS)] if key in own else [],
+            read_only=False,
+        )
+        for key, definition in CLIENT_METRICS_DEFINITIONS.items()
+    ]
+
+
+def _entry(
+    definition: Definition, value: str | None, origins: Sequence[ConfigOrigin], *, read_only: bool
+) -> ConfigEntry:
+    if definition.sensitive:
+        value = None
+        origins = [ConfigOrigin(each.name, None, each.source) for each in origins]
+    return ConfigEntry(
+        name=definition.name,
+        value=value,
+        source=origins[0].source if origins else ConfigSource.DEFAULT,
+        type=definition.type,
+        documentation=definition.doc,
+        read_only=read_only,
+        sensitive=definition.sensitive,
+        origins=tuple(origins),
+    )
+
+
+def _cluster_wide(settings: ClusterSettings, image: MetadataImage) -> Mapping[str, str]:
+    """Kafka 4.4 keeps `min.insync.replicas` here from the first start on: all brokers need the same (KIP-966)."""
+    own = image.config(ConfigKind.BROKER, CLUSTER_WIDE)
+    return {_MIN_IN_SYNC: str(settings.static.min_insync_replicas), **own}
+
+
+_Places = Sequence[tuple[Mapping[str, str], ConfigSource]]
+
+
+def _places(settings: ClusterSettings, image: MetadataImage) -> _Places:
+    """Returns the sources of this node's settings, the winning one first."""
+    return (
+        (image.config(ConfigKind.BROKER, settings.node_name), ConfigSource.DYNAMIC_BROKER),
+        (_cluster_wide(settings, image), ConfigSource.DYNAMIC_DEFAULT_BROKER),
+        ({**settings.static.given, **dict.fromkeys(_NODE_ID, settings.node_name)}, ConfigSource.STATIC_BROKER),
+    )
+
+
+def _custom_definitions(places: _Places) -> dict[str, Definition]:
+    """Describes dynamic keys that are no known settings. Kafka marks them as read-only, though they can change."""
+    names = {name for values, source in places if source is not ConfigSource.STATIC_BROKER for name in values}
+    unknown = names - BROKER_DEFINITIONS.keys() - inert_definitions().keys()
+    found = {name: custom_definition(name) for name in sorted(unknown)}
+    return {name: definition for name, definition in found.items() if definition is not None}
+
+
+def _listener_definitions(broker: BrokerConfig) -> dict[str, Definition]:
+    """Describes Sprawl's own settings of single listeners, such as the routing."""
+    keys = {name: plain_key(name) or "" for name in broker.given}
+    return {
+        name: replace(BROKER_DEFINITIONS[key], name=name) for name, key in keys.items() if key.startswith("sprawl.")
+    }
+
+
+def _broker_origins(places: _Places, keys: Sequence[str]) -> list[ConfigOrigin]:
+    """The values of `keys`, which mean the same, by place."""
+    found = [ConfigOrigin(key, values[key], source) for values, source in places for key in keys if key in values]
+    for key in keys:
+        definition = BROKER_DEFINITIONS.get(key) or inert_definitions().get(key)
+        if definition is not None and definition.default is not None and (found or key == keys[0]):
+            found.append(ConfigOrigin(key, text_of(definition.default), ConfigSource.DEFAULT))
+    return found
+
+
+def _broker_synonyms() -> dict[str, list[str]]:
+    """Broker keys that set the same thing in other units, the finer one first: it wins."""
+    found: dict[str, list[str]] = {}
+    for definition in TOPIC_DEFINITIONS.values():
+        names = [synonym.name for synonym in definition.synonyms]
+        for place, name in enumerate(names):
+            found.setdefault(name, names[place:])
+    return found
+
+
+_BROKER_SYNONYMS: Final = _broker_synonyms()
+_GROUP_SYNONYMS: Final = {MAX_DELAY: "sprawl.group.max.delay.ms", "streams.assignor.name": "group.streams.assignors"}
+"""Group settings whose broker setting is not just the same name with the prefix `group.`."""
+_MIN_IN_SYNC: Final = "min.insync.replicas"
+_NODE_ID: Final = ("node.id", "broker.id")

@@ -1,0 +1,482 @@
+"""The controller: turns requests for changes of the metadata into records.
+
+Each request gets its own result once the records are committed: the changed object, or an `ApiError`. One bad request
+does not spoil the others. The decisions are pure functions, in `topic_changes.py`, `config_changes.py` and others. The
+controller applies them one after the other to the newest proposed image. It proposes their records in the same step of
+the event loop, so that nothing can come between.
+
+`cluster_control.py` decides which brokers are alive. `PeriodicTasks` does the work that no request asks for.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from asyncio.tasks import sleep
+from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
+from typing import Final, TypeVar
+from uuid import UUID
+
+from sprawl.base.config.broker import BrokerConfig
+from sprawl.base.runtime import Clock, Runtime
+from sprawl.base.runtime.turns import in_turns
+from sprawl.base.security.scram import DelegationToken
+from sprawl.cluster.controller import (
+    brokers,
+    config_changes,
+    elections,
+    isr_changes,
+    leadership,
+    security_changes,
+    topic_changes,
+)
+from sprawl.cluster.controller.cluster_control import ClusterControl
+from sprawl.cluster.controller.config_changes import ConfigChange, ConfigOperation, ConfigTarget
+from sprawl.cluster.controller.elections import Election, Reassignment, leadership_rules
+from sprawl.cluster.controller.handover import Handovers, StepDown
+from sprawl.cluster.controller.isr_changes import IsrChange, alter_partition
+from sprawl.cluster.controller.leadership import RulesOf
+from sprawl.cluster.controller.security_changes import QuotaChange, ScramChange, alter_quotas
+from sprawl.cluster.controller.slow_disks import step_aside, stepped_aside
+from sprawl.cluster.controller.topic_changes import Ground, NewPartitions, Placement, WantedTopic
+from sprawl.cluster.controller.voter_changes import VoterChanges
+from sprawl.cluster.metadata.capabilities import Capability, require
+from sprawl.cluster.metadata.deleted_topics import note_deletion
+from sprawl.cluster.metadata.delta import apply
+from sprawl.cluster.metadata.features import FeatureChange, update_features
+from sprawl.cluster.metadata.image import ConfigKind, MetadataImage, PartitionImage, TopicImage
+from sprawl.cluster.metadata.records import (
+    ConfigRecord,
+    MetadataRecord,
+    PartitionRecord,
+    ProducerIdsRecord,
+    RemoveDelegationTokenRecord,
+)
+from sprawl.cluster.metadata.security_image import token_record
+from sprawl.cluster.metadata.settings import LEADERSHIP_SETTINGS, ClusterSettings
+from sprawl.cluster.raft.proposals import encode_proposal
+from sprawl.cluster.raft.quorum import MetadataQuorum
+from sprawl_protocol.errors import ApiError, ErrorCode
+from sprawl_protocol.identifiers import new_uuid
+
+log = logging.getLogger("sprawl.quorum.controller")
+
+PRODUCER_ID_BLOCK: Final = 1000
+_DECISIONS_PER_TURN: Final = 4
+W = TypeVar("W")
+R = TypeVar("R")
+
+Charge = Callable[[int], None]
+"""Gets the number of new partitions of a topic that could be made. Raises `ApiError` to refuse it."""
+
+
+class Controller:
+    def __init__(
+        self,
+        quorum: MetadataQuorum,
+        settings: ClusterSettings,
+        runtime: Runtime,
+        placement: Placement,
+        step_down: StepDown,
+    ) -> None:
+        self._quorum = quorum
+        self._settings = settings
+        self._runtime = runtime
+        self._placement = placement
+        self.brokers = ClusterControl(quorum, settings, runtime.clock)
+        self.handovers = Handovers(quorum, self.brokers.heartbeats, step_down)
+        self.voters = VoterChanges(
+            quorum,
+            runtime.clock,
+            grace=settings.static.sprawl_quorum_voter_grace_ms / 1000,
+            most=settings.static.sprawl_quorum_voters_max,
+        )
+        self.brokers.hand_over_vote = self.voters.hand_over
+        self.periodic_tasks = PeriodicTasks(quorum, settings, runtime.clock, self.brokers, self.voters, self.handovers)
+
+    # Topics
+
+    async def create_topics(
+        self, requests: Sequence[WantedTopic], *, validate_only: bool = False, charge: Charge = lambda _: None
+    ) -> list[TopicImage | ApiError]:
+        """Returns the results in the order of `requests`."""
+
+        def decide(image: MetadataImage, request: WantedTopic) -> list[MetadataRecord]:
+            topic_id = new_uuid(self._runtime.token_bytes, image.topics_by_id)
+            records = topic_changes.create_topic(self.ground(), request, topic_id)
+            charge(_new_partitions(records))
+            return records
+
+        return await self._each(requests, decide, lambda _, after, request: after.topics[request.name], validate_only)
+
+    async def create_partitions(
+        self, requests: Sequence[NewPartitions], *, validate_only: bool = False, charge: Charge = lambda _: None
+    ) -> list[TopicImage | ApiError]:
+        def decide(image: MetadataImage, request: NewPartitions) -> list[MetadataRecord]:
+            records = topic_changes.create_partitions(self.ground(), request)
+            charge(_new_partitions(records))
+            return records
+
+        return await self._each(requests, decide, lambda _, after, request: after.topics[request.topic], validate_only)
+
+    async def delete_topics(self, topic_ids: Sequence[UUID]) -> list[TopicImage | ApiError]:
+        """Returns each deleted topic as it was, or the error."""
+
+        def decide(image: MetadataImage, topic_id: UUID) -> list[MetadataRecord]:
+            records = topic_changes.delete_topic(self.ground(), topic_id)
+            topic = image.topics_by_id[topic_id]
+            if self._settings.broker(image).sprawl_deleted_topic_retention_ms and not topic.internal:
+                records += note_deletion(image, topic, self._runtime.clock.agreed_ms())
+            return records
+
+        return await self._each(topic_ids, decide, lambda before, _, topic_id: before.topics_by_id[topic_id])
+
+    # Replicas and leaders of partitions
+
+    async def reassign(self, requests: Sequence[Reassignment]) -> list[ApiError | None]:
+        """Starts moves and returns in the order of `requests`. `reassignments.under_way` tells what still moves."""
+        return await self._after_handover(requests, elections.reassign)
+
+    async def elect_leaders(self, requests: Sequence[Election]) -> list[ApiError | None]:
+        """Returns the results in the order of `requests`."""
+        return await self._after_handover(requests, elections.elect)
+
+    async def relieve_slow_disks(self) -> None:
+        """Takes leaderships and places in in-sync sets from brokers that have stepped aside. Raises `ApiError`."""
+
+        async def plan() -> list[MetadataRecord]:
+            return elections.relieve(self._quorum.proposed, stepped_aside(self._quorum.proposed))
+
+        async with self.handovers.before(plan):
+            image = self._quorum.proposed
+            while records := step_aside(image, leadership_rules(self._settings, image), brokers.PARTITIONS_AT_ONCE):
+                await self._quorum.propose(records)
+                image = self._quorum.proposed
+
+    async def _after_handover(
+        self, requests: Sequence[W], change: Callable[[MetadataImage, W, RulesOf], list[MetadataRecord]]
+    ) -> list[ApiError | None]:
+        """Lets the leaders that the requests would replace hand over first."""
+
+        def decide(image: MetadataImage, request: W) -> list[MetadataRecord]:
+            return change(image, request, leadership_rules(self._settings, image))
+
+        async def plan() -> list[MetadataRecord]:
+            records: list[MetadataRecord] = []
+            async for request in in_turns(requests, _DECISIONS_PER_TURN):
+                with suppress(ApiError):  # `_each` tells the client
+                    records += decide(self._quorum.proposed, request)
+            return records
+
+        async with self.handovers.before(plan):
+            return await self._each(requests, decide, lambda _, __, ___: None)
+
+    # Settings
+
+    async def incremental_alter_configs(
+        self, requests: Sequence[tuple[ConfigTarget, Sequence[ConfigChange]]], *, validate_only: bool = False
+    ) -> list[ConfigTarget | ApiError]:
+        def decide(image: MetadataImage, request: tuple[ConfigTarget, Sequence[ConfigChange]]) -> list[MetadataRecord]:
+            return self._with_leaders(image, config_changes.alter(image, self._inherited(request[0]), *request))
+
+        return await self._each(requests, decide, lambda _, __, request: request[0], validate_only)
+
+    async def set_config(self, kind: ConfigKind, resource: str, name: str, value: str | None) -> None:
+        """None restores the default. Raises `ApiError`."""
+        operation = ConfigOperation.DELETE if value is None else ConfigOperation.SET
+        target, change = ConfigTarget(kind, resource), ConfigChange(name, operation, value)
+        (outcome,) = await self.incremental_alter_configs([(target, [change])])
+        if isinstance(outcome, ApiError):
+            raise outcome
+
+    async def alter_configs(
+        self, requests: Sequence[tuple[ConfigTarget, Mapping[str, str]]], *, validate_only: bool = False
+    ) -> list[ConfigTarget | ApiError]:
+        """Settings that are not named go back to their defaults."""
+
+        def decide(image: MetadataImage, request: tuple[ConfigTarget, Mapping[str, str]]) -> list[MetadataRecord]:
+            return self._with_leaders(image, config_changes.replace_all(image, self._inherited(request[0]), *request))
+
+        return await self._each(requests, decide, lambda _, __, request: request[0], validate_only)
+
+    def _inherited(self, target: ConfigTarget) -> BrokerConfig:
+        return self._settings.static if target.kind is ConfigKind.BROKER else self.ground().broker
+
+    def _with_leaders(self, image: MetadataImage, changes: list[MetadataRecord]) -> list[MetadataRecord]:
+        """Adds changes of leaders that follow from changed settings, so that both take effect together."""
+        if not any(isinstance(each, ConfigRecord) and each.name in LEADERSHIP_SETTINGS for each in changes):
+            return changes
+        after = apply(image, changes, offset=image.offset + len(changes))
+        return changes + leadership.rules_changed(
+            after, leadership_rules(self._settings, image), leadership_rules(self._settings, after)
+        )
+
+    # Users
+
+    async def alter_scram_credentials(self, requests: Sequence[ScramChange]) -> list[ApiError | None]:
+        """Returns the results in the order of `requests`."""
+        return await self._each(requests, security_changes.alter_scram, lambda _, __, ___: None)
+
+    async def store_token(self, token: DelegationToken) -> None:
+        """A new delegation token, or one with another lifetime. Raises `ApiError`."""
+        self._quorum.check_in_charge()
+        require(self._quorum.proposed, Capability.SECURITY_RECORDS)
+        await self._quorum.propose([token_record(token)])
+
+    async def remove_token(self, token_id: str) -> None:
+        """Raises `ApiError`."""
+        if token_id in self._quorum.proposed.security.tokens:
+            await self._quorum.propose([RemoveDelegationTokenRecord(token_id=token_id)])
+
+    async def remove_expired_tokens(self, interval: float) -> None:
+        """Checks every `interval` seconds until the node stops. Logins do not depend on it: they look at the time."""
+        while True:
+            await sleep(interval)
+            try:
+                while self._quorum.in_charge and (records := self._expired_tokens()):
+                    await self._quorum.propose(records)
+                    log.info("removed %d expired delegation tokens", len(records))
+            except ApiError as problem:
+                log.warning("expired delegation tokens not removed yet, retrying in %.0f s: %s", interval, problem)
+
+    def _expired_tokens(self) -> list[MetadataRecord]:
+        return security_changes.expired_tokens(self._quorum.proposed, self._runtime.clock.expiry_ms())
+
+    # Features
+
+    async def update_features(self, changes: Sequence[FeatureChange], *, validate_only: bool) -> None:
+        """Changes all levels or none. Raises `ApiError`."""
+        self._quorum.check_in_charge()
+        records = update_features(self._quorum.proposed, changes)
+        if records and not validate_only:
+            await self._quorum.propose(records)
+
+    async def alter_quotas(self, requests: Sequence[QuotaChange], *, validate_only: bool) -> list[ApiError | None]:
+        """Returns the results in the order of `requests`."""
+        return await self._each(requests, alter_quotas, lambda _, __, ___: None, validate_only)
+
+    # Requests of brokers
+
+    async def alter_partitions(
+        self, broker_id: int, broker_epoch: int, requests: Sequence[IsrChange]
+    ) -> list[PartitionImage | ApiError]:
+        """Another in-sync set for each. In the order of `requests`. Raises `ApiError` if nothing of it is
+        considered."""
+        self._quorum.check_in_charge()
+        brokers.current(self._quorum.proposed, broker_id, broker_epoch)
+
+        def decide(image: MetadataImage, request: IsrChange) -> list[MetadataRecord]:
+            brokers.current(image, broker_id, broker_epoch)
+            return alter_partition(image, broker_id, request, leadership_rules(self._settings, image))
+
+        def outcome(before: MetadataImage, after: MetadataImage, request: IsrChange) -> PartitionImage:
+            found = after.partition(request.topic_id, request.partition)
+            assert found is not None, "it was there to decide upon"
+            return found
+
+        return await self._each(requests, decide, outcome)
+
+    async def assign_directories(
+        self, broker_id: int, broker_epoch: int, requests: Sequence[tuple[UUID, UUID, int]]
+    ) -> list[ApiError | None]:
+        """Stores the directories of a broker's replicas. A request is a directory, a topic and a partition.
+
+        Raises as `alter_partitions`.
+        """
+        self._quorum.check_in_charge()
+        brokers.current(self._quorum.proposed, broker_id, broker_epoch)
+
+        def decide(image: MetadataImage, request: tuple[UUID, UUID, int]) -> list[MetadataRecord]:
+            brokers.current(image, broker_id, broker_epoch)
+            return isr_changes.assign_directory(image, broker_id, *request, leadership_rules(self._settings, image))
+
+        return await self._each(requests, decide, lambda _, __, ___: None)
+
+    async def allocate_producer_ids(self, broker_id: int | None = None) -> tuple[int, int]:
+        """Returns a block of unused producer ids: the first id and their number. Raises `ApiError`."""
+        image = self._quorum.proposed
+        first = image.next_producer_id
+        if first > 2**63 - 1 - PRODUCER_ID_BLOCK:
+            raise ApiError(ErrorCode.UNKNOWN_SERVER_ERROR, "All producer ids have been given out.")
+        asking = self._quorum.node_id if broker_id is None else broker_id
+        broker = image.brokers.get(asking)
+        record = ProducerIdsRecord(
+            broker_id=asking,
+            broker_epoch=-1 if broker is None else broker.epoch,
+            next_producer_id=first + PRODUCER_ID_BLOCK,
+        )
+        await self._quorum.propose([record])
+        return first, PRODUCER_ID_BLOCK
+
+    # Changes of the metadata
+
+    def commit(self, decide: Callable[[Ground], list[MetadataRecord]]) -> asyncio.Future[MetadataImage]:
+        """Decides on the newest image. Await the result until the records are committed. Raises `ApiError`."""
+        self._quorum.check_in_charge()
+        return self._quorum.propose(decide(self.ground()))
+
+    def ground(self) -> Ground:
+        """Returns the facts on which the controller decides now."""
+        image = self._quorum.proposed
+        return Ground(image, self._settings.broker(image), self._placement)
+
+    async def _each(
+        self,
+        requests: Sequence[W],
+        decide: Callable[[MetadataImage, W], list[MetadataRecord]],
+        outcome: Callable[[MetadataImage, MetadataImage, W], R],
+        validate_only: bool = False,
+    ) -> list[R | ApiError]:
+        """Decides on one request after the other, each on the newest image. Waits until all are committed.
+
+        `outcome` gets the images before and after the request. Other tasks run in between, because a decision takes
+        milliseconds in a cluster with thousands of topics. They may propose changes of their own.
+        """
+        results: list[R | ApiError] = []
+        under_way: dict[int, asyncio.Future[MetadataImage]] = {}
+        for number, request in enumerate(requests):
+            if number % _DECISIONS_PER_TURN == _DECISIONS_PER_TURN - 1:
+                await sleep(0)
+            before = self._quorum.proposed
+            try:
+                records = decide(before, request)
+                if validate_only:
+                    encode_proposal(records)
+                    after = apply(before, records, offset=before.offset + len(records))
+                else:
+                    under_way[number] = self._quorum.propose(records)
+                    after = self._quorum.proposed
+                results.append(outcome(before, after, request))
+            except ApiError as refusal:
+                results.append(refusal)
+        committed = await asyncio.gather(*under_way.values(), return_exceptions=True)
+        for number, commit in zip(under_way, committed, strict=True):
+            if isinstance(commit, ApiError):
+                results[number] = commit
+            elif isinstance(commit, BaseException):
+                raise commit
+        return results
+
+
+def _new_partitions(records: Sequence[MetadataRecord]) -> int:
+    return sum(isinstance(each, PartitionRecord) for each in records)
+
+
+class PeriodicTasks:
+    """The active controller's work that no request asks for.
+
+    It fences silent brokers, keeps enough voters, lets preferred leaders lead again, and brings partitions in line with
+    this node's settings. Nothing runs while another node is the active controller.
+    """
+
+    def __init__(
+        self,
+        quorum: MetadataQuorum,
+        settings: ClusterSettings,
+        clock: Clock,
+        brokers: ClusterControl,
+        voters: VoterChanges,
+        handovers: Handovers,
+    ) -> None:
+        self._quorum = quorum
+        self._settings = settings
+        self._clock = clock
+        self._brokers = brokers
+        self._voters = voters
+        self._handovers = handovers
+        self._leaders_return_at = 0.0
+        self._in_line = False
+        """True once all partitions follow this node's settings. The previous controller may have had others."""
+        self._gave_way = False
+        """True after this controller resigned for its wrong clock. If it was elected again, the others cannot lead."""
+        self._in_charge = asyncio.Event()
+        quorum.on_leadership(self._leadership_changed)
+
+    async def run(self) -> None:
+        """Runs until the node stops."""
+        async with asyncio.TaskGroup() as group:
+            group.create_task(self._keep_awake(), name="controller's clock")
+            group.create_task(self._place_leaders(), name="controller's leaders")
+            await self._keep_order()
+
+    async def _keep_awake(self) -> None:
+        """Notices whenever this process did not run, also while `_keep_order` waits for the quorum."""
+        while True:
+            await self._in_charge.wait()
+            self._brokers.note_awake()
+            await sleep(self._brokers.check_interval)
+
+    async def _keep_order(self) -> None:
+        while True:
+            await self._in_charge.wait()
+            await self._bring_in_line()
+            await self._brokers.fence_stale()
+            await self._voters.tend()  # at once, so that a young cluster survives its first failure
+            await sleep(self._brokers.check_interval)
+
+    async def _place_leaders(self) -> None:
+        """Runs beside `_keep_order`, because it waits for the present leaders, which may be silent."""
+        while True:
+            await self._in_charge.wait()
+            await self._relieve_wrong_clocks()
+            await self._return_leaders()
+            await sleep(self._brokers.check_interval)
+
+    async def _bring_in_line(self) -> None:
+        if self._in_line:
+            return
+        image = self._quorum.proposed
+        rules_of = leadership_rules(self._settings, image)
+        try:
+            await self._quorum.propose(leadership.in_line(image, image.topics.values(), rules_of))
+            for broker_id in image.brokers:  # the previous controller may not have completed it
+                await self._brokers.change_rest(broker_id)
+            self._in_line = True
+        except ApiError as problem:
+            log.warning("changed settings not applied to partitions yet, retrying: %s", problem)
+
+    async def _relieve_wrong_clocks(self) -> None:
+        """A leader with a wrong clock refuses the timestamps of producers, or stores wrong ones."""
+        wrong = self._brokers.wrong_clocks
+        if self._quorum.me.node_id not in wrong:
+            self._gave_way = False
+        elif not self._gave_way:
+            self._gave_way = True
+            await self._quorum.give_way("its clock is wrong, and delegation tokens expire by it")
+            return
+        if not wrong:
+            return
+        try:
+            if count := await self._handovers.commit(lambda image: elections.relieve(image, wrong)):
+                names = ", ".join(map(str, sorted(wrong)))
+                log.warning("brokers with wrong clocks (%s): other replicas lead %d partitions", names, count)
+        except ApiError as problem:
+            log.warning("brokers with wrong clocks still lead partitions, retrying: %s", problem)
+
+    async def _return_leaders(self) -> None:
+        """Lets preferred leaders lead again after failures and moves."""
+        static, now = self._settings.static, self._clock.monotonic()
+        if not static.auto_leader_rebalance_enable or now < self._leaders_return_at:
+            return
+        self._leaders_return_at = now + static.leader_imbalance_check_interval_seconds
+        try:
+            if count := await self._handovers.commit(self._returning):
+                log.info("preferred leaders elected for %d partitions", count)
+        except ApiError as problem:
+            log.warning("preferred leaders not elected yet, retrying: %s", problem)
+
+    def _returning(self, image: MetadataImage) -> list[MetadataRecord]:
+        unfit = self._brokers.wrong_clocks | self._brokers.cut_off
+        return elections.return_leaders(image, leadership_rules(self._settings, image), but=unfit)
+
+    def _leadership_changed(self, in_charge: bool) -> None:
+        if not in_charge:
+            self._in_charge.clear()
+            return
+        self._in_line = False
+        self._leaders_return_at = (
+            self._clock.monotonic() + self._settings.static.leader_imbalance_check_interval_seconds
+        )
+        self._voters.forget()
+        self._in_charge.set()

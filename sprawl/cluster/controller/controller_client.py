@@ -1,0 +1,185 @@
+"""Sends requests to the active controller, which may be this node or another, and may change meanwhile.
+
+Raises `ApiError` once the allowed time has passed. A request is sent again only if it was certainly not carried out:
+there was no leader, or the node asked was not the controller.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from asyncio.tasks import sleep
+from collections.abc import Awaitable, Callable, Mapping, Sequence
+from contextlib import suppress
+from typing import Final, TypeVar, cast
+
+from sprawl.base.runtime import Clock
+from sprawl.base.wire.client import ClientError
+from sprawl.base.wire.peers import PeerConnections
+from sprawl.cluster.controller.controller import Controller
+from sprawl.cluster.controller.topic_changes import WantedTopic
+from sprawl.cluster.metadata.image import TopicImage
+from sprawl.cluster.metadata.voters import NOBODY
+from sprawl.cluster.raft.quorum import MetadataQuorum
+from sprawl_protocol.errors import ApiError, ErrorCode
+from sprawl_protocol.message import Request, Response
+from sprawl_protocol.messages import (
+    AllocateProducerIdsRequest,
+    AllocateProducerIdsResponse,
+    AlterPartitionRequest,
+    AlterPartitionResponse,
+    AssignReplicasToDirsRequest,
+    AssignReplicasToDirsResponse,
+    CreatableTopic,
+    CreatableTopicConfig,
+    CreateTopicsRequest,
+    CreateTopicsResponse,
+)
+
+R = TypeVar("R", bound=Response)
+LANE: Final = "controller"
+_LEAST_PAUSE: Final = 0.05
+_PAUSE_OF_SEARCH: Final = 1 / 8
+"""Pause between attempts, as a part of the time that the search has taken. Elections last for seconds at times."""
+_ISR_TIMEOUT: Final = 3.0
+_NOT_YET: Final = frozenset({ErrorCode.NOT_CONTROLLER, ErrorCode.BROKER_NOT_AVAILABLE})
+"""Not the controller, or elected while it is still starting: either has done nothing."""
+
+ServeHere = Callable[[Request], Awaitable[Response]]
+_CHANGE_TIMEOUT: Final = 10.0
+
+
+class ControllerClient:
+    def __init__(self, quorum: MetadataQuorum, peers: PeerConnections, serve_here: ServeHere, clock: Clock) -> None:
+        """`serve_here`: how this node answers a request of its own while it is the controller itself."""
+        self._quorum = quorum
+        self._peers = peers
+        self._serve_here = serve_here
+        self._clock = clock
+
+    async def ask(
+        self,
+        message: Request,
+        *,
+        expect: type[R],
+        timeout: float,
+        lane: str = LANE,
+        search_timeout: float | None = None,
+    ) -> R:
+        """`search_timeout` limits the search for a controller, if it should be shorter than `timeout`.
+
+        Raises `ApiError`; `ClientError` if a controller was asked and did not answer.
+        """
+        search_timeout = timeout if search_timeout is None else min(search_timeout, timeout)
+        began = self._clock.monotonic()
+        why = "the metadata quorum has no leader"
+        while (passed := self._clock.monotonic() - began) < search_timeout:
+            left = timeout - passed
+            try:
+                answer = await self._once(message, expect, left, lane)
+                if answer is not None and getattr(answer, "error_code", 0) not in _NOT_YET:
+                    return answer
+                why = f"node {self._quorum.leader_id} is not the controller yet" if answer is not None else why
+            except ApiError as refusal:
+                if refusal.code not in _NOT_YET:
+                    raise
+                why = refusal.message
+            except ClientError as problem:
+                if not problem.not_done:
+                    raise
+                why = str(problem)
+            await sleep(min(max(_LEAST_PAUSE, _PAUSE_OF_SEARCH * passed), left))
+        raise ApiError(ErrorCode.REQUEST_TIMED_OUT, f"No controller within {search_timeout:g} s: {why}.")
+
+    async def alter_partition(self, request: AlterPartitionRequest) -> AlterPartitionResponse:
+        """Raises as `ask`."""
+        return await self.ask(request, expect=AlterPartitionResponse, timeout=_ISR_TIMEOUT, lane="isr")
+
+    async def assign_directories(self, request: AssignReplicasToDirsRequest) -> AssignReplicasToDirsResponse:
+        """Raises as `ask`."""
+        return await self.ask(request, expect=AssignReplicasToDirsResponse, timeout=_ISR_TIMEOUT)
+
+    async def _once(self, message: Request, expect: type[R], timeout: float, lane: str) -> R | None:
+        """Sends a request once. Returns None if no leader is known."""
+        leader = self._quorum.leader_id
+        if self._quorum.leading:
+            return cast("R", await self._serve_here(message))
+        if leader == NOBODY:
+            return None
+        return await self._peers.request(leader, message, expect=expect, timeout=timeout, lane=lane)
+
+
+class AnyController:
+    """Lets the services of a node use the active controller, wherever it runs.
+
+    If this node is the controller, it decides directly; otherwise it sends Kafka's requests. A result is visible in
+    this node's own image when a call returns.
+    """
+
+    def __init__(self, quorum: MetadataQuorum, controller: Controller, client: ControllerClient) -> None:
+        self._quorum = quorum
+        self._controller = controller
+        self._client = client
+
+    async def create_topics(self, topics: Sequence[WantedTopic]) -> list[TopicImage | ApiError]:
+        """Creates topics whose replicas the controller places. Returns the results in the order of `topics`."""
+        if self._quorum.leading:
+            return await self._controller.create_topics(topics)
+        request = CreateTopicsRequest(
+            topics=[_creatable(each) for each in topics], timeout_ms=int(_CHANGE_TIMEOUT * 1000)
+        )
+        try:
+            answer = await self._client.ask(request, expect=CreateTopicsResponse, timeout=_CHANGE_TIMEOUT)
+        except (ApiError, ClientError) as problem:
+            failed = ApiError(ErrorCode.REQUEST_TIMED_OUT, f"The controller does not answer: {problem}")
+            return [failed for _ in topics]
+        outcomes: dict[str, ApiError] = {
+            each.name: ApiError(ErrorCode(each.error_code), each.error_message or "")
+            for each in answer.topics
+            if each.error_code
+        }
+        made = {each.name for each in topics} - outcomes.keys()
+        with suppress(TimeoutError):
+            async with asyncio.timeout(_CHANGE_TIMEOUT):
+                await self._quorum.until(lambda image: all(name in image.topics for name in made))
+        known = self._quorum.image.topics
+        return [outcomes.get(each.name) or known.get(each.name) or _unseen(each.name) for each in topics]
+
+    async def make_topic(self, name: str, partitions: int, replication_factor: int, configs: Mapping[str, str]) -> None:
+        """Raises `ApiError`."""
+        (outcome,) = await self.create_topics([WantedTopic(name, partitions, replication_factor, configs=configs)])
+        if isinstance(outcome, ApiError):
+            raise outcome
+
+    async def allocate_producer_ids(self) -> tuple[int, int]:
+        """Returns a block of unused producer ids: the first id and their number. Raises `ApiError`."""
+        if self._quorum.leading:
+            return await self._controller.allocate_producer_ids()
+        me = self._quorum.image.brokers.get(self._quorum.node_id)
+        request = AllocateProducerIdsRequest(
+            broker_id=self._quorum.node_id, broker_epoch=-1 if me is None else me.epoch
+        )
+        try:
+            answer = await self._client.ask(request, expect=AllocateProducerIdsResponse, timeout=_CHANGE_TIMEOUT)
+        except ClientError as problem:
+            raise ApiError(
+                ErrorCode.COORDINATOR_NOT_AVAILABLE, f"No producer ids available, retry: {problem}"
+            ) from problem
+        if answer.error_code:
+            raise ApiError(ErrorCode(answer.error_code), "The controller has no producer ids available: retry.")
+        return answer.producer_id_start, answer.producer_id_len
+
+
+def _unseen(topic: str) -> ApiError:
+    return ApiError(
+        ErrorCode.REQUEST_TIMED_OUT,
+        f"Topic {topic} was created, but was deleted again, or this node is behind the controller: retry.",
+    )
+
+
+def _creatable(topic: WantedTopic) -> CreatableTopic:
+    return CreatableTopic(
+        name=topic.name,
+        num_partitions=topic.partitions,
+        replication_factor=topic.replication_factor,
+        configs=[CreatableTopicConfig(name=name, value=value) for name, value in topic.configs.items()],
+    )

@@ -1,0 +1,80 @@
+"""Decides on hosts that leave for good, as pods do when their stateful set shrinks. Pure: an image in, records out.
+
+    registered --begin--> departing, with weight 0 --empty and stopped--> unregistered
+                          departing --started again--> registered, and gets its share in steps
+
+A broker that stops before it is empty stays departing, until its replicas are rebuilt elsewhere.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from sprawl.cluster.controller.brokers import RAMP, RAMP_STEP_PERCENT, WEIGHT, own_setting, weight_of
+from sprawl.cluster.controller.stops import ReplicaCensus, hosts_of
+from sprawl.cluster.metadata.image import MetadataImage
+from sprawl.cluster.metadata.notes import Notes
+from sprawl.cluster.metadata.records import MetadataRecord
+from sprawl_protocol.errors import ApiError, ErrorCode
+
+_DEPARTING: Final = Notes("departing brokers", key_type=int, value_type=str)
+_FEWEST_VOTERS: Final = 3
+"""Three voters stay three (`voter_changes.py`)."""
+
+
+def departing(image: MetadataImage) -> dict[int, str]:
+    """Returns the incarnation in which each departing broker asked to leave."""
+    return _DEPARTING.read(image)
+
+
+def begin(image: MetadataImage, broker: int, census: ReplicaCensus, voters: int) -> list[MetadataRecord]:
+    """Drains the host of a broker. `census` may be older than `image`. Raises `ApiError` if too few brokers stay."""
+    hosts = hosts_of(image)
+    if broker not in hosts:
+        raise ApiError(ErrorCode.BROKER_ID_NOT_REGISTERED, f"broker {broker} is not registered")
+    host = hosts[broker]
+    staying = hosts.keys() - host - departing(image).keys()
+    machines = len({hosts[other] for other in staying})
+    if machines < (least := _FEWEST_VOTERS if voters >= _FEWEST_VOTERS else 1):
+        reason = f"the voters need {least} machines, and {machines} would stay: add machines again"
+        raise ApiError(ErrorCode.POLICY_VIOLATION, reason)
+    homes = sum(weight_of(image, other) > 0 for other in staying)
+    if homes < (widest := max(census.widest[member] for member in host)):
+        reason = f"a topic has {widest} replicas, and {homes} brokers would stay: add brokers, or lower its replicas"
+        raise ApiError(ErrorCode.POLICY_VIOLATION, reason)
+    records: list[MetadataRecord] = []
+    for member in sorted(host):
+        records += [_DEPARTING.put(member, str(image.brokers[member].incarnation)), own_setting(member, WEIGHT, "0")]
+    return records
+
+
+def has_begun(image: MetadataImage, host: frozenset[int]) -> bool:
+    noted = departing(image)
+    return all(
+        noted.get(member) == str(image.brokers[member].incarnation) and weight_of(image, member) == 0 for member in host
+    )
+
+
+def departed(image: MetadataImage, census: ReplicaCensus) -> list[int]:
+    """Returns the brokers to unregister. `census` may be older than `image`."""
+    return [
+        broker.id
+        for broker_id, incarnation in departing(image).items()
+        if (broker := image.brokers.get(broker_id)) is not None
+        if broker.fenced and str(broker.incarnation) == incarnation and not census.held[broker.id]
+    ]
+
+
+def end(image: MetadataImage) -> list[MetadataRecord]:
+    """Ends the departures of brokers that are unregistered, or have started again."""
+    records: list[MetadataRecord] = []
+    for broker_id, incarnation in departing(image).items():
+        broker = image.brokers.get(broker_id)
+        if broker is None or str(broker.incarnation) != incarnation:
+            ramp = None if broker is None else str(RAMP_STEP_PERCENT)
+            records += [
+                _DEPARTING.put(broker_id, None),
+                own_setting(broker_id, WEIGHT, None),
+                own_setting(broker_id, RAMP, ramp),
+            ]
+    return records

@@ -1,0 +1,213 @@
+"""Changes of leaders and replicas that are asked for: elections (KIP-460), moves (KIP-455), and the return of
+leadership to preferred leaders (`auto.leader.rebalance.enable`).
+
+The preferred leader of a partition is its first replica. It leads only if it is in sync. An unclean election may lose
+records, so it happens only for partitions without a leader, and only on request.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence, Set
+from dataclasses import dataclass
+from enum import IntEnum
+from itertools import islice
+from typing import Final
+
+from sprawl.cluster.controller.leadership import LeadershipRules, RulesOf, all_partitions, changed, is_active
+from sprawl.cluster.controller.slow_disks import stepped_aside
+from sprawl.cluster.controller.wanted_replicas import wanted_of
+from sprawl.cluster.metadata.capabilities import Capability, supports
+from sprawl.cluster.metadata.growth_minimum import copies_needed
+from sprawl.cluster.metadata.image import MetadataImage, Move, PartitionImage, TopicImage
+from sprawl.cluster.metadata.records import NO_LEADER, MetadataRecord, PartitionChangeRecord
+from sprawl.cluster.metadata.settings import ClusterSettings
+from sprawl_protocol.errors import ApiError, ErrorCode
+from sprawl_protocol.primitives import NO_ID
+
+MOST_AT_ONCE: Final = 1000
+"""Leaders that return in one go, as in Kafka: each is a moment's pause for its clients."""
+HANDED_OVER_SECONDS: Final = 5.0
+"""Time for which a leader that has handed a partition over does not count on its lease there."""
+
+
+class ElectionType(IntEnum):
+    """Kafka's numbers."""
+
+    PREFERRED = 0
+    UNCLEAN = 1
+
+
+@dataclass(frozen=True, slots=True)
+class Election:
+    topic: str
+    partition: int
+    type: ElectionType
+
+
+def elect(image: MetadataImage, request: Election, rules_of: RulesOf) -> list[MetadataRecord]:
+    """Raises `ApiError`."""
+    topic, partition = find(image, request.topic, request.partition)
+    name, preferred = f"{topic.name}-{partition.index}", request.type is ElectionType.PREFERRED
+    if (partition.leader == partition.replicas[0]) if preferred else (partition.leader != NO_LEADER):
+        raise ApiError(ErrorCode.ELECTION_NOT_NEEDED, f"{name} is led by broker {partition.leader}.")
+    if preferred and partition.leader != NO_LEADER and partition.replicas[0] in stepped_aside(image):
+        raise ApiError(
+            ErrorCode.PREFERRED_LEADER_NOT_AVAILABLE,
+            f"Broker {partition.replicas[0]}, the preferred leader of {name}, has stepped aside because its disk is "
+            "slow. Wait until it returns, or set sprawl.slow.disk.ms=0.",
+        )
+    active = is_active(image)
+    if preferred and partition.leader != NO_LEADER and not _may_return(image, partition):
+        record = None
+    else:
+        record = changed(topic, partition, rules_of(topic), active, prefer_first=preferred, unclean=not preferred)
+    if record is not None and record.leader >= 0:
+        return [record]
+    if preferred:
+        raise ApiError(
+            ErrorCode.PREFERRED_LEADER_NOT_AVAILABLE,
+            f"Broker {partition.replicas[0]}, the preferred leader of {name}, is not alive and in sync.",
+        )
+    raise ApiError(ErrorCode.ELIGIBLE_LEADERS_NOT_AVAILABLE, f"No replica of {name} is alive.")
+
+
+def elections(image: MetadataImage, kind: ElectionType) -> list[Election]:
+    """Returns a request for every partition."""
+    return [Election(topic.name, partition.index, kind) for topic, partition in all_partitions(image)]
+
+
+def relieve(image: MetadataImage, brokers: Set[int]) -> list[MetadataRecord]:
+    """Lets other in-sync replicas lead what these brokers lead. They stay in sync, and lead on where no other can."""
+    active, unfit = is_active(image), brokers | stepped_aside(image)
+    records: list[MetadataRecord] = []
+    for topic, partition in all_partitions(image):
+        if partition.leader in brokers:
+            for each in partition.replicas:
+                if each in partition.isr and each not in unfit and active(each):
+                    records.append(PartitionChangeRecord(partition_id=partition.index, topic_id=topic.id, leader=each))
+                    break
+    return records
+
+
+def return_leaders(
+    image: MetadataImage, rules_of: RulesOf, limit: int = MOST_AT_ONCE, but: Set[int] = frozenset()
+) -> list[MetadataRecord]:
+    """Returns leadership to preferred leaders that are in sync, except to the brokers in `but` and slow ones."""
+    active, unfit = is_active(image), but | stepped_aside(image)
+    returning = (
+        changed(topic, partition, rules_of(topic), active, prefer_first=True)
+        for topic, partition in all_partitions(image)
+        if partition.leader not in (NO_LEADER, partition.replicas[0])
+        if partition.replicas[0] not in unfit and _may_return(image, partition)
+    )
+    return list(islice(filter(None, returning), limit))
+
+
+def _may_return(image: MetadataImage, partition: PartitionImage) -> bool:
+    preferred = partition.replicas[0]
+    return preferred in partition.isr and is_active(image)(preferred)
+
+
+@dataclass(frozen=True, slots=True)
+class Reassignment:
+    topic: str
+    partition: int
+    target: Sequence[int] | None
+    """The preferred leader first; None cancels the move that is under way."""
+    may_change_replication_factor: bool = True
+
+
+def find(image: MetadataImage, name: str, index: int) -> tuple[TopicImage, PartitionImage]:
+    """Raises `ApiError`."""
+    topic = image.topics.get(name)
+    if topic is None:
+        raise ApiError(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, f"There is no topic '{name}'.")
+    if not 0 <= index < len(topic.partitions):
+        raise ApiError(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, f"There is no partition {name}-{index}.")
+    return topic, topic.partitions[index]
+
+
+def reassign(image: MetadataImage, request: Reassignment, rules_of: RulesOf) -> list[MetadataRecord]:
+    """Decides on AlterPartitionReassignments. `Move` defines when a move is done, and every later change of the
+    partition brings the move further (`leadership.changed`). Raises `ApiError`.
+    """
+    topic, partition = find(image, request.topic, request.partition)
+    before = Move.of(partition)
+    if request.target is None:
+        if not before.under_way:
+            raise ApiError(ErrorCode.NO_REASSIGNMENT_IN_PROGRESS, f"{_name(request)} is not being moved.")
+        move = before.cancelled()
+    else:
+        _check_target(image, request, request.target, before)
+        move = before.to(request.target)
+    if partition.isr and not set(partition.isr) & set(move.replicas):
+        raise ApiError(
+            ErrorCode.INVALID_REPLICA_ASSIGNMENT,
+            f"{_name(request)} cannot move to {list(move.replicas)}: only {list(partition.isr)} have all records. "
+            "Wait until the present move ends, or start the brokers with the old replicas.",
+        )
+    record = changed(topic, partition, rules_of(topic), is_active(image), move=move)
+    if record is None:
+        return []
+    _give_directories(image, record)
+    if len(move.target) < len(before.original):  # otherwise healing would add the removed replicas again
+        return [record, *(wanted.end() for wanted in wanted_of(image, topic.id))]
+    return [record]
+
+
+def under_way(image: MetadataImage) -> Iterator[tuple[TopicImage, PartitionImage]]:
+    return ((topic, partition) for topic, partition in all_partitions(image) if Move.of(partition).under_way)
+
+
+def _check_target(image: MetadataImage, request: Reassignment, target: Sequence[int], before: Move) -> None:
+    unknown = sorted(broker for broker in target if broker not in image.brokers)
+    problem = ""
+    if not target:
+        problem = f"{_name(request)} needs at least one replica."
+    elif len(set(target)) != len(target):
+        problem = f"{list(target)} names a broker twice."
+    elif unknown:
+        problem = f"{list(target)} names broker {unknown[0]}, but no such broker is registered."
+    if problem:
+        raise ApiError(ErrorCode.INVALID_REPLICA_ASSIGNMENT, problem)
+    present = len(before.target)
+    if not request.may_change_replication_factor and len(target) != present:
+        raise ApiError(
+            ErrorCode.INVALID_REPLICATION_FACTOR,
+            f"The replication factor is changed from {present} to {len(target)}",
+        )
+
+
+def _give_directories(image: MetadataImage, record: PartitionChangeRecord) -> None:
+    """New replicas go where a broker has room: known where it has one directory."""
+    if record.replicas is None or record.directories is None:
+        return
+    record.directories = [
+        image.only_directory(broker) if directory == NO_ID else directory
+        for broker, directory in zip(record.replicas, record.directories, strict=True)
+    ]
+
+
+def _name(request: Reassignment) -> str:
+    return f"{request.topic}-{request.partition}"
+
+
+def leadership_rules(settings: ClusterSettings, image: MetadataImage) -> RulesOf:
+    """Returns the rules by which the topics of an image get their leaders."""
+    hosts = tuple(sorted(each.id for each in image.brokers.values() if supports(each, Capability.DISKLESS)))
+    slow = stepped_aside(image)
+    known: dict[str, LeadershipRules] = {}
+
+    def rules_of(topic: TopicImage) -> LeadershipRules:
+        rules = known.get(topic.name)
+        if rules is None:  # asked for each of thousands of partitions
+            config = settings.topic(image, topic.name)
+            rules = known[topic.name] = LeadershipRules(
+                copies_needed(image, topic.name, config.min_insync_replicas),
+                config.unclean_leader_election_enable,
+                hosts if config.diskless_enable else None,
+                slow,
+            )
+        return rules
+
+    return rules_of

@@ -1,0 +1,164 @@
+"""Decides on changes of replicas that brokers report: another in-sync set, and replicas that they cannot serve.
+
+Pure: an image and a request in, records out, or an `ApiError`.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, replace
+from uuid import UUID
+
+from sprawl.cluster.controller.leadership import RulesOf, changed, is_active
+from sprawl.cluster.metadata.image import LOST, OFFLINE, MetadataImage, PartitionImage, TopicImage
+from sprawl.cluster.metadata.records import MetadataRecord, PartitionChangeRecord
+from sprawl_protocol.errors import ApiError, ErrorCode
+from sprawl_protocol.primitives import NO_ID
+
+ANY_EPOCH = -1
+
+
+@dataclass(frozen=True, slots=True)
+class IsrChange:
+    topic_id: UUID
+    partition: int
+    leader_epoch: int
+    partition_epoch: int
+    isr: tuple[tuple[int, int], ...]
+    """Brokers, each with the epoch in which it fetches; `ANY_EPOCH` where the leader does not say."""
+
+
+def alter_partition(
+    image: MetadataImage, broker_id: int, request: IsrChange, rules_of: RulesOf
+) -> list[MetadataRecord]:
+    """Decides on AlterPartition, by which a leader asks for another in-sync set (KIP-497, KIP-841, KIP-903). Raises
+    `ApiError`.
+
+    A request contains the broker epoch, leader epoch and partition epoch that the leader knows. If one of them is out
+    of date, the request is refused and nothing changes. A set that completes a move to other replicas may end the
+    leader's own term. So does a set without the leader: its disk is full, and a member of the new set leads from then
+    on.
+    """
+    topic = image.topics_by_id.get(request.topic_id)
+    if topic is None:
+        raise ApiError(ErrorCode.UNKNOWN_TOPIC_ID, f"There is no topic with the id {request.topic_id}.")
+    if not 0 <= request.partition < len(topic.partitions):
+        raise ApiError(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, f"There is no partition {topic.name}-{request.partition}.")
+    partition = topic.partitions[request.partition]
+    _check_standing(topic, partition, broker_id, request)
+    isr = tuple(broker for broker, _ in request.isr)
+    _check_members(image, topic, partition, broker_id, request)
+    record = changed(topic, partition, rules_of(topic), is_active(image), isr=isr)
+    if record is None:
+        return []
+    mended(image, partition, record)
+    assert record.leader < 0 or record.leader == partition.leader or record.replicas or broker_id not in isr, (
+        "who asks for it goes on leading"
+    )
+    return [record]
+
+
+def _check_standing(topic: TopicImage, partition: PartitionImage, broker_id: int, request: IsrChange) -> None:
+    name = f"{topic.name}-{partition.index}"
+    if request.leader_epoch > partition.leader_epoch:
+        raise ApiError(ErrorCode.NOT_CONTROLLER, f"{name} has leader epoch {partition.leader_epoch} here.")
+    if request.partition_epoch > partition.partition_epoch:
+        raise ApiError(ErrorCode.NOT_CONTROLLER, f"{name} has partition epoch {partition.partition_epoch} here.")
+    if request.leader_epoch < partition.leader_epoch:
+        raise ApiError(ErrorCode.FENCED_LEADER_EPOCH, f"{name} is at leader epoch {partition.leader_epoch}.")
+    if broker_id != partition.leader:
+        raise ApiError(ErrorCode.INVALID_REQUEST, f"{name} is led by {partition.leader}, not by {broker_id}.")
+    if request.partition_epoch < partition.partition_epoch:
+        raise ApiError(ErrorCode.INVALID_UPDATE_VERSION, f"{name} is at partition epoch {partition.partition_epoch}.")
+
+
+def _check_members(
+    image: MetadataImage, topic: TopicImage, partition: PartitionImage, leader: int, request: IsrChange
+) -> None:
+    name = f"{topic.name}-{partition.index}"
+    members = [broker for broker, _ in request.isr]
+    allowed = partition.replicas if leader in members else partition.isr
+    if not members or len(set(members)) != len(members) or not set(members) <= set(allowed):
+        raise ApiError(
+            ErrorCode.INVALID_REQUEST,
+            f"{members} cannot be in sync for {name}: its leader is {leader}, its replicas are {partition.replicas}.",
+        )
+    for each, epoch in request.isr:
+        broker = image.brokers.get(each)
+        if broker is None or not broker.active or epoch not in (ANY_EPOCH, broker.epoch):
+            raise ApiError(
+                ErrorCode.INELIGIBLE_REPLICA,
+                f"Broker {each} cannot be in sync for {name}: it is fenced, leaving, or has been started again.",
+            )
+
+
+def assign_directory(
+    image: MetadataImage, broker_id: int, directory: UUID, topic_id: UUID, index: int, rules_of: RulesOf
+) -> list[MetadataRecord]:
+    """Decides on AssignReplicasToDirs, by which a broker reports each replica of its own that it cannot serve
+    (KIP-858). From then on the replica is not in sync and never leads.
+
+    - **Damaged** (LOST): the replica is not eligible either. Only then does the broker truncate the damage and fetch
+      the records again. The replica counts again when the leader finds it in sync.
+    - **Not open** (OFFLINE), because of a full disk or too many open files, for example: the replica may have every
+      record. So it stays eligible (KIP-966). It counts again when the broker reports the directory in which it opened.
+
+    If a damaged replica was the last in-sync one, the partition has no leader. An operator must decide then, because no
+    other replica may have some records: an unclean election, or a repair of the disk.
+
+    Raises `ApiError`.
+    """
+    topic = image.topics_by_id.get(topic_id)
+    if topic is None:
+        raise ApiError(ErrorCode.UNKNOWN_TOPIC_ID, f"There is no topic with the id {topic_id}.")
+    partition = image.partition(topic_id, index)
+    if partition is None or broker_id not in partition.replicas:
+        raise ApiError(
+            ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, f"Broker {broker_id} has no replica of {topic.name}-{index}."
+        )
+    broker = image.brokers.get(broker_id)
+    if directory not in (LOST, OFFLINE) and (broker is None or directory not in broker.directories):
+        raise ApiError(ErrorCode.LOG_DIR_NOT_FOUND, f"Broker {broker_id} is not registered with that directory.")
+    if _directories(partition)[partition.replicas.index(broker_id)] in (LOST, directory):
+        return []  # a replica that lost its data counts again when it is in sync, not before
+    return [_assigned(image, topic, partition, broker_id, directory, rules_of)]
+
+
+def _assigned(
+    image: MetadataImage,
+    topic: TopicImage,
+    partition: PartitionImage,
+    broker_id: int,
+    directory: UUID,
+    rules_of: RulesOf,
+) -> PartitionChangeRecord:
+    """Also changes leader and in-sync set, if the replica can no longer serve, or can do so again."""
+    known = dict(zip(partition.replicas, _directories(partition), strict=True))
+    record = None
+    if OFFLINE in (known[broker_id], directory) or directory == LOST:
+        assigned = replace(partition, directories=tuple({**known, broker_id: directory}.values()))
+        without = (broker_id,) if directory == LOST else ()
+        record = changed(topic, assigned, rules_of(topic), is_active(image), without=without)
+    if record is None:
+        record = PartitionChangeRecord(partition_id=partition.index, topic_id=topic.id)
+    replicas = record.replicas or partition.replicas
+    known[broker_id] = directory
+    record.directories = [known[each] for each in replicas]
+    return record
+
+
+def mended(image: MetadataImage, partition: PartitionImage, record: PartitionChangeRecord) -> None:
+    """Notes the directories of replicas that are in sync again and so have their records."""
+    back = {*partition.lost, *partition.offline}.intersection(record.isr or ())
+    if not back:
+        return
+    replicas = record.replicas or list(partition.replicas)
+    directories = record.directories or _directories(partition)
+    record.directories = [
+        image.only_directory(each) if each in back else at for each, at in zip(replicas, directories, strict=True)
+    ]
+
+
+def _directories(partition: PartitionImage) -> list[UUID]:
+    """One for each replica, also where the record of old had none."""
+    missing = len(partition.replicas) - len(partition.directories)
+    return [*partition.directories, *[NO_ID] * missing]

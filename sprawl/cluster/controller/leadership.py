@@ -1,0 +1,344 @@
+"""Decides which replica leads a partition, and which replicas are eligible, when brokers go or return.
+
+The rules:
+
+- A leader comes from the in-sync set, or else from the eligible leader replicas (KIP-966). Otherwise there is none.
+  Only `unclean.leader.election.enable` allows another replica, which is then marked as recovering. The topics
+  of events and loads also get such a leader once no replica is eligible, because waiting brings nothing back.
+- The in-sync set contains the replicas that have all committed records. It shrinks when a member is fenced. A member
+  that leaves a set smaller than min.insync.replicas stays eligible, because the high watermark stands still then and
+  nothing is committed without it (strict min ISR). Once the set is large enough, no other replica is eligible.
+- If the in-sync set of a new partition is that small, all other replicas are eligible, because there are no committed
+  records yet (`topic_changes.py`).
+- A partition whose last member is fenced has no leader and an empty set. That member stays eligible.
+- A broker that returns with another disk has lost its records. It is neither in sync nor eligible. Nor is a replica
+  that reports its own loss (`isr_changes.py`), until the leader finds it in sync again.
+- A replica that does not open is not in sync and cannot lead, but stays eligible, because it may have all records.
+- A move to other replicas ends with the first change after which they can carry on alone (`image.Move`). Removing a
+  replica begins a new leader epoch, so that no node takes it for a replica any more.
+- A diskless topic has its records in the object store. Its replicas are candidates without data, so the in-sync set has
+  all that are alive, and a move ends at once. If no candidate is alive, another broker takes the place of one.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Iterable, Sequence
+from dataclasses import dataclass
+from itertools import islice
+from typing import Final
+
+from sprawl.cluster.metadata.image import (
+    EVENTS_TOPIC,
+    LOAD_TOPIC,
+    BrokerImage,
+    MetadataImage,
+    Move,
+    PartitionImage,
+    TopicImage,
+)
+from sprawl.cluster.metadata.machines import neighbours
+from sprawl.cluster.metadata.records import (
+    NO_LEADER,
+    MetadataRecord,
+    PartitionChangeRecord,
+)
+from sprawl_protocol.primitives import NO_ID
+
+_UNCHANGED: Final = PartitionChangeRecord()
+_EXPENDABLE: Final = (EVENTS_TOPIC, LOAD_TOPIC)
+Active = Callable[[int], bool]
+
+
+@dataclass(frozen=True, slots=True)
+class LeadershipRules:
+    """The settings of a topic that decide on leaders."""
+
+    min_insync_replicas: int
+    unclean_elections: bool
+    diskless_hosts: tuple[int, ...] | None = None
+    """The brokers that can lead a diskless topic, alive or not. None for a topic with replicas on disks."""
+    slow: frozenset[int] = frozenset()
+    """Brokers that have stepped aside for a slow disk (`slow_disks.py`). They lead last, and no move waits for them."""
+
+    def min_isr(self, replicas: Sequence[int]) -> int:
+        """Returns min.insync.replicas, but at most the number of replicas."""
+        return min(self.min_insync_replicas, len(replicas))
+
+
+RulesOf = Callable[[TopicImage], LeadershipRules]
+
+
+@dataclass(frozen=True, slots=True)
+class _LeaderChoice:
+    """The leader of a partition, and the sets that go with this leader."""
+
+    leader: int
+    in_sync: tuple[int, ...]
+    eligible: tuple[int, ...]
+    recovering: bool = False
+    """True after an unclean election."""
+
+
+def changed(
+    topic: TopicImage,
+    partition: PartitionImage,
+    rules: LeadershipRules,
+    active: Active,
+    *,
+    isr: Iterable[int] | None = None,
+    move: Move | None = None,
+    without: Collection[int] = (),
+    prefer_first: bool = False,
+    unclean: bool | None = None,
+    last_choice: Collection[int] = (),
+) -> PartitionChangeRecord | None:
+    """Returns the record that brings a partition in line with the rules, or None if nothing changes.
+
+    `isr`: the set that the leader asks for. `move`: new replicas. `without`: replicas that lost their records.
+    `prefer_first`: let the first replica lead if it may. `unclean`: overrides the topic's rule. `last_choice`: replicas
+    that become the leader only if no other replica can.
+    """
+    move = move or Move.of(partition)
+    if rules.diskless_hosts is not None:
+        hosts = rules.diskless_hosts
+        return _changed_candidates(topic, partition, move, hosts, active, last_choice, prefer_first=prefer_first)
+    caught_up = () if isr is None else tuple(isr)
+    without = {*without, *set(partition.lost).difference(caught_up)}
+    if offline := set(partition.offline).difference(caught_up):
+        active = _active_without(offline, active)
+    usable = _active_without(without, active)
+    in_sync = tuple(filter(usable, partition.isr if isr is None else caught_up))
+    move = move.settled(_among(in_sync, move.replicas), _active_without(rules.slow, active), rules.min_insync_replicas)
+    in_sync = _among(in_sync, move.replicas)
+    min_isr = rules.min_isr(move.original)  # as on the leader: a replica that is being added raises no demand
+    eligible = _eligible(partition, min_isr, in_sync, move.replicas, without)
+    ranked = _ranked(_ranked(move.replicas, last_choice), rules.slow)
+    leader = _leader(partition, ranked, in_sync, eligible, active, prefer_first=prefer_first)
+    if unclean is None:
+        unclean = rules.unclean_elections or (topic.name in _EXPENDABLE and not eligible)
+    if leader != NO_LEADER:
+        election = _clean_election(leader, in_sync, eligible, min_isr)
+    elif unclean and any(map(usable, move.replicas)):
+        leader = next(filter(usable, move.replicas))
+        election = _LeaderChoice(leader, (leader,), (), recovering=True)
+    else:
+        election = _LeaderChoice(NO_LEADER, in_sync, eligible)
+    return _named(_differences(partition, election, move), topic, partition)
+
+
+def _among(brokers: Iterable[int], replicas: Collection[int]) -> tuple[int, ...]:
+    return tuple(broker for broker in brokers if broker in replicas)
+
+
+def _ranked(replicas: tuple[int, ...], last_choice: Collection[int]) -> tuple[int, ...]:
+    return tuple(sorted(replicas, key=lambda replica: replica in last_choice)) if last_choice else replicas
+
+
+def _clean_election(leader: int, in_sync: tuple[int, ...], eligible: tuple[int, ...], min_isr: int) -> _LeaderChoice:
+    """A leader from the eligible replicas begins a new in-sync set."""
+    if leader in in_sync:
+        return _LeaderChoice(leader, in_sync, eligible)
+    others = tuple(replica for replica in eligible if replica != leader)
+    return _LeaderChoice(leader, (leader,), others if min_isr > 1 else ())
+
+
+def _differences(partition: PartitionImage, election: _LeaderChoice, move: Move) -> PartitionChangeRecord:
+    """Returns a record with the fields that the election and the move change."""
+    record = PartitionChangeRecord()
+    if election.leader != partition.leader or not set(partition.replicas) <= set(move.replicas):
+        record.leader = election.leader
+    if election.in_sync != partition.isr:
+        record.isr = list(election.in_sync)
+    if election.eligible != partition.eligible_leader_replicas:
+        record.eligible_leader_replicas = list(election.eligible)
+    _add_move(record, partition, move)
+    if election.recovering != partition.recovering and (election.recovering or election.leader == partition.leader):
+        record.leader_recovery_state = int(election.recovering)
+    return record
+
+
+def _changed_candidates(
+    topic: TopicImage,
+    partition: PartitionImage,
+    move: Move,
+    hosts: Sequence[int],
+    active: Active,
+    last_choice: Collection[int],
+    *,
+    prefer_first: bool,
+) -> PartitionChangeRecord | None:
+    """Returns the result of `changed` for a diskless topic."""
+    alive = [replica for replica in hosts if active(replica)]
+    members = move.target
+    if alive and not set(members) & set(alive):
+        members = (alive[partition.index % len(alive)], *members[1:])
+    in_sync = tuple(replica for replica in members if replica in alive)
+    first = next(iter(_ranked(in_sync, last_choice)), NO_LEADER)
+    leader = partition.leader if partition.leader in in_sync and not prefer_first else first
+    record = PartitionChangeRecord()
+    if leader != partition.leader:
+        record.leader = leader
+    if in_sync != partition.isr:
+        record.isr = list(in_sync)
+    if partition.eligible_leader_replicas:
+        record.eligible_leader_replicas = []
+    _add_move(record, partition, Move(members))
+    return _named(record, topic, partition)
+
+
+def _named(record: PartitionChangeRecord, topic: TopicImage, partition: PartitionImage) -> PartitionChangeRecord | None:
+    """Names the partition in a record with its changes. Returns None if there are none."""
+    if record == _UNCHANGED:
+        return None
+    record.topic_id, record.partition_id = topic.id, partition.index
+    return record
+
+
+def _add_move(record: PartitionChangeRecord, partition: PartitionImage, move: Move) -> None:
+    if move.replicas != partition.replicas:
+        record.replicas = list(move.replicas)
+        known = dict(zip(partition.replicas, partition.directories, strict=False))
+        record.directories = [known.get(replica, NO_ID) for replica in move.replicas]
+    if move.adding != partition.adding_replicas:
+        record.adding_replicas = list(move.adding)
+    if move.removing != partition.removing_replicas:
+        record.removing_replicas = list(move.removing)
+
+
+def _eligible(
+    partition: PartitionImage,
+    min_isr: int,
+    in_sync: tuple[int, ...],
+    members: tuple[int, ...],
+    without: Collection[int],
+) -> tuple[int, ...]:
+    if len(in_sync) >= min_isr:
+        return ()
+    candidates = (*partition.eligible_leader_replicas, *partition.isr)
+    return tuple(
+        dict.fromkeys(
+            replica
+            for replica in candidates
+            if replica in members and replica not in in_sync and replica not in without
+        )
+    )
+
+
+def _leader(
+    partition: PartitionImage,
+    members: tuple[int, ...],
+    in_sync: tuple[int, ...],
+    eligible: tuple[int, ...],
+    active: Active,
+    *,
+    prefer_first: bool,
+) -> int:
+    if partition.leader in in_sync and not prefer_first:
+        return partition.leader
+    for candidates in (in_sync, eligible):
+        for replica in members:
+            if replica in candidates and active(replica):
+                return replica
+    return NO_LEADER
+
+
+def _active_without(excluded: Collection[int], active: Active) -> Active:
+    return lambda broker_id: broker_id not in excluded and active(broker_id)
+
+
+def all_partitions(image: MetadataImage) -> Iterable[tuple[TopicImage, PartitionImage]]:
+    return ((topic, partition) for topic in image.topics.values() for partition in topic.partitions)
+
+
+def is_active(image: MetadataImage, but: int = NO_LEADER) -> Active:
+    """Returns a function that tells whether a broker may lead. `but` is excluded, because it is about to stop."""
+
+    def active(broker_id: int) -> bool:
+        broker = image.brokers.get(broker_id)
+        return broker_id != but and broker is not None and broker.active
+
+    return active
+
+
+def broker_gone(
+    image: MetadataImage, broker_id: int, rules_of: RulesOf, most: int | None = None
+) -> list[MetadataRecord]:
+    """Moves leadership away from a broker that is fenced or shutting down, and removes it from in-sync sets.
+
+    Brokers on other machines lead first, because its neighbours may stop next, or have lost power with it. Returns at
+    most `most` records. The rest follows with the next call.
+    """
+    active = is_active(image, broker_id)
+    same_machine = neighbours(image, broker_id)
+    gone = (
+        changed(topic, partition, rules_of(topic), active, last_choice=same_machine)
+        for topic, partition in all_partitions(image)
+        if partition.leader == broker_id or broker_id in partition.isr
+    )
+    return list(islice(filter(None, gone), most))
+
+
+def disk_lost(image: MetadataImage, broker_id: int, rules_of: RulesOf) -> list[MetadataRecord]:
+    """Removes a broker that returned with another disk from all sets, even where only this broker had the records."""
+    active = is_active(image, broker_id)
+    lost = (
+        changed(topic, partition, rules_of(topic), active, without=(broker_id,))
+        for topic, partition in all_partitions(image)
+        if broker_id in partition.replicas
+    )
+    return list(filter(None, lost))
+
+
+def broker_back(
+    image: MetadataImage, broker: BrokerImage, rules_of: RulesOf, most: int | None = None
+) -> list[MetadataRecord]:
+    """Lets a returning broker lead partitions without a leader, each in a new leader epoch.
+
+    It also joins the in-sync sets of diskless topics. `most`: as in `broker_gone`.
+    """
+    active = is_active(image)
+
+    def now_active(broker_id: int) -> bool:
+        return broker_id == broker.id or active(broker_id)
+
+    records: list[MetadataRecord] = []
+    for topic, partition in all_partitions(image):
+        if len(records) == most:
+            break
+        leaderless, is_replica = partition.leader == NO_LEADER, broker.id in partition.replicas
+        if not leaderless and (not is_replica or broker.id in partition.isr):
+            continue
+        rules = rules_of(topic)
+        if rules.diskless_hosts is not None or (leaderless and is_replica):
+            record = changed(topic, partition, rules, now_active)
+            if record is not None:
+                records.append(record)
+    return records
+
+
+def rules_changed(image: MetadataImage, before: RulesOf, now: RulesOf) -> list[MetadataRecord]:
+    """Brings the partitions of topics whose rules have changed in line."""
+    return in_line(image, (topic for topic in image.topics.values() if now(topic) != before(topic)), now)
+
+
+def in_line(image: MetadataImage, topics: Iterable[TopicImage], rules_of: RulesOf) -> list[MetadataRecord]:
+    """Brings partitions in line with the present rules.
+
+    Replicas stop being eligible if enough others are in sync, because those may commit without them. A partition
+    without a leader may get one.
+    """
+    active = is_active(image)
+    behind = (
+        changed(topic, partition, rules_of(topic), active)
+        for topic in topics
+        for partition in topic.partitions
+        if partition.eligible_leader_replicas or partition.leader == NO_LEADER
+    )
+    return list(filter(None, behind))
+
+
+def leads_what_others_could(image: MetadataImage, broker_id: int) -> bool:
+    other = is_active(image, but=broker_id)
+    return any(
+        partition.leader == broker_id and any(map(other, partition.isr)) for _, partition in all_partitions(image)
+    )

@@ -1,0 +1,130 @@
+"""Finds brokers that reach the controller but not each other, and decides on their partitions.
+
+Pure. Heartbeats show neither a cut between two brokers, nor a network that drops large packets. Yet replication,
+transactions, share groups and forwarding stop there. So brokers report which others do not answer them. A pair whose
+heartbeats go on meanwhile is a cut, and one of its two brokers is cut off:
+
+- It leads a partition only if no other replica can. So all leaders and coordinators reach each other.
+- A follower leaves the in-sync replicas of a leader that it cannot reach.
+
+The metadata has no note of a cut. A new controller finds it again from the reports.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterable, Mapping, Set
+from dataclasses import dataclass
+from itertools import chain, islice
+from typing import Final
+
+from sprawl.cluster.controller.leadership import LeadershipRules, RulesOf, all_partitions, changed, is_active
+from sprawl.cluster.metadata.image import MetadataImage, PartitionImage, TopicImage
+from sprawl.cluster.metadata.records import MetadataRecord, PartitionChangeRecord
+
+CUT_SECONDS: Final = 3.0
+"""Time for which both brokers must send heartbeats without reaching each other. A probe finds a broker that has
+restarted, or goes on after a pause, in less."""
+_REPORT_SECONDS: Final = 5.0
+"""Time for which a report counts. A broker reports after each probe."""
+Pair = frozenset[int]
+
+
+@dataclass(frozen=True, slots=True)
+class NetworkCuts:
+    pairs: frozenset[Pair] = frozenset()
+    cut_off: frozenset[int] = frozenset()
+    """Has one broker of each pair."""
+
+    def lies_between(self, first: int, second: int) -> bool:
+        return frozenset((first, second)) in self.pairs
+
+    def others(self, broker: int) -> list[int]:
+        """Returns the brokers that a broker has a cut with."""
+        return sorted(other for pair in self.pairs if broker in pair for other in pair - {broker})
+
+
+class CutJudge:
+    """Takes the reports of brokers and `now` in seconds, and returns the cuts."""
+
+    def __init__(self, silence: float) -> None:
+        """`silence`: time without a heartbeat after which a broker may be dead or paused, and not behind a cut."""
+        self._silence = silence
+        self._reports: dict[int, tuple[float, tuple[int, ...]]] = {}
+        self._suspected_at: dict[Pair, float] = {}
+        self._cut_off: frozenset[int] = frozenset()
+
+    @property
+    def has_reports(self) -> bool:
+        return bool(self._reports)
+
+    def report(self, broker: int, unreachable: Iterable[int], now: float) -> None:
+        self._reports[broker] = now, tuple(unreachable)
+
+    def judge(self, heard: Mapping[int, float], controller: int, now: float) -> NetworkCuts:
+        """`heard` has the time of each broker's last heartbeat."""
+        self._reports = {key: report for key, report in self._reports.items() if now - report[0] <= _REPORT_SECONDS}
+        alive = {broker for broker, at in heard.items() if now - at <= self._silence}
+        reported = (frozenset((broker, other)) for broker, (_, others) in self._reports.items() for other in others)
+        self._suspected_at = {pair: self._suspected_at.get(pair, now) for pair in reported if pair <= alive}
+        pairs = frozenset(
+            pair
+            for pair, since in self._suspected_at.items()
+            if min(heard[broker] for broker in pair) >= since + CUT_SECONDS
+        )
+        self._cut_off = self._one_of_each(pairs, controller)
+        return NetworkCuts(pairs, self._cut_off)
+
+    def _one_of_each(self, pairs: Set[Pair], controller: int) -> frozenset[int]:
+        """Prefers the broker with the most suspicions, then one that is cut off already, and spares the controller."""
+        suspicions = Counter(chain.from_iterable(self._suspected_at))
+
+        def rank(broker: int) -> tuple[int, bool, bool, int]:
+            return suspicions[broker], broker in self._cut_off, broker != controller, broker
+
+        cut_off: set[int] = set()
+        while remaining := [pair for pair in pairs if pair.isdisjoint(cut_off)]:
+            cut_off.add(max(chain.from_iterable(remaining), key=rank))
+        return frozenset(cut_off)
+
+
+def work_around(image: MetadataImage, cuts: NetworkCuts, rules_of: RulesOf, most: int) -> list[MetadataRecord]:
+    """Returns at most `most` changes of leaders and in-sync sets. The rest follows with the next call."""
+    changes = (
+        _new_leader(image, topic, partition, cuts, rules_of(topic))
+        or _without_cut_followers(image, topic, partition, cuts, rules_of(topic))
+        for topic, partition in all_partitions(image)
+        if not cuts.cut_off.isdisjoint(partition.isr)
+    )
+    return list(islice(filter(None, changes), most))
+
+
+def _new_leader(
+    image: MetadataImage, topic: TopicImage, partition: PartitionImage, cuts: NetworkCuts, rules: LeadershipRules
+) -> PartitionChangeRecord | None:
+    if partition.leader not in cuts.cut_off:
+        return None
+    active = is_active(image)
+
+    def may_lead(broker: int) -> bool:
+        return broker not in cuts.cut_off and active(broker)
+
+    def rank(broker: int) -> tuple[bool, bool]:
+        """A follower behind the cut lacks the newest records with acks=1."""
+        return cuts.lies_between(partition.leader, broker), broker in rules.slow
+
+    in_sync = [replica for replica in partition.replicas if replica in partition.isr and may_lead(replica)]
+    if in_sync:
+        return PartitionChangeRecord(partition_id=partition.index, topic_id=topic.id, leader=min(in_sync, key=rank))
+    if any(may_lead(replica) and replica not in partition.offline for replica in partition.eligible_leader_replicas):
+        return changed(topic, partition, rules, may_lead, unclean=False)
+    return None
+
+
+def _without_cut_followers(
+    image: MetadataImage, topic: TopicImage, partition: PartitionImage, cuts: NetworkCuts, rules: LeadershipRules
+) -> PartitionChangeRecord | None:
+    reached = [member for member in partition.isr if not cuts.lies_between(partition.leader, member)]
+    if len(reached) == len(partition.isr) or rules.diskless_hosts is not None:
+        return None
+    return changed(topic, partition, rules, is_active(image), isr=reached)

@@ -1,0 +1,34 @@
+"""Reserves node ids for a machine that joins the cluster.
+
+Machines get blocks of a hundred: 101 and up, 201 and up. So a machine that gets more cores has ids for more nodes. The
+metadata notes the last reserved id, so that machines which join together get different ids.
+"""
+
+from __future__ import annotations
+
+import math
+from typing import Final
+
+from sprawl.cluster.metadata.image import MetadataImage
+from sprawl.cluster.metadata.notes import Notes
+from sprawl.cluster.metadata.records import MetadataRecord
+from sprawl_protocol.errors import ApiError, ErrorCode
+from sprawl_protocol.primitives import INT32_MAX
+
+_BLOCK: Final = 100
+_NODE_IDS: Final = Notes("node ids", key_type=str, value_type=int)
+_LAST: Final = "last.reserved"
+
+
+def first_of_block(node_id: int) -> int:
+    return max(0, node_id - 1) // _BLOCK * _BLOCK + 1
+
+
+def reserve(image: MetadataImage, count: int) -> tuple[int, MetadataRecord]:
+    """Returns the first of `count` unused ids, and the record that reserves them. Raises `ApiError`."""
+    highest = max([_NODE_IDS.get(image, _LAST) or 0, *image.brokers])
+    first = first_of_block(highest) + _BLOCK
+    last = first - 1 + math.ceil(max(1, count) / _BLOCK) * _BLOCK
+    if last >= INT32_MAX:
+        raise ApiError(ErrorCode.INVALID_REQUEST, f"No {count} node ids are left above {highest}: set --node-id.")
+    return first, _NODE_IDS.put(_LAST, last)

@@ -1,0 +1,359 @@
+"""Decisions on access: delegation tokens (KIP-48), SCRAM credentials (KIP-554), quotas (KIP-546) and ACLs.
+
+Pure, but for `AclChanges`: the present state and a request in; the changed token or metadata records out, or an
+`ApiError` with Kafka's code.
+"""
+
+from __future__ import annotations
+
+import ipaddress
+import math
+from collections.abc import Collection, Sequence
+from dataclasses import dataclass, field, replace
+from enum import StrEnum
+from ipaddress import ip_address
+from itertools import product
+from typing import Final
+from uuid import UUID
+
+from sprawl.base.runtime import Runtime
+from sprawl.base.runtime.turns import in_turns
+from sprawl.base.security.access import CLUSTER, Operation, ResourceType
+from sprawl.base.security.acl import ANY_HOST, AclEntry, AclFilter, Pattern, Permission
+from sprawl.base.security.scram import LEAST_ITERATIONS, MOST_ITERATIONS, DelegationToken, ScramMechanism, credential_of
+from sprawl.cluster.metadata.capabilities import Capability, require
+from sprawl.cluster.metadata.image import MetadataImage
+from sprawl.cluster.metadata.notes import Notes
+from sprawl.cluster.metadata.records import (
+    MetadataRecord,
+    RemoveAccessControlEntryRecord,
+    RemoveDelegationTokenRecord,
+    RemoveUserScramCredentialRecord,
+)
+from sprawl.cluster.metadata.security_image import acl_record, quota_record, scram_record
+from sprawl.cluster.raft.quorum import MetadataQuorum
+from sprawl_protocol.errors import ApiError, ErrorCode
+from sprawl_protocol.identifiers import new_uuid
+
+_TOKENS_AT_ONCE: Final = 1000
+_END_OF_TIME: Final = 2**63 - 1
+USER: Final = "user"
+CLIENT_ID: Final = "client-id"
+IP: Final = "ip"
+_RATE_MOST: Final = 2**63
+"""Java's largest long as the float that clients send. Operators use it for "no limit"."""
+_CONNECTIONS_MOST: Final = 2**31 - 1
+ENTRIES_MOST: Final = 10_000
+"""Number of entries that one request may create or delete, as in Kafka."""
+_COMPARED_AT_ONCE: Final = 1000
+"""Pairs of filter and entry that are compared in one turn of the event loop."""
+SESSION_ENDS: Final = Notes("session ends", key_type=str, value_type=str)
+"""The metadata offset at which each user's sessions were last ended. Nodes may never see the image in between."""
+_SESSION_ENDS_KEPT: Final = 200
+
+
+@dataclass(frozen=True, slots=True)
+class TokenLifetimes:
+    longest_ms: int
+    """`delegation.token.max.lifetime.ms`."""
+    renewal_ms: int
+    """`delegation.token.expiry.time.ms`."""
+
+
+def create_token(
+    token_id: str,
+    owner: str,
+    requester: str,
+    renewers: tuple[str, ...],
+    wanted_ms: int,
+    now_ms: int,
+    lifetimes: TokenLifetimes,
+) -> DelegationToken:
+    """`wanted_ms` is the longest lifetime that the client asks for; without a positive one, the broker's applies."""
+    longest = min(lifetimes.longest_ms, wanted_ms) if wanted_ms > 0 else lifetimes.longest_ms
+    most = _later(now_ms, longest)
+    return DelegationToken(
+        token_id, owner, requester, renewers, now_ms, most, min(most, _later(now_ms, lifetimes.renewal_ms))
+    )
+
+
+def renew_token(
+    token: DelegationToken, principal: str, wanted_ms: int, now_ms: int, lifetimes: TokenLifetimes
+) -> DelegationToken:
+    """Raises `ApiError`."""
+    _check_still_valid(token, now_ms)
+    _check_may_renew(token, principal)
+    period = min(lifetimes.renewal_ms, wanted_ms) if wanted_ms > 0 else lifetimes.renewal_ms
+    return replace(token, expires_ms=min(token.max_ms, _later(now_ms, period)))
+
+
+def expire_token(token: DelegationToken, principal: str, period_ms: int, now_ms: int) -> DelegationToken | None:
+    """Returns None for a negative period: the token ends now. Raises `ApiError`."""
+    _check_may_renew(token, principal)
+    if period_ms < 0:
+        return None
+    _check_still_valid(token, now_ms)
+    return replace(token, expires_ms=min(token.max_ms, _later(now_ms, period_ms)))
+
+
+def is_valid_token(token: DelegationToken, now_ms: int) -> bool:
+    return now_ms <= min(token.expires_ms, token.max_ms)
+
+
+def expired_tokens(image: MetadataImage, now_ms: int) -> list[MetadataRecord]:
+    expired = [each for each in image.security.tokens.values() if not is_valid_token(each, now_ms)]
+    return [RemoveDelegationTokenRecord(token_id=each.id) for each in expired[:_TOKENS_AT_ONCE]]
+
+
+def _check_still_valid(token: DelegationToken, now_ms: int) -> None:
+    if not is_valid_token(token, now_ms):
+        raise ApiError(ErrorCode.DELEGATION_TOKEN_EXPIRED, "The token has expired: create another one.")
+
+
+def _check_may_renew(token: DelegationToken, principal: str) -> None:
+    if principal != token.owner and principal not in token.renewers:
+        raise ApiError(
+            ErrorCode.DELEGATION_TOKEN_OWNER_MISMATCH, f"{principal} neither owns the token nor may renew it."
+        )
+
+
+def _later(now_ms: int, period_ms: int) -> int:
+    return min(now_ms + period_ms, _END_OF_TIME)
+
+
+@dataclass(frozen=True, slots=True)
+class SaltedPassword:
+    salt: bytes
+    salted: bytes = field(repr=False)
+    iterations: int
+
+
+@dataclass(frozen=True, slots=True)
+class ScramChange:
+    user: str
+    mechanism: int
+    password: SaltedPassword | None
+    """None deletes the credential."""
+    ends_sessions: bool = False
+
+
+def alter_scram(image: MetadataImage, change: ScramChange) -> list[MetadataRecord]:
+    """Clients send a salted password. Only the two keys derived from it are kept. Raises `ApiError`."""
+    require(image, Capability.SECURITY_RECORDS)
+    if not change.user:
+        raise ApiError(ErrorCode.UNACCEPTABLE_CREDENTIAL, "A user needs a name.")
+    if change.mechanism not in set(ScramMechanism):
+        known = ", ".join(f"{each.value} for {each.sasl_name}" for each in ScramMechanism)
+        raise ApiError(
+            ErrorCode.UNSUPPORTED_SASL_MECHANISM, f"There is no SCRAM mechanism {change.mechanism}; use {known}."
+        )
+    mechanism, password = ScramMechanism(change.mechanism), change.password
+    if password is None:
+        if (change.user, mechanism) not in image.security.scram:
+            raise ApiError(
+                ErrorCode.RESOURCE_NOT_FOUND, f"User {change.user} has no credential for {mechanism.sasl_name}."
+            )
+        removal = RemoveUserScramCredentialRecord(name=change.user, mechanism=mechanism)
+        is_last = image.security.mechanisms_of(change.user) == [mechanism]
+        return [removal, *(_end_sessions(image, change.user) if is_last else ())]
+    _check_password(mechanism, password)
+    credential = credential_of(mechanism, password.salted, password.salt, password.iterations)
+    return [
+        scram_record(change.user, mechanism, credential),
+        *(_end_sessions(image, change.user) if change.ends_sessions else ()),
+    ]
+
+
+def _end_sessions(image: MetadataImage, user: str) -> list[MetadataRecord]:
+    """Also removes the tokens that the user owns or has created, because these would outlive the password."""
+    tokens = [token for token in image.security.tokens.values() if f"User:{user}" in (token.owner, token.requester)]
+    ends = SESSION_ENDS.read(image)
+    oldest = sorted(ends, key=lambda name: int(ends[name]))[:-_SESSION_ENDS_KEPT]
+    return [
+        *(RemoveDelegationTokenRecord(token_id=token.id) for token in tokens),
+        *(SESSION_ENDS.put(name, None) for name in oldest),
+        SESSION_ENDS.put(user, str(image.offset)),
+    ]
+
+
+def _check_password(mechanism: ScramMechanism, password: SaltedPassword) -> None:
+    """Raises `ApiError`."""
+    if not LEAST_ITERATIONS <= password.iterations <= MOST_ITERATIONS:
+        raise ApiError(
+            ErrorCode.UNACCEPTABLE_CREDENTIAL,
+            f"{password.iterations} iterations are not allowed: use {LEAST_ITERATIONS} to {MOST_ITERATIONS}.",
+        )
+    if not password.salt or not password.salted:  # of any length, as in Kafka: the keys are derived from it by HMAC
+        raise ApiError(ErrorCode.UNACCEPTABLE_CREDENTIAL, f"{mechanism.sasl_name} needs a salt and a salted password.")
+
+
+class QuotaKey(StrEnum):
+    """Names of quotas, as clients set them, in the order of Kafka's responses."""
+
+    FETCHED_BYTES = "consumer_byte_rate"
+    MUTATIONS = "controller_mutation_rate"
+    REQUEST_TIME = "request_percentage"
+    """Percent of the one core that a node's event loop can have."""
+    PRODUCED_BYTES = "producer_byte_rate"
+    CONNECTIONS = "connection_creation_rate"
+
+
+_WHOLE: Final = (QuotaKey.PRODUCED_BYTES, QuotaKey.FETCHED_BYTES, QuotaKey.CONNECTIONS)
+"""Quotas whose values are whole numbers."""
+
+
+@dataclass(frozen=True, slots=True)
+class QuotaChange:
+    """Changes of one entity."""
+
+    entity: Sequence[tuple[str, str | None]]
+    """Types and names; the name None stands for the default entity."""
+    values: Sequence[tuple[str, float | None]]
+    """Keys and new values; None removes the quota."""
+
+
+def alter_quotas(image: MetadataImage, change: QuotaChange) -> list[MetadataRecord]:
+    """Raises `ApiError`."""
+    require(image, Capability.SECURITY_RECORDS)
+    entity = frozenset(_checked_entity(change.entity))
+    is_address = any(kind == IP for kind, _ in entity)
+    keys = {QuotaKey.CONNECTIONS} if is_address else set(QuotaKey) - {QuotaKey.CONNECTIONS}
+    present = image.security.quotas.get(entity, {})
+    records: list[MetadataRecord] = []
+    seen: set[str] = set()
+    for key, value in change.values:
+        if key in seen:
+            raise _invalid(f"Quota {key} occurs twice in the request: name it once.")
+        seen.add(key)
+        if value is None:
+            if key in present:
+                records.append(quota_record(entity, key, None))
+            continue
+        _check_value(keys, key, value)
+        if present.get(key) != value:
+            records.append(quota_record(entity, key, value))
+    return records
+
+
+def _checked_entity(entity: Sequence[tuple[str, str | None]]) -> Sequence[tuple[str, str | None]]:
+    kinds = [kind for kind, _ in entity]
+    if not kinds:
+        raise _invalid("A quota needs a user, a client-id or an ip.")
+    for kind, name in entity:
+        if kind not in (USER, CLIENT_ID, IP):
+            raise _invalid(f"Entity type {kind!r} is unknown; use user, client-id or ip.")
+        if kinds.count(kind) > 1:
+            raise _invalid(f"Entity type {kind} occurs twice in the request: name it once.")
+        if name == "":
+            raise _invalid(f"The name of the {kind} is empty; leave it out to mean the default {kind}.")
+        if kind == IP and name is not None:
+            _check_address(name)
+    if IP in kinds and len(kinds) > 1:
+        raise _invalid("An ip cannot be combined with a user or a client-id.")
+    return entity
+
+
+def _check_address(name: str) -> None:
+    try:
+        ip_address(name)
+    except ValueError:
+        raise _invalid(f"{name!r} is no IP address.") from None
+
+
+def _check_value(keys: Collection[str], key: str, value: float) -> None:
+    if key not in keys:
+        raise _invalid(f"Quota {key!r} does not exist for this entity; use one of: {', '.join(sorted(keys))}.")
+    if not math.isfinite(value) or value <= 0:
+        raise _invalid(f"Quota {key} must be greater than 0, not {value}.")
+    if key in _WHOLE and value % 1 > 1e-6:
+        raise _invalid(f"Quota {key} must be a whole number, not {value}.")
+    most = _CONNECTIONS_MOST if key == QuotaKey.CONNECTIONS else _RATE_MOST
+    if key in _WHOLE and value > most:
+        raise _invalid(f"Quota {key} must be at most {most}, not {value}.")
+
+
+def _invalid(message: str) -> ApiError:
+    return ApiError(ErrorCode.INVALID_REQUEST, message)
+
+
+class AclChanges:
+    """Creates and deletes ACL entries in the metadata log. Works on the active controller only."""
+
+    def __init__(self, quorum: MetadataQuorum, runtime: Runtime) -> None:
+        self._quorum = quorum
+        self._runtime = runtime
+
+    async def create(self, wanted: Sequence[AclEntry]) -> None:
+        """Creates all entries that do not exist yet, or none. Raises `ApiError`."""
+        image = self._quorum.proposed
+        require(image, Capability.SECURITY_RECORDS)
+        names, principals = {each.name for each in wanted}, {each.principal for each in wanted}
+        present = {  # hashing an entry takes 1 us, so only those that may be wanted are hashed
+            each for each in image.security.acls.values() if each.name in names and each.principal in principals
+        }
+        missing = [each for each in dict.fromkeys(wanted) if each not in present]
+        if len(missing) > ENTRIES_MOST:
+            raise ApiError(
+                ErrorCode.POLICY_VIOLATION, f"{len(missing)} new ACLs in one request; the limit is {ENTRIES_MOST}."
+            )
+        taken = image.security.acls
+        await self._quorum.propose([acl_record(new_uuid(self._runtime.token_bytes, taken), each) for each in missing])
+
+    async def delete(self, filters: Sequence[AclFilter]) -> list[list[AclEntry]]:
+        """Deletes all entries that a filter matches, or none. Returns them by filter. Raises `ApiError`.
+
+        Other tasks run in between. An entry that they create stays, and one that they delete is not returned.
+        """
+        present = self._quorum.proposed.security.acls
+        matching: list[list[UUID]] = [[] for _ in filters]
+        pairs = product(zip(filters, matching, strict=True), present.items())
+        async for (wanted, ids), (id_, entry) in in_turns(pairs, _COMPARED_AT_ONCE):
+            if wanted.matches(entry):
+                ids.append(id_)
+        left = self._quorum.proposed.security.acls
+        found = [[id_ for id_ in ids if id_ in left] for ids in matching]
+        doomed = dict.fromkeys(id_ for ids in found for id_ in ids)
+        if len(doomed) > ENTRIES_MOST:
+            raise ApiError(
+                ErrorCode.INVALID_REQUEST, f"{len(doomed)} ACLs match; one request may delete {ENTRIES_MOST}."
+            )
+        records: list[MetadataRecord] = [RemoveAccessControlEntryRecord(id=each) for each in doomed]
+        await self._quorum.propose(records)
+        return [[present[id_] for id_ in ids] for ids in found]
+
+
+def check_new_entry(entry: AclEntry) -> None:
+    """Refuses what Kafka refuses. Raises `ApiError`."""
+    problem = _problem_of(entry)
+    if problem:
+        raise ApiError(ErrorCode.INVALID_REQUEST, problem)
+
+
+def _problem_of(entry: AclEntry) -> str:
+    if entry.type is ResourceType.ANY:
+        return "An ACL needs a type of resource, not ANY."
+    if entry.pattern not in (Pattern.LITERAL, Pattern.PREFIXED):
+        return f"An ACL has a pattern LITERAL or PREFIXED, not {entry.pattern.name}."
+    if entry.operation is Operation.ANY:
+        return "An ACL needs an operation, not ANY; ALL stands for all operations."
+    if entry.permission is Permission.ANY:
+        return "An ACL has a permission ALLOW or DENY, not ANY."
+    if not entry.name:
+        return "The name of the resource is empty."
+    if entry.type is ResourceType.CLUSTER and entry.name != CLUSTER.name:
+        return f"The only name of a CLUSTER resource is {CLUSTER.name}."
+    if ":" not in entry.principal:
+        return f"The principal {entry.principal!r} has no type; write User:{entry.principal}."
+    return _problem_of_host(entry.host)
+
+
+def _problem_of_host(host: str) -> str:
+    if not host:
+        return f"The host is empty; {ANY_HOST} stands for all hosts."
+    if "/" not in host:
+        return ""
+    try:
+        ipaddress.ip_network(host, strict=False)
+    except ValueError as problem:
+        return f"The host {host!r} is no range of addresses such as 10.0.0.0/8: {problem}."
+    return ""

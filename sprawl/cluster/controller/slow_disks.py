@@ -1,0 +1,86 @@
+"""Notes in the metadata which brokers have stepped aside for a slow disk, and decides on their partitions.
+
+Pure. Such a broker stays active and goes on copying, so that it can return at once.
+
+- It leads a partition only if no other in-sync replica can.
+- It is in sync only where min.insync.replicas needs it. Leaders take it in again under the same condition.
+- The order of replicas stays, so that preferred leaders return as after a restart.
+- Diskless partitions stay as they are, because their producers wait for no disk.
+
+The notes count only while all running brokers know them, because an older controller would never remove one.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence, Set
+from itertools import islice
+from typing import Final
+
+from sprawl.cluster.controller.leadership import LeadershipRules, RulesOf, all_partitions, changed, is_active
+from sprawl.cluster.metadata.capabilities import Capability, supports
+from sprawl.cluster.metadata.image import MetadataImage, PartitionImage, TopicImage
+from sprawl.cluster.metadata.notes import Notes
+from sprawl.cluster.metadata.records import MetadataRecord, PartitionChangeRecord
+
+_SYNC_MS: Final = Notes("slow disks", key_type=int, value_type=int)
+
+
+def may_step_aside(image: MetadataImage) -> bool:
+    """Returns False while a broker of an earlier version runs."""
+    return all(broker.fenced or supports(broker, Capability.SLOW_DISKS) for broker in image.brokers.values())
+
+
+def noted_slow(image: MetadataImage) -> dict[int, int]:
+    """Returns the milliseconds that a sync took when a broker stepped aside, by broker."""
+    return _SYNC_MS.read(image)
+
+
+def stepped_aside(image: MetadataImage) -> frozenset[int]:
+    noted = noted_slow(image)
+    return frozenset(noted) if noted and may_step_aside(image) else frozenset()
+
+
+def note_slow(image: MetadataImage, slow: Set[int], sync_ms: Mapping[int, float]) -> list[MetadataRecord]:
+    """Returns metadata records that mark these brokers as slow, and clear all other marks."""
+    noted = noted_slow(image).keys()
+    added = [_SYNC_MS.put(broker, round(sync_ms[broker])) for broker in sorted(slow - noted)]
+    return added + [_SYNC_MS.put(broker, None) for broker in sorted(noted - slow)]
+
+
+def without_slow(in_sync: Sequence[int], slow: Set[int], min_isr: int) -> tuple[int, ...]:
+    """Returns the in-sync set with as few slow members as `min_isr` allows, the slow ones last."""
+    well = [member for member in in_sync if member not in slow]
+    if not well:
+        return tuple(in_sync)
+    needed = [member for member in in_sync if member in slow][: max(min_isr - len(well), 0)]
+    return (*well, *needed)
+
+
+def step_aside(image: MetadataImage, rules_of: RulesOf, most: int) -> list[MetadataRecord]:
+    """Takes leaderships and places in in-sync sets from slow brokers.
+
+    Returns at most `most` records. The rest follows with the next call.
+    """
+    slow = stepped_aside(image)
+    changes = (
+        _relieved(image, topic, partition, rules_of(topic))
+        for topic, partition in all_partitions(image)
+        if not slow.isdisjoint(partition.isr)
+    )
+    return list(islice(filter(None, changes), most))
+
+
+def _relieved(
+    image: MetadataImage, topic: TopicImage, partition: PartitionImage, rules: LeadershipRules
+) -> PartitionChangeRecord | None:
+    if rules.diskless_hosts is not None or rules.slow.issuperset(partition.isr):
+        return None
+    # A move ends only when its new replicas are in sync.
+    may_leave = rules.slow.difference(partition.adding_replicas)
+    in_sync = without_slow(partition.isr, may_leave, rules.min_isr(partition.replicas))
+    has_slow_leader = partition.leader in rules.slow
+    if len(in_sync) == len(partition.isr):
+        if not has_slow_leader:
+            return None
+        in_sync = partition.isr
+    return changed(topic, partition, rules, is_active(image), isr=in_sync, prefer_first=has_slow_leader)

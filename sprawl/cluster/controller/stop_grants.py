@@ -1,0 +1,67 @@
+"""Grants the stop to one host at a time. Pure: an image and `now` (seconds) in, records out.
+
+    waiting --first in line, and no other grant--> granted --started again, unregistered, or time over--> ended
+
+`stops.py` sees a stop only once the host is down. The grant covers the time before. It is a note in the metadata, so
+the next controller honours it, for the whole time again. Fencing does not end it, because the host may return and then
+stop.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from sprawl.cluster.metadata.image import MetadataImage
+from sprawl.cluster.metadata.notes import Notes
+from sprawl.cluster.metadata.records import MetadataRecord
+
+GRANTS: Final = Notes("granted stop", key_type=int, value_type=str)
+"""The incarnation of each broker that may stop."""
+STOP_SECONDS: Final = 60.0
+"""Each answer "yes" leaves the host at least so long to stop."""
+GRANT_SECONDS: Final = 2 * STOP_SECONDS
+_PLACE_SECONDS: Final = 15.0
+"""A host that has not asked for so long loses its place in line."""
+
+
+def grant_holders(image: MetadataImage) -> frozenset[int]:
+    return frozenset(
+        broker
+        for broker, incarnation in GRANTS.read(image).items()
+        if broker in image.brokers and str(image.brokers[broker].incarnation) == incarnation
+    )
+
+
+def grant_obstacle(image: MetadataImage, host: frozenset[int]) -> str:
+    others = grant_holders(image) - host
+    return f"the machine of broker {min(others)} stops first" if others else ""
+
+
+class StopGrants:
+    """The state of one term of a controller. Hosts wait in line, so that no caller can keep the grant by asking."""
+
+    def __init__(self, epoch: int, now: float) -> None:
+        self.epoch = epoch
+        self._granted_at = now
+        self._line: dict[frozenset[int], float] = {}
+        """The time of each host's last request, in the order of the first requests."""
+
+    def request(self, image: MetadataImage, host: frozenset[int], now: float) -> tuple[str, list[MetadataRecord]]:
+        """Returns a reason to wait, or else the records to commit. Call it only for a host whose stop does no harm."""
+        is_repeated = grant_holders(image) == host and now - self._granted_at <= GRANT_SECONDS - STOP_SECONDS
+        if not is_repeated:
+            self._line = {other: asked for other, asked in self._line.items() if now - asked < _PLACE_SECONDS}
+            self._line[host] = now
+            if obstacle := grant_obstacle(image, host):
+                return obstacle, []
+            if (first := next(iter(self._line))) != host:
+                return f"the machine of broker {min(first)} has asked first", []
+            del self._line[host]
+            self._granted_at = now
+        # A repeated grant is written too, because only a commit proves that this controller has no successor.
+        notes = [GRANTS.put(broker, str(image.brokers[broker].incarnation)) for broker in sorted(host)]
+        return "", [*GRANTS.clear(image), *notes]
+
+    def end(self, image: MetadataImage, now: float) -> list[MetadataRecord]:
+        is_over = now - self._granted_at >= GRANT_SECONDS or not grant_holders(image)
+        return GRANTS.clear(image) if is_over else []

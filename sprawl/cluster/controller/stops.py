@@ -1,0 +1,230 @@
+"""Answers "may these brokers stop?". Pure: an image and the voters in, a reason to wait out.
+
+`ReplicaDemand.harm` and `keeps_majority` are the rule. The doctor applies them to the facts that a client can read.
+`StopJudge` applies them to a node's own image, for the stop hook and the readiness probe. So both work beside a
+controller of an earlier version. The controller asks it again before it grants a stop (`stop_grants.py`).
+
+A *host* is the set of brokers that share an address, and therefore stop together: a machine, or a pod.
+"""
+
+from __future__ import annotations
+
+from collections import Counter, defaultdict
+from collections.abc import Callable, Generator, Iterable, Mapping, Set
+from enum import IntEnum
+from typing import Final, NamedTuple
+
+from sprawl.cluster.controller.brokers import RAMP, weight_of
+from sprawl.cluster.controller.leadership import RulesOf, all_partitions
+from sprawl.cluster.controller.voter_changes import next_voters
+from sprawl.cluster.metadata.addresses import host_label, peer_address
+from sprawl.cluster.metadata.image import ConfigKind, MetadataImage, Move, TopicImage
+from sprawl.cluster.metadata.voters import ReplicaKey, Voters
+from sprawl_protocol.primitives import NO_ID
+
+_LOOPBACK: Final = ("127.0.0.1", "::1", "localhost")
+_PARTITIONS_A_TURN: Final = 128
+_BUDGET_HOLDERS: Final = 2
+"""Hosts that are unavailable while a growing partition has one copy. A disruption budget then forbids all evictions.
+One host is too few, because it may have such a copy itself, and the only unavailable pod may be evicted."""
+
+
+class StopHarm(IntEnum):
+    NONE = 0
+    READ_ONLY = 1
+    """Fewer replicas are left than `min.insync.replicas`."""
+    OFFLINE = 2
+
+
+class ReplicaDemand(NamedTuple):
+    """The brokers that can serve a partition, and the number of them that writes need."""
+
+    holders: frozenset[int]
+    needed: int
+
+    def harm(self, gone: Set[int]) -> StopHarm:
+        left = len(self.holders - gone)
+        if left >= self.needed:
+            return StopHarm.NONE
+        return StopHarm.READ_ONLY if left else StopHarm.OFFLINE
+
+
+def keeps_majority(voters: Set[int], gone: Set[int]) -> bool:
+    return 2 * len(voters - gone) > len(voters)
+
+
+def hosts_of(image: MetadataImage) -> dict[int, frozenset[int]]:
+    """Returns the host of each broker. On the loopback address, only `sprawl.host` tells hosts apart."""
+    by_name: dict[str, set[int]] = defaultdict(set)
+    for broker in image.brokers.values():
+        address = peer_address(broker)
+        by_name[host_label(broker) if address is None or address.host in _LOOPBACK else address.host].add(broker.id)
+    return {broker: host for host in map(frozenset, by_name.values()) for broker in host}
+
+
+class ReplicaCensus:
+    """Counts the partitions that stand in the way of a stop, by host."""
+
+    def __init__(self, image: MetadataImage) -> None:
+        self.image = image
+        self.hosts = hosts_of(image)
+        self.active = frozenset(broker.id for broker in image.brokers.values() if broker.active)
+        self.held: Counter[int] = Counter()
+        """Replicas by broker."""
+        self.widest: Counter[int] = Counter()
+        """The most replicas that a user's partition on a broker has after its move."""
+        self.depending: Counter[frozenset[int]] = Counter()
+        """Partitions that the host's stop harms more than it would with all replicas in sync."""
+        self.unprotected: Counter[frozenset[int]] = Counter()
+        """Partitions that the host's stop harms even with all replicas in sync."""
+        self.awaiting: Counter[frozenset[int]] = Counter()
+        """Partitions that depend on another host until this host has caught up."""
+        self.only_copies: Counter[frozenset[int]] = Counter()
+        """Partitions that grow to further hosts, and are in sync on this host alone."""
+        self.second_copies: Counter[frozenset[int]] = Counter()
+        """Partitions that grow beyond two replicas, and are in sync on this host and one other."""
+        self._homes = [broker for broker in sorted(image.brokers) if weight_of(image, broker) > 0]
+        self._joining = [broker for broker in self._homes if RAMP in image.config(ConfigKind.BROKER, str(broker))]
+
+    def count(
+        self, rules_of: RulesOf, wanted_replicas: Callable[[TopicImage], int] | None
+    ) -> Generator[None, None, ReplicaCensus]:
+        """Yields between turns. `wanted_replicas` is None if automatic moves are turned off."""
+        for number, (topic, partition) in enumerate(all_partitions(self.image), 1):
+            move, rules = Move.of(partition), rules_of(topic)
+            width = 0 if topic.is_own else len(move.target)
+            for broker in move.replicas:
+                self.held[broker] += 1
+                self.widest[broker] = max(self.widest[broker], width)
+            if rules.diskless_hosts is None:
+                wanted = 0 if wanted_replicas is None else wanted_replicas(topic)
+                if wanted > 2 >= len(move.original) and len(holders := self._hosts_among(partition.isr)) == 2:
+                    self.second_copies.update(holders)
+                if wanted_replicas is not None and (coming := self._coming(move, wanted)):
+                    move = move.to((*move.target, *coming))
+                self._add(move, self.active.intersection(partition.isr), rules.min_isr(move.replicas))
+            if number % _PARTITIONS_A_TURN == 0:
+                yield
+        return self
+
+    def _coming(self, move: Move, wanted: int) -> list[int]:
+        """Returns a broker for each host that healing will add to a partition. It moves only a few at a time."""
+        missing, homes = wanted - len(move.target), self._homes
+        if missing <= 0 and not self._joining:
+            return []
+        taken = self._hosts_among(move.target)
+        if missing <= 0:  # replicas that share a host are spread when another machine joins
+            missing, homes = len(move.target) - len(taken), self._joining
+        free = {self.hosts[broker]: broker for broker in homes if self.hosts[broker] not in taken}
+        return list(free.values())[:missing]
+
+    def _hosts_among(self, brokers: Iterable[int]) -> set[frozenset[int]]:
+        return {self.hosts.get(broker) or frozenset({broker}) for broker in brokers}
+
+    def _add(self, move: Move, in_sync: frozenset[int], needed: int) -> None:
+        holders, target = self._hosts_among(in_sync), self._hosts_among(move.target)
+        if len(target) > len(self._hosts_among(move.original)):
+            # A host that is down uses up the disruption budget by itself, and its survivors must stay available.
+            if len(holders) == 1 and self.active.issuperset(move.original):
+                self.only_copies.update(holders)
+            if len(target) > 2:  # a stop must not leave one copy again, although writes would go on
+                needed = max(needed, 2)
+        at_present, at_best = ReplicaDemand(in_sync, needed), ReplicaDemand(frozenset(move.replicas), needed)
+        needed_hosts = set()
+        for host in holders:
+            if harm := at_present.harm(host):
+                if harm > at_best.harm(host):
+                    needed_hosts.add(host)
+                else:
+                    self.unprotected[host] += 1
+        if not needed_hosts:
+            return
+        self.depending.update(needed_hosts)
+        # Added replicas do not count, because all survivors of a lost machine get some, and must stay available.
+        behind = {self.hosts[broker] for broker in move.original if broker not in in_sync and broker in self.hosts}
+        self.awaiting.update(host for host in behind if needed_hosts - {host})
+
+
+class StopJudge:
+    """Each `obstacle` method returns a reason to wait, or an empty string. No reason names a topic, because
+    probes have no login."""
+
+    def __init__(self, census: ReplicaCensus, voters: Voters, controller: int, most_voters: int) -> None:
+        image = self._image = census.image
+        self._census = census
+        self._running = {census.hosts[broker] for broker in census.active}
+        self._voters = frozenset(voters.ids)
+        self._voting = frozenset(
+            broker for broker in census.active if ReplicaKey(broker, image.only_directory(broker)) in voters
+        )
+        """A voter that has returned with another disk has no vote."""
+        wanted = next_voters(
+            voters,
+            image.brokers.values(),
+            voters.key_of(controller) or ReplicaKey(controller, NO_ID),
+            caught_up=lambda _: True,
+            gone=lambda _: False,
+            limit=most_voters,
+        )
+        self._voters_will_change = wanted is not None
+
+    def stop_obstacle(self, broker: int) -> str:
+        """Leaves out harm that waiting cannot prevent. `lasting_harm` names that."""
+        host = self._census.hosts[broker]
+        if count := self._census.only_copies[host]:
+            return f"this machine has the only copy of {_partitions(count)}, until other machines have theirs"
+        if count := self._census.depending[host]:
+            return f"{_partitions(count)} would stop, because other replicas are down or behind"
+        if self._majority_depends_on(host):
+            return "the voters would lose their majority, because other voters are down or still joining"
+        return ""
+
+    def lasting_harm(self, broker: int) -> str:
+        host, effects = self._census.hosts[broker], []
+        if count := self._census.unprotected[host]:
+            effects.append(f"{_partitions(count)} will stop, for lack of replicas elsewhere")
+        if not keeps_majority(self._voters, host):
+            effects.append("the voters have no majority elsewhere")
+        return "; ".join(effects)
+
+    def availability_obstacle(self, broker: int) -> str:
+        """If all hosts are behind, the oldest counts as available, so that a load balancer still reaches one."""
+        hosts, running = self._census.hosts, self._running
+        reason = self._backlog(hosts[broker])
+        if reason and running and all(map(self._backlog, running)):
+            oldest = min(running, key=lambda host: max(self._image.brokers[member].epoch for member in host))
+            return "" if broker in oldest else reason
+        return reason
+
+    def departure_obstacle(self, broker: int, departing: Mapping[int, object]) -> str:
+        """Hosts with voters leave one at a time, the highest id first, so that each can hand over its votes."""
+        host = self._census.hosts[broker]
+        if count := sum(self._census.held[member] for member in host):
+            return f"draining, replicas left: {count}"
+        earlier = [other for other in departing if other in self._voters and other > max(host)]
+        if earlier:
+            return f"voter {max(earlier)} leaves first"
+        if self._voters_will_change and host & self._voters and self._voters - self._image.brokers.keys():
+            return "a voter that has left is being replaced"
+        return self.stop_obstacle(broker)
+
+    def _majority_depends_on(self, host: frozenset[int]) -> bool:
+        if host.isdisjoint(self._voting) or keeps_majority(self._voters, host | (self._voters - self._voting)):
+            return False
+        return self._voters_will_change or keeps_majority(self._voters, host)
+
+    def _backlog(self, host: frozenset[int]) -> str:
+        """Returns the work that the host must finish before other hosts may stop."""
+        if count := self._census.awaiting[host]:
+            return f"catching up in {_partitions(count)}; other machines must keep running"
+        count = self._census.only_copies.total() - self._census.only_copies[host]
+        if count and sum(min(other) > min(host) for other in self._running) < _BUDGET_HOLDERS:
+            return f"another machine has the only copy of {_partitions(count)}, and must keep running while they grow"
+        lacks_vote = host & (self._voters - self._voting) or (self._voters_will_change and not host & self._voting)
+        if lacks_vote and any(map(self._majority_depends_on, set(self._census.hosts.values()) - {host})):
+            return "joining the voters; other machines must keep running"
+        return ""
+
+
+def _partitions(count: int) -> str:
+    return f"{count} partition{'s' * (count != 1)}"

@@ -1,0 +1,375 @@
+"""Decisions on topics and partitions: the effect of a request on the present topics.
+
+Pure: an image and a request in, records out, or an `ApiError` that says what was wrong and what to do. Kafka's rules
+and error codes, in Kafka's order. `topic_rules/gate.py` judges each outcome.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field, replace
+from typing import Final, Protocol
+from uuid import UUID
+
+from sprawl.base.config.broker import BrokerConfig
+from sprawl.base.config.topics import TopicConfig
+from sprawl.base.contract.topics import WANTED_REPLICAS
+from sprawl.cluster.controller.slow_disks import stepped_aside, without_slow
+from sprawl.cluster.controller.topic_rules import delays, diskless, tiered
+from sprawl.cluster.controller.topic_rules.gate import admit, without_repeated_defaults
+from sprawl.cluster.controller.topic_rules.outcome import Actor, JudgedTopic
+from sprawl.cluster.controller.wanted_replicas import Shortage, WantedReplicas, default_replicas
+from sprawl.cluster.metadata.cluster_state import floor_record, schema_id_floor
+from sprawl.cluster.metadata.delta import apply, metric_name
+from sprawl.cluster.metadata.growth_minimum import copies_needed
+from sprawl.cluster.metadata.image import (
+    INTERNAL_TOPICS,
+    METADATA_TOPIC,
+    SCHEMAS_TOPIC,
+    BrokerImage,
+    MetadataImage,
+    PartitionImage,
+    TopicImage,
+)
+from sprawl.cluster.metadata.mirrors import HISTORY
+from sprawl.cluster.metadata.own_settings import (
+    OwnTopicSettings,
+)
+from sprawl.cluster.metadata.records import MetadataRecord, RemoveTopicRecord, TopicRecord
+from sprawl.cluster.metadata.recoveries import above_lost_schemas
+from sprawl.cluster.metadata.snapshots import partition_record
+from sprawl_protocol.errors import ApiError, ErrorCode
+
+DEFAULT: Final = -1
+"""Stands for the broker's own setting."""
+MAX_NAME_LENGTH: Final = 249
+_PARTITIONS_PER_REQUEST: Final = 10_000
+"""Kafka's limit: more cannot be written as one."""
+_PARTITIONS_MOST: Final = 1_000_000
+"""Limit for the whole cluster."""
+_LEGAL: Final = re.compile(r"[a-zA-Z0-9._-]+", re.ASCII)
+
+
+@dataclass(frozen=True, slots=True)
+class WantedTopic:
+    name: str
+    partitions: int = DEFAULT
+    replication_factor: int = DEFAULT
+    assignments: Sequence[tuple[int, Sequence[int]]] = ()
+    """Partition numbers with their brokers; then the two above must be `DEFAULT`."""
+    configs: Mapping[str, str | None] = field(default_factory=dict)
+
+
+@dataclass(frozen=True, slots=True)
+class NewPartitions:
+    topic: str
+    count: int
+    """Number of partitions after the change."""
+    assignments: Sequence[Sequence[int]] | None = None
+    """The brokers of each additional partition; None: let the cluster choose."""
+
+
+@dataclass(frozen=True, slots=True)
+class Ground:
+    """Facts that decisions on topics use."""
+
+    image: MetadataImage
+    broker: BrokerConfig
+    placement: Placement
+
+    def topic(self, name: str) -> JudgedTopic:
+        return JudgedTopic.present(self.image, self.broker, name)
+
+
+def create_topic(
+    ground: Ground, request: WantedTopic, topic_id: UUID, by: Actor = Actor.CLIENT
+) -> list[MetadataRecord]:
+    """Raises `ApiError`."""
+    image = ground.image
+    if request.name in image.topics:
+        raise ApiError(ErrorCode.TOPIC_ALREADY_EXISTS, f"Topic '{request.name}' already exists.")
+    check_new_topic_name(request.name, image.lookalikes)
+    new = _with_settings(ground, request, by)
+    if request.partitions == DEFAULT and not request.assignments and (partner := delays.partner_of(new)):
+        request = replace(request, partitions=len(partner.partitions))
+    is_unnamed = request.replication_factor == DEFAULT and not request.assignments and not ground.broker.names_replicas
+    follows_machines = is_unnamed and not new.own.is_diskless
+    if follows_machines:
+        request = replace(request, replication_factor=default_replicas(image, ground.broker))
+    homes = _assigned(ground, request) if request.assignments else _placed(ground, request, topic_id)
+    _check_limits(ground, len(homes))
+    topic = TopicImage(request.name, topic_id, (), request.name in INTERNAL_TOPICS)
+    records: list[MetadataRecord] = [TopicRecord(name=topic.name, topic_id=topic.id)]
+    records += admit(None, replace(new, partitions=len(homes), replicas=len(homes[0])), by).records
+    records += _partition_records(ground, topic, new.config, 0, homes)
+    if follows_machines and request.replication_factor < WANTED_REPLICAS and not topic.is_own:
+        records.append(WantedReplicas(topic_id, WANTED_REPLICAS, Shortage.MACHINES).note())
+    return records
+
+
+def create_partitions(ground: Ground, request: NewPartitions, by: Actor = Actor.CLIENT) -> list[MetadataRecord]:
+    """The delay topics of the topic get as many partitions. Raises `ApiError`."""
+    records = _more_partitions(ground, request, by)
+    for delay_topic in delays.delay_topics_of(ground.image, request.topic):
+        if len(delay_topic.partitions) < request.count:
+            grown = replace(ground, image=apply(ground.image, records, offset=ground.image.offset))
+            records += _more_partitions(grown, NewPartitions(delay_topic.name, request.count), by)
+    return records
+
+
+def _more_partitions(ground: Ground, request: NewPartitions, by: Actor) -> list[MetadataRecord]:
+    """Raises `ApiError`."""
+    topic = ground.image.topics.get(request.topic)
+    if topic is None:
+        raise ApiError(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, f"There is no topic '{request.topic}'.")
+    present = len(topic.partitions)
+    if request.count == present:
+        raise ApiError(ErrorCode.INVALID_PARTITIONS, f"Topic '{topic.name}' already has {present} partition(s).")
+    if request.count < present:
+        raise ApiError(
+            ErrorCode.INVALID_PARTITIONS,
+            f"Topic '{topic.name}' currently has {present} partition(s), which is higher than the requested "
+            f"{request.count}. You can only add partitions.",
+        )
+    if topic.internal:
+        raise ApiError(
+            ErrorCode.INVALID_REQUEST,
+            f"'{topic.name}' cannot get more partitions, because their number determines where its records are.",
+        )
+    additional = request.count - present
+    _check_limits(ground, additional)
+    before = ground.topic(topic.name)
+    admit(before, replace(before, partitions=request.count), by)
+    replication_factor = before.replicas
+    if request.assignments is None:
+        homes = ground.placement.propose(
+            topic.id, range(present, request.count), replication_factor, list(ground.image.brokers.values())
+        )
+    else:
+        if len(request.assignments) != additional:
+            only = "only " if len(request.assignments) < additional else ""
+            raise ApiError(
+                ErrorCode.INVALID_REPLICA_ASSIGNMENT,
+                f"Attempted to add {additional} additional partition(s), but {only}{len(request.assignments)} "
+                "assignment(s) were specified.",
+            )
+        homes = [tuple(brokers) for brokers in request.assignments]
+        for brokers in homes:
+            _check_assignment(ground.image, brokers, replication_factor)
+    return _partition_records(ground, topic, before.config, present, homes)
+
+
+def delete_topic(ground: Ground, topic_id: UUID) -> list[MetadataRecord]:
+    """Raises `ApiError`."""
+    image = ground.image
+    topic = image.topics_by_id.get(topic_id)
+    if topic is None:
+        raise ApiError(ErrorCode.UNKNOWN_TOPIC_ID, f"There is no topic with the id {topic_id}.")
+    admit(ground.topic(topic.name), None, Actor.CLIENT)
+    records: list[MetadataRecord] = [RemoveTopicRecord(topic_id=topic_id)]
+    if topic.name == SCHEMAS_TOPIC:
+        records.append(floor_record(above_lost_schemas(schema_id_floor(image))))
+    return records
+
+
+def _with_settings(ground: Ground, request: WantedTopic, by: Actor) -> JudgedTopic:
+    """Returns the new topic, still without partitions. Raises `ApiError`."""
+    missing = sorted(name for name, value in request.configs.items() if value is None)
+    if missing:
+        raise ApiError(ErrorCode.INVALID_CONFIG, f"Null value not supported for topic configs: {', '.join(missing)}.")
+    # A client may send a copy of the settings of a promoted topic. Its history does not concern the new topic.
+    ignored = HISTORY if by is Actor.CLIENT else ()
+    configs = {name: value for name, value in request.configs.items() if value is not None and name not in ignored}
+    empty = JudgedTopic.new(ground.image, ground.broker, request.name, 0, 0, OwnTopicSettings.parse({}))
+    configs = without_repeated_defaults(ground.broker, empty.own, configs)
+    new = empty.changed(configs)
+    initial = {**tiered.initial_settings(new), **delays.initial_settings(new), **diskless.initial_settings(new)}
+    return empty.changed(initial | configs) if initial else new
+
+
+def _placed(ground: Ground, request: WantedTopic, topic_id: UUID) -> list[tuple[int, ...]]:
+    if request.replication_factor == 0 or request.replication_factor < DEFAULT:
+        raise ApiError(
+            ErrorCode.INVALID_REPLICATION_FACTOR,
+            f"The replication factor must be at least 1, or -1 for the default; it is {request.replication_factor}.",
+        )
+    if request.partitions == 0 or request.partitions < DEFAULT:
+        raise ApiError(
+            ErrorCode.INVALID_PARTITIONS,
+            f"The number of partitions must be at least 1, or -1 for the default; it is {request.partitions}.",
+        )
+    count = ground.broker.num_partitions if request.partitions == DEFAULT else request.partitions
+    replication_factor = (
+        ground.broker.default_replication_factor
+        if request.replication_factor == DEFAULT
+        else request.replication_factor
+    )
+    if replication_factor < 1:
+        raise ApiError(
+            ErrorCode.INVALID_REPLICATION_FACTOR,
+            f"default.replication.factor is {replication_factor} on the controller: name a replication factor.",
+        )
+    _check_limits(ground, count)
+    return ground.placement.propose(topic_id, range(count), replication_factor, list(ground.image.brokers.values()))
+
+
+def _assigned(ground: Ground, request: WantedTopic) -> list[tuple[int, ...]]:
+    if request.replication_factor != DEFAULT or request.partitions != DEFAULT:
+        raise ApiError(
+            ErrorCode.INVALID_REQUEST,
+            "With a manual assignment of replicas, the number of partitions and the replication factor must be -1.",
+        )
+    homes: dict[int, tuple[int, ...]] = {}
+    for index, brokers in request.assignments:
+        if index in homes:
+            raise ApiError(ErrorCode.INVALID_REPLICA_ASSIGNMENT, f"Partition {index} is assigned twice.")
+        first = next(iter(homes.values()), None)
+        _check_assignment(ground.image, brokers, None if first is None else len(first))
+        homes[index] = tuple(brokers)
+    if sorted(homes) != list(range(len(homes))):
+        raise ApiError(
+            ErrorCode.INVALID_REPLICA_ASSIGNMENT,
+            f"The assignment has {sorted(homes)}, but partitions should be a consecutive 0-based integer sequence.",
+        )
+    return [homes[index] for index in range(len(homes))]
+
+
+def _check_assignment(image: MetadataImage, brokers: Sequence[int], replication_factor: int | None) -> None:
+    problem = ""
+    unknown = sorted(broker for broker in brokers if broker not in image.brokers)
+    if not brokers:
+        problem = "The manual assignment has an empty list of replicas."
+    elif len(set(brokers)) != len(brokers):
+        problem = f"The manual assignment {list(brokers)} names a broker twice."
+    elif unknown:
+        problem = f"The manual assignment names broker {unknown[0]}, but no such broker is registered."
+    elif replication_factor is not None and len(brokers) != replication_factor:
+        problem = (
+            f"The manual assignment has a partition with {len(brokers)} replica(s), while the others have "
+            f"{replication_factor}."
+        )
+    elif not any(image.brokers[broker].active for broker in brokers):
+        problem = f"All brokers of the manual assignment {list(brokers)} are fenced or shutting down."
+    if problem:
+        raise ApiError(ErrorCode.INVALID_REPLICA_ASSIGNMENT, problem)
+
+
+def _check_limits(ground: Ground, added: int) -> None:
+    if added > _PARTITIONS_PER_REQUEST:
+        raise ApiError(
+            ErrorCode.POLICY_VIOLATION,
+            f"{added} partitions exceed the limit of one request: add at most {_PARTITIONS_PER_REQUEST} at a time.",
+        )
+    left = _PARTITIONS_MOST - ground.image.partition_count
+    if added > left:
+        raise ApiError(
+            ErrorCode.POLICY_VIOLATION,
+            f"{added} more partitions would exceed the cluster's limit of {_PARTITIONS_MOST}; {left} are left.",
+        )
+
+
+def _partition_records(
+    ground: Ground, topic: TopicImage, config: TopicConfig, first: int, homes: Sequence[tuple[int, ...]]
+) -> list[MetadataRecord]:
+    """Lets replicas on inactive brokers lead later, if too few others are in sync to commit records before."""
+    brokers = ground.image.brokers
+    slow = frozenset() if config.diskless_enable else stepped_aside(ground.image)
+    min_isr = copies_needed(ground.image, topic.name, config.min_insync_replicas)
+    records: list[MetadataRecord] = []
+    for index, replicas in enumerate(homes, first):
+        isr = tuple(broker for broker in replicas if brokers[broker].active)
+        if not isr:
+            raise ApiError(
+                ErrorCode.INVALID_REPLICATION_FACTOR,
+                f"All brokers for partition {index} are fenced or shutting down. Try again later.",
+            )
+        isr = without_slow(isr, slow, min_isr)
+        can_commit = config.diskless_enable or len(isr) >= min(min_isr, len(replicas))
+        partition = PartitionImage(
+            index=index,
+            leader=isr[0],
+            leader_epoch=0,
+            partition_epoch=0,
+            replicas=replicas,
+            isr=isr,
+            eligible_leader_replicas=() if can_commit else tuple(each for each in replicas if each not in isr),
+            directories=tuple(ground.image.only_directory(broker) for broker in replicas),
+        )
+        records.append(partition_record(topic, partition))
+    return records
+
+
+def check_topic_name(name: str) -> None:
+    """Raises `ApiError(INVALID_TOPIC_EXCEPTION)`."""
+    problem = _problem(name)
+    if problem:
+        raise ApiError(ErrorCode.INVALID_TOPIC_EXCEPTION, problem)
+
+
+def is_topic_name(name: str) -> bool:
+    return not _problem(name)
+
+
+def _problem(name: str) -> str:
+    if not name:
+        return "A topic name cannot be empty."
+    if name in (".", ".."):
+        return f"A topic name cannot be {name!r}, because it is also the name of a directory."
+    if len(name) > MAX_NAME_LENGTH:
+        return f"A topic name cannot be longer than {MAX_NAME_LENGTH} characters; this one has {len(name)}."
+    if not _LEGAL.fullmatch(name):
+        return f"Topic name {name!r} may contain only ASCII letters, digits, '.', '_' and '-'."
+    return ""
+
+
+def check_new_topic_name(name: str, lookalikes: Mapping[str, frozenset[str]]) -> None:
+    """Checks a new name. Two topics must not differ only in '.' and '_', which metrics cannot tell apart.
+
+    Raises `ApiError`.
+    """
+    check_topic_name(name)
+    if name == METADATA_TOPIC:
+        raise ApiError(ErrorCode.INVALID_REQUEST, f"Creation of internal topic {name} is prohibited.")
+    alike = lookalikes.get(metric_name(name), frozenset()) - {name}
+    if alike:
+        raise ApiError(
+            ErrorCode.INVALID_TOPIC_EXCEPTION,
+            f"Topic {name!r} collides with the existing topic {min(alike)!r}: they differ only in '.' and '_'.",
+        )
+
+
+class Placement(Protocol):
+    """Proposes brokers for new partitions. The controller decides and commits the proposal."""
+
+    def propose(
+        self, topic_id: UUID, partitions: range, replication_factor: int, brokers: Sequence[BrokerImage]
+    ) -> list[tuple[int, ...]]:
+        """One tuple of broker ids for each of `partitions`, different brokers in each, the preferred leader first.
+
+        Raises `ApiError(INVALID_REPLICATION_FACTOR)` if that many replicas cannot be placed.
+        """
+
+
+def placeable(brokers: Sequence[BrokerImage], replication_factor: int) -> list[BrokerImage]:
+    """Returns the brokers that can be given replicas, in order of their ids. Raises `ApiError` if there are too few.
+
+    A broker that shuts down is among them only if there are too few others. Applications can then create topics while
+    a broker restarts.
+    """
+    registered = sorted(brokers, key=lambda broker: broker.id)
+    candidates = [each for each in registered if not each.shutting_down]
+    unable = f"Unable to replicate the partition {replication_factor} time(s)"
+    if not any(each.active for each in candidates):
+        raise ApiError(
+            ErrorCode.INVALID_REPLICATION_FACTOR, f"{unable}: all brokers are fenced or shutting down. Try again later."
+        )
+    if replication_factor > len(candidates):
+        candidates = registered
+    if replication_factor > len(candidates):
+        raise ApiError(
+            ErrorCode.INVALID_REPLICATION_FACTOR,
+            f"{unable}: only {len(candidates)} broker(s) are registered. Use a replication factor of at most "
+            f"{len(candidates)}, or add brokers.",
+        )
+    return candidates

@@ -1,0 +1,89 @@
+"""Rules for topics of every kind: the operator's limits, compaction, schema validation and delete protection."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Final
+
+from sprawl.base.config.topics import TRAFFIC_DROP_LEVEL
+from sprawl.base.config.validation import SWITCHES
+from sprawl.cluster.controller.topic_rules.outcome import Actor, JudgedTopic, RuleViolation, needs
+from sprawl.cluster.metadata.capabilities import Capability
+from sprawl.cluster.metadata.cluster_state import STATE_TOPICS, is_protected
+from sprawl.cluster.metadata.image import TIER_TOPIC
+from sprawl.cluster.metadata.own_settings import (
+    PROTECTION,
+)
+from sprawl_protocol.errors import ErrorCode
+
+_NOT_KAFKAS: Final = ("confluent.", "diskless.", "redpanda.", "sprawl.")
+_OF_FIRST_RELEASE: Final = "sprawl.durability"
+"""The first release stops at every other setting that is not Kafka's."""
+
+
+def of_state(topic: JudgedTopic) -> Iterator[RuleViolation]:
+    least, most = topic.config.min_compaction_lag_ms, topic.config.max_compaction_lag_ms
+    if least > most:
+        yield RuleViolation(
+            ("compaction lag", least, most),
+            f"min.compaction.lag.ms ({least}) is above max.compaction.lag.ms ({most}).",
+            adjustment={"max.compaction.lag.ms": str(least)},
+        )
+    for name, value in topic.own.values.items():
+        if name == TRAFFIC_DROP_LEVEL:
+            yield from needs(topic, name, Capability.TRAFFIC_DROPS)
+        if name.startswith(_NOT_KAFKAS) and name != _OF_FIRST_RELEASE:
+            yield from needs(topic, name, Capability.OWN_TOPIC_SETTINGS)
+        if name in SWITCHES and value:
+            if topic.name in STATE_TOPICS:
+                yield RuleViolation(name, f"{name}: the records of {topic.name} have no schemas.")
+            yield from needs(topic, name, Capability.SCHEMA_VALIDATION, ErrorCode.INVALID_CONFIG)
+    if topic.own.protection:
+        yield from needs(topic, PROTECTION, Capability.DELETE_PROTECTION, ErrorCode.INVALID_CONFIG)
+
+
+def of_change(before: JudgedTopic | None, after: JudgedTopic, by: Actor) -> Iterator[RuleViolation]:
+    if after.name not in STATE_TOPICS:
+        if by is not Actor.LINK:  # a mirror has the shape of its source
+            yield from _beyond_limits(before, after)
+    elif by is Actor.UNDELETE and after.own.protection is False:
+        message = f"The protection of {after.name} was lifted for its deletion, and holds again."
+        yield RuleViolation(PROTECTION, message, adjustment={PROTECTION: None})
+
+
+def _beyond_limits(before: JudgedTopic | None, after: JudgedTopic) -> Iterator[RuleViolation]:
+    """These limits take the place of Kafka's policy classes."""
+    most = after.broker.sprawl_topic_partitions_max
+    if after.partitions > most and (before is None or after.partitions > before.partitions):
+        yield RuleViolation(
+            "too many partitions",
+            f"Topic '{after.name}' would have {after.partitions} partitions, but sprawl.topic.partitions.max is "
+            f"{most}: ask for fewer.",
+            ErrorCode.POLICY_VIOLATION,
+        )
+    least = after.broker.sprawl_topic_replicas_min
+    if before is None and after.replicas < least and not after.own.is_diskless:
+        yield RuleViolation(
+            "too few replicas",
+            f"Topic '{after.name}' would have {after.replicas} replica(s), but sprawl.topic.replicas.min is {least}: "
+            f"ask for a replication factor of at least {least}.",
+            ErrorCode.POLICY_VIOLATION,
+        )
+
+
+def of_deletion(topic: JudgedTopic, by: Actor) -> Iterator[RuleViolation]:
+    """A link may delete its copy of the schemas, because it copies them again."""
+    name = topic.name
+    if name == TIER_TOPIC:
+        message = f"'{name}' cannot be deleted, because all records in the cloud tier would be lost."
+        yield RuleViolation(TIER_TOPIC, message, ErrorCode.INVALID_TOPIC_EXCEPTION)
+    elif name in STATE_TOPICS and is_protected(name, topic.own) and by is not Actor.LINK:
+        yield RuleViolation(
+            PROTECTION,
+            f"Topic '{name}' is protected from deletion, because it holds {STATE_TOPICS[name].holds}. To give them "
+            f"up, set {PROTECTION}=false on the topic first.",
+            ErrorCode.POLICY_VIOLATION,
+        )
+    elif topic.own.protection:
+        message = f"Topic '{name}' is protected from deletion: set {PROTECTION}=false first."
+        yield RuleViolation(PROTECTION, message, ErrorCode.POLICY_VIOLATION)

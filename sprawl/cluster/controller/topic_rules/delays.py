@@ -1,0 +1,135 @@
+"""Rules for delay topics, whose records get to another topic when they are due. `sprawl/features/delays` delivers them.
+
+A delay topic has as many partitions as its target, because a record keeps its partition. It keeps all records until
+they are delivered, whatever their age is. The due times of its records never change.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from typing import Final
+
+from sprawl.base.config.definitions import text_of
+from sprawl.base.config.delays import DELIVER_AFTER, DELIVER_TO
+from sprawl.cluster.controller.topic_rules.outcome import Actor, JudgedTopic, RuleViolation, needs
+from sprawl.cluster.metadata.capabilities import Capability
+from sprawl.cluster.metadata.image import INTERNAL_TOPICS, MetadataImage, TopicImage
+from sprawl.cluster.metadata.own_settings import (
+    OwnTopicSettings,
+    topic_settings,
+    topics_that_set,
+)
+from sprawl_protocol.errors import ErrorCode
+
+_FIXED: Final = {"retention.ms": "-1", "retention.bytes": "-1", "message.timestamp.type": "CreateTime"}
+"""Settings of all delay topics. Older versions obey them, too, and so delete no waiting record."""
+_POLICY: Final = "cleanup.policy"
+"""Decides whether records replace each other. So each delay topic has its own, whatever the brokers' default is."""
+DELAY_TOPIC_SETTINGS: Final = {"segment.ms": str(6 * 3_600_000), _POLICY: "delete", **_FIXED}
+"""Settings that a new delay topic gets. Segments are short, because only closed ones are deleted."""
+
+
+def initial_settings(topic: JudgedTopic) -> Mapping[str, str]:
+    return DELAY_TOPIC_SETTINGS if topic.own.delivers_to else {}
+
+
+def kept_names(own: OwnTopicSettings) -> set[str]:
+    return {DELIVER_TO, DELIVER_AFTER, _POLICY, *_FIXED} if own.delivers_to else set()
+
+
+def delay_topics_of(image: MetadataImage, target: str) -> Iterator[TopicImage]:
+    """Yields the topics that deliver to `target`."""
+    return (topic for topic, own in topics_that_set(image, DELIVER_TO) if own.delivers_to == target)
+
+
+def partner_of(topic: JudgedTopic) -> TopicImage | None:
+    """Returns the topic whose number of partitions a new topic must have: its target, or one that delivers to it."""
+    return topic.image.topics.get(topic.own.delivers_to) or next(delay_topics_of(topic.image, topic.name), None)
+
+
+def of_state(topic: JudgedTopic) -> Iterator[RuleViolation]:
+    target = topic.own.delivers_to
+    if not target:
+        if DELIVER_AFTER in topic.own:
+            message = f"{DELIVER_AFTER} needs {DELIVER_TO}, too: the topic that gets the records."
+            yield RuleViolation(DELIVER_AFTER, message)
+        return
+    yield from needs(topic, DELIVER_TO, Capability.DELAY_TOPICS)
+    if problem := _why_no_target(topic, target):
+        yield RuleViolation((DELIVER_TO, target), problem)
+    for name, text in _FIXED.items():
+        if text_of(topic.own.values.get(name)) != text:
+            why = (
+                "the due times of its records would change"
+                if name == "message.timestamp.type"
+                else "it keeps records until they are delivered"
+            )
+            message = f"{name} of a delay topic must be {text}, because {why}."
+            yield RuleViolation((DELIVER_TO, name, text), message, adjustment={name: text})
+
+
+def _why_no_target(topic: JudgedTopic, target: str) -> str:
+    if topic.is_internal:
+        return f"{DELIVER_TO}: {topic.name} is an internal topic, and cannot be a delay topic."
+    if target == topic.name:
+        return f"{DELIVER_TO}={target}: a delay topic cannot deliver to itself."
+    if target not in topic.image.topics:
+        return f"{DELIVER_TO}={target}: there is no such topic. Create it first."
+    if target in INTERNAL_TOPICS:
+        return f"{DELIVER_TO}={target}: only the cluster's nodes write to this topic."
+    if following := topic_settings(topic.image, target).delivers_to:
+        return f"{DELIVER_TO}={target}: this is a delay topic itself. Deliver to {following} instead."
+    if delaying := next(delay_topics_of(topic.image, topic.name), None):
+        return f"{topic.name} cannot be a delay topic, because {delaying.name} delivers to it."
+    return ""
+
+
+def of_change(before: JudgedTopic | None, after: JudgedTopic, by: Actor) -> Iterator[RuleViolation]:
+    if before is None:
+        partner = partner_of(after)
+        if partner is not None and len(partner.partitions) != after.partitions:
+            step = "Add partitions to the smaller topic" if by.is_repair else "Leave out the number"
+            yield RuleViolation(
+                "partitions of partner",
+                f"A delay topic has as many partitions as its target: {partner.name} has {len(partner.partitions)}, "
+                f"not {after.partitions}. {step}.",
+                ErrorCode.INVALID_PARTITIONS,
+            )
+    elif problem := _why_records_would_change(before, after):
+        yield RuleViolation("waiting records", problem)
+    elif after.own.delivers_to:
+        yield from _other_partitions(before, after)
+
+
+def _why_records_would_change(before: JudgedTopic, after: JudgedTopic) -> str:
+    present, wanted = before.own, after.own
+    has_other_delay = wanted.values.get(DELIVER_AFTER) != present.values.get(DELIVER_AFTER)
+    if not present.delivers_to:
+        only_new = f"{DELIVER_TO} and {DELIVER_AFTER} can be set only when a topic is created."
+        return only_new if wanted.delivers_to or has_other_delay else ""
+    if not wanted.delivers_to:
+        return f"{DELIVER_TO} cannot be removed, because nobody would deliver the waiting records of {after.name}."
+    if has_other_delay:
+        return (
+            f"{DELIVER_AFTER} cannot be changed, because it decides when the waiting records are due. Create another "
+            "delay topic, or give records the header deliverAfter."
+        )
+    if set(wanted.values.get(_POLICY, ())) != set(present.values.get(_POLICY, ())):
+        return (
+            f"{_POLICY} of a delay topic cannot be changed, because it decides which waiting records are cancelled. "
+            "Create another delay topic."
+        )
+    return ""
+
+
+def _other_partitions(before: JudgedTopic, after: JudgedTopic) -> Iterator[RuleViolation]:
+    name = after.own.delivers_to
+    target = after.image.topics.get(name)
+    if target is not None and len(target.partitions) == after.partitions:
+        return
+    if after.partitions != before.partitions:
+        message = f"{after.name} is a delay topic and has as many partitions as its target: add them to {name}."
+        yield RuleViolation("grows alone", message, ErrorCode.INVALID_PARTITIONS)
+    elif target is not None and name != before.own.delivers_to:
+        counts = f"this topic has {len(target.partitions)} partitions, but {after.name} has {after.partitions}"
+        yield RuleViolation("other target", f"{DELIVER_TO}={name}: {counts}.")

@@ -1,0 +1,65 @@
+"""Rules for diskless topics, whose records are in the object store only."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from typing import Final
+
+from sprawl.cluster.controller.topic_rules.outcome import Actor, JudgedTopic, RuleViolation
+from sprawl.cluster.metadata.capabilities import Capability, brokers_without
+from sprawl.cluster.metadata.own_settings import (
+    OwnTopicSettings,
+)
+
+_SETTINGS: Final = {"diskless.enable": "true", "remote.storage.enable": "true"}
+
+
+def initial_settings(topic: JudgedTopic) -> Mapping[str, str]:
+    """Returns the settings that a new topic gets unless it names them, so that its kind never depends on a default."""
+    by_default = topic.broker.log_diskless_enable and not topic.is_internal and "diskless.enable" not in topic.own
+    return _SETTINGS if by_default or topic.own.is_diskless else {}
+
+
+def kept_names(own: OwnTopicSettings) -> set[str]:
+    return set(_SETTINGS) if own.is_diskless else set()
+
+
+def of_state(topic: JudgedTopic) -> Iterator[RuleViolation]:
+    if not topic.own.is_diskless:
+        if topic.broker.sprawl_diskless_node and not topic.is_internal:
+            yield RuleViolation(
+                "no volume",
+                "This node has no volume (sprawl.diskless.node=true), so all its topics are diskless: leave out "
+                "diskless.enable=false.",
+            )
+        return
+    if unable := brokers_without(topic.image, Capability.DISKLESS):
+        yield RuleViolation(
+            Capability.DISKLESS,
+            f"Broker {', '.join(map(str, unable))} cannot lead diskless topics: start it with this version of Sprawl "
+            "and diskless.storage.system.enable=true, or unregister it.",
+        )
+    if topic.is_internal:
+        yield RuleViolation("diskless internal", "Internal topics stay on the disk: diskless.enable is not theirs.")
+    if not topic.broker.diskless_storage_system_enable:
+        yield RuleViolation(
+            "diskless is off",
+            "Diskless topics are disabled in the broker: diskless.enable needs diskless.storage.system.enable=true, "
+            "remote.log.storage.system.enable=true and sprawl.tier.url on every node.",
+        )
+    if not topic.own.is_tiered or topic.config.remote_log_copy_disable:
+        yield RuleViolation(
+            "diskless without uploads",
+            "A diskless topic has its records in the cloud tier only: it needs remote.storage.enable=true and "
+            "remote.log.copy.disable=false.",
+        )
+
+
+def of_change(before: JudgedTopic | None, after: JudgedTopic, by: Actor) -> Iterator[RuleViolation]:
+    if before is not None and before.own.is_diskless != after.own.is_diskless:
+        yield RuleViolation(
+            "diskless changes",
+            "diskless.enable cannot be changed after the topic was created, because its records would have to move. "
+            "Create another topic, and copy the records with MirrorMaker, or pipe `sprawl-admin topic consume` into "
+            "`sprawl-admin topic produce`.",
+        )

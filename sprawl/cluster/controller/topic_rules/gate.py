@@ -1,0 +1,150 @@
+"""The one gate for each creation, change, growth, promotion, deletion, undelete and restore of a topic. Pure.
+
+It judges the outcome by the settings in force, so that a new way in needs no checks of its own. It refuses only new
+violations: a topic that a changed default has made invalid still accepts unrelated changes. A repair is never refused.
+It adjusts the settings where that is safe, and reports each violation.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Hashable, Iterator, Mapping
+from dataclasses import dataclass, replace
+from typing import Final
+
+from sprawl.base.config.broker import BrokerConfig
+from sprawl.base.config.definitions import attribute, canonical
+from sprawl.base.config.delays import DELIVER_AFTER, DELIVER_TO
+from sprawl.base.config.topics import TOPIC_DEFINITIONS, TopicConfig, parse_topic_setting
+from sprawl.cluster.controller.topic_rules import all_topics, delays, diskless, mirrors, tables, tiered
+from sprawl.cluster.controller.topic_rules.outcome import Actor, JudgedTopic, RuleViolation
+from sprawl.cluster.metadata.image import ConfigKind, MetadataImage
+from sprawl.cluster.metadata.kept_settings import defaults_by_broker
+from sprawl.cluster.metadata.own_settings import (
+    OwnTopicSettings,
+    changes_between,
+    setting_records,
+)
+from sprawl.cluster.metadata.records import MetadataRecord
+from sprawl.cluster.metadata.settings import ClusterSettings
+from sprawl_protocol.errors import ApiError
+
+_OF_CHANGES: Final = (
+    mirrors.of_change,
+    delays.of_change,
+    diskless.of_change,
+    tiered.of_change,
+    tables.of_change,
+    all_topics.of_change,
+)
+_OF_STATES: Final = (delays.of_state, diskless.of_state, tiered.of_state, tables.of_state, all_topics.of_state)
+_ANY_NODE: Final = {
+    "remote.log.storage.system.enable": "true",
+    "diskless.storage.system.enable": "true",
+    "sprawl.tier.url": "file:///any",
+    "log.retention.hours": "-1",
+    "log.cleanup.policy": "compact,delete",
+}
+"""Static settings that forbid nothing. A restore runs before its nodes start, and does not know theirs."""
+
+
+@dataclass(frozen=True, slots=True)
+class TopicAdmission:
+    records: list[MetadataRecord]
+    """The changes of the topic's settings. Values are canonical, because older nodes compare text."""
+    report: list[str]
+    """The violations that a repair has met, each with its adjustment."""
+
+
+def admit(before: JudgedTopic | None, after: JudgedTopic | None, by: Actor) -> TopicAdmission:
+    """`before` is None for a new topic, and `after` for a deletion. Raises `ApiError`, unless `by` is a repair."""
+    report: dict[Hashable, str] = {}
+    while violation := next((new for new in _new_violations(before, after, by) if new.key not in report), None):
+        if after is None or not by.is_repair:
+            raise ApiError(violation.code, violation.message)
+        report[violation.key] = _reported(violation)
+        after = after.changed(violation.adjustment)
+    if after is None:
+        return TopicAdmission([], [])
+    present = {} if before is None else before.own.stored_text
+    changes = changes_between(present, canonical(TOPIC_DEFINITIONS, after.own.stored_text))
+    return TopicAdmission(setting_records(ConfigKind.TOPIC, after.name, changes), list(report.values()))
+
+
+def admit_restored(image: MetadataImage, settings: Mapping[str, Mapping[str, str]]) -> TopicAdmission:
+    """Gives the topics in the first image of a restored cluster their `settings` from the backup."""
+    broker = ClusterSettings(BrokerConfig.of(_ANY_NODE), node_id=-1).broker(image)
+    restored = TopicAdmission([], [])
+    for name, texts in settings.items():
+        own = OwnTopicSettings.parse(texts)
+        topic = replace(JudgedTopic.present(image, broker, name), own=own, config=own.in_force(broker))
+        admission = admit(None, topic, Actor.RESTORE)
+        restored.records.extend(admission.records)
+        restored.report.extend(f"{name}: {line}" for line in admission.report)
+    return restored
+
+
+def violations(topic: JudgedTopic) -> list[RuleViolation]:
+    by_key = {
+        violation.key: violation for seen in _on_each_broker(topic) for rules in _OF_STATES for violation in rules(seen)
+    }
+    return list(by_key.values())
+
+
+def _on_each_broker(topic: JudgedTopic) -> Iterator[JudgedTopic]:
+    """Yields the topic also with the defaults of other brokers, where their start settings differ."""
+    yield topic
+    brokers = list(defaults_by_broker(topic.image).values())
+    if topic.own.linked.is_mirror or all(defaults == brokers[0] for defaults in brokers):
+        return
+    differing = {name for name, value in brokers[0].items() if any(defaults[name] != value for defaults in brokers)}
+    inherited = {
+        attribute(name): synonym.name
+        for name, definition in TOPIC_DEFINITIONS.items()
+        for synonym in definition.synonyms
+        if synonym.name in differing and name not in topic.own
+    }
+    for defaults in brokers:
+        yield replace(topic, config=replace(topic.config, **{key: defaults[name] for key, name in inherited.items()}))
+
+
+def _new_violations(before: JudgedTopic | None, after: JudgedTopic | None, by: Actor) -> Iterator[RuleViolation]:
+    if after is None:
+        assert before is not None
+        yield from all_topics.of_deletion(before, by)
+        return
+    for rules in _OF_CHANGES:
+        yield from rules(before, after, by)
+    for violation in violations(after):
+        if before is None or all(violation.key != old.key for old in violations(before)):
+            yield violation
+
+
+def _reported(violation: RuleViolation) -> str:
+    changes = [f"{name} is {'removed' if text is None else text}" for name, text in violation.adjustment.items()]
+    return f"{violation.message} Adjusted: {', '.join(changes)}." if changes else violation.message
+
+
+def settings_to_keep(topic: JudgedTopic) -> dict[str, str]:
+    """Returns the settings that stay if a client resets all. Otherwise tools that set one value would fail."""
+    kept = {
+        *mirrors.kept_names(topic.own),
+        *delays.kept_names(topic.own),
+        *diskless.kept_names(topic.own),
+        *tiered.kept_names(topic),
+    }
+    return {name: text for name, text in topic.own.stored_text.items() if name in kept}
+
+
+def without_repeated_defaults(broker: BrokerConfig, own: OwnTopicSettings, wanted: Mapping[str, str]) -> dict[str, str]:
+    """Returns `wanted` without the defaults of settings that clients may not add to a topic. Raises `ApiError`.
+
+    Tools describe a topic and send all its values back, to change one value or to create the topic again."""
+    guarded = {*mirrors.kept_names(own), DELIVER_TO, DELIVER_AFTER} - own.values.keys()
+    if guarded.isdisjoint(wanted):
+        return dict(wanted)
+    defaults = TopicConfig.of({}, broker)
+    return {
+        name: text
+        for name, text in wanted.items()
+        if name not in guarded or parse_topic_setting(name, text) != defaults.value_of(name)
+    }

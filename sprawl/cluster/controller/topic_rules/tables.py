@@ -1,0 +1,50 @@
+"""Rules for topics that are Iceberg tables, too."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Final
+
+from sprawl.base.config.tables import TABLE_MODE, can_write_tables
+from sprawl.base.runtime.installation import is_installing
+from sprawl.cluster.controller.topic_rules.outcome import Actor, JudgedTopic, RuleViolation, needs
+from sprawl.cluster.metadata.capabilities import Capability
+from sprawl.cluster.metadata.kept_settings import kept_settings
+from sprawl.extras import install_advice, why_unavailable
+
+_ERASE_LAG: Final = "sprawl.table.erase.lag.ms"
+
+
+def of_state(topic: JudgedTopic) -> Iterator[RuleViolation]:
+    if _ERASE_LAG in topic.own:
+        yield from needs(topic, _ERASE_LAG, Capability.TABLE_ERASURE)
+    if topic.config.sprawl_table_erase_lag_ms >= 0 and not topic.config.compacts:
+        yield RuleViolation(
+            _ERASE_LAG,
+            f"{_ERASE_LAG} needs cleanup.policy=compact, because only compacted topics have tombstones. "
+            "For other topics, set sprawl.table.retention.ms.",
+        )
+    if topic.own.has_table and (problem := _why_no_table(topic)):
+        yield RuleViolation(TABLE_MODE, f"{TABLE_MODE}={topic.config.sprawl_table_mode}: {problem}")
+
+
+def _why_no_table(topic: JudgedTopic) -> str:
+    if topic.is_internal:
+        return "internal topics have no tables."
+    if is_installing("tables"):
+        return f"{why_unavailable('table', 'tables')}."
+    nodes = kept_settings(topic.image).values()
+    if not can_write_tables() or not all(node.writes_tables for node in nodes):
+        return f"it needs an extra on every node: {install_advice('tables')}."
+    if (topic.broker.seeds and not topic.broker.table_url) or (
+        len(nodes) > 1 and not all(node.tables for node in nodes)
+    ):
+        return "several nodes need a common place for tables: set sprawl.table.url on every node."
+    return ""
+
+
+def of_change(before: JudgedTopic | None, after: JudgedTopic, by: Actor) -> Iterator[RuleViolation]:
+    if by is Actor.UNDELETE and after.own.has_table:
+        mode = after.config.sprawl_table_mode
+        message = f"The topic's table does not come back: set {TABLE_MODE}={mode} to write its records to one."
+        yield RuleViolation("table was deleted", message, adjustment={TABLE_MODE: None})

@@ -1,0 +1,312 @@
+"""Changes of the quorum's voters: those that an operator asks for (KIP-853), and those the cluster makes by itself.
+
+In: requests, and a tick now and then on the active controller. Out: voters changed, one at a time. How many vote is the
+cluster's business: 1, 3 or 5, as many as there are nodes for, in different racks and on different machines
+(`next_voters`). An operator may choose the voters: a removed voter is not taken again, and an added voter stays, for as
+long as this node is the controller.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from asyncio.tasks import sleep
+from collections import Counter
+from collections.abc import Callable, Collection, Iterable, Mapping
+from contextlib import suppress
+from typing import Final
+
+from sprawl.base.runtime import Clock
+from sprawl.cluster.metadata.addresses import peer_address
+from sprawl.cluster.metadata.image import BrokerImage
+from sprawl.cluster.metadata.machines import BrokerMachine, crowding, machine_of
+from sprawl.cluster.metadata.voters import Address, ReplicaKey, Voters
+from sprawl.cluster.raft.quorum import MetadataQuorum
+from sprawl_protocol.errors import ApiError, ErrorCode
+
+log = logging.getLogger("sprawl.quorum.voter_changes")
+
+_CAUGHT_UP_WITHIN: Final = 1.0
+"""Seconds: a replica that had all metadata within this time may become a voter."""
+_CHANGE_TIMEOUT: Final = 5.0
+_HANDOVER_SECONDS: Final = 2.0
+_LOOK_AGAIN: Final = 0.1
+_FEWEST: Final = 3
+"""Least number of voters, once the cluster has had as many nodes."""
+
+
+class VoterChanges:
+    def __init__(self, quorum: MetadataQuorum, clock: Clock, *, grace: float, most: int) -> None:
+        """`grace`: seconds that a voter is awaited. `most`: voters at most."""
+        self._quorum = quorum
+        self._clock = clock
+        self._grace = grace
+        self._most = most
+        self._away: dict[int, float] = {}
+        """Time since which a node has been fenced or unknown to this controller."""
+        self._wanted: set[ReplicaKey] = set()
+        self._unwanted: set[ReplicaKey] = set()
+
+    # -- asked for ----------------------------------------------------------------------------------------------
+
+    async def add(self, key: ReplicaKey, address: Address | None, timeout: float, *, wait: bool = True) -> None:
+        """Let a replica vote once it has caught up. `wait`: until that is committed. Raises `ApiError`."""
+        self._check_leading()
+        present = self._quorum.voters.key_of(key.node_id)
+        if present is not None:
+            raise ApiError(ErrorCode.DUPLICATE_VOTER, f"{present} is already a voter.")
+        deadline = self._clock.monotonic() + timeout
+        while not self._quorum.has_caught_up(key, _CAUGHT_UP_WITHIN):
+            if self._clock.monotonic() >= deadline:
+                told = f"{key} has not caught up with the metadata in {timeout:g} s."
+                raise ApiError(ErrorCode.REQUEST_TIMED_OUT, told)
+            await sleep(_LOOK_AGAIN)
+            self._check_leading()
+        if self._quorum.voters.key_of(key.node_id) is not None:
+            raise ApiError(ErrorCode.DUPLICATE_VOTER, f"{key} has become a voter in the meantime.")
+        known = self._quorum.image.brokers.get(key.node_id)
+        reached_at = peer_address(known) if known is not None else address
+        self._wanted.add(key)
+        self._unwanted.discard(key)
+        changing = self._change(self._quorum.voters.with_voter(key, reached_at or address), timeout)
+        if wait:
+            await changing
+        else:
+            task = asyncio.create_task(changing, name="add a voter")
+            task.add_done_callback(_report)
+            await sleep(0)
+
+    async def remove(self, key: ReplicaKey) -> None:
+        """Returns once committed. Raises `ApiError`."""
+        self._check_leading()
+        if key not in self._quorum.voters:
+            raise ApiError(ErrorCode.VOTER_NOT_FOUND, f"{key} is no voter.")
+        if len(self._quorum.voters) == 1:
+            raise ApiError(ErrorCode.INVALID_REQUEST, f"{key} is the only voter: add another one first.")
+        self._unwanted.add(key)
+        self._wanted.discard(key)
+        await self._change(self._quorum.voters.without(key), _CHANGE_TIMEOUT)
+
+    async def update(self, key: ReplicaKey, epoch: int, address: Address | None) -> None:
+        """A voter is found elsewhere now. Raises `ApiError`."""
+        self._check_leading()
+        if epoch != self._quorum.epoch:
+            code = ErrorCode.FENCED_LEADER_EPOCH if epoch < self._quorum.epoch else ErrorCode.UNKNOWN_LEADER_EPOCH
+            raise ApiError(code, f"The quorum is in epoch {self._quorum.epoch}, but the request has epoch {epoch}.")
+        if key not in self._quorum.voters:
+            raise ApiError(ErrorCode.VOTER_NOT_FOUND, f"{key} is no voter.")
+        if address is None:
+            raise ApiError(ErrorCode.INVALID_REQUEST, "A voter needs an address.")
+        if address != self._quorum.voters.address_of(key.node_id):
+            await self._change(self._quorum.voters.with_voter(key, address), _CHANGE_TIMEOUT)
+
+    # -- by itself ----------------------------------------------------------------------------------------------
+
+    async def tend(self) -> None:
+        """Replaces voters that are gone or crowded, and lets new nodes vote, one change at a time."""
+        quorum, now = self._quorum, self._clock.monotonic()
+        brokers = quorum.image.brokers
+        self._away = {
+            each: self._away.get(each, now)
+            for each in {*brokers, *quorum.voters.ids}
+            if each not in brokers or brokers[each].fenced
+        }
+        if not quorum.voters_settled:
+            return
+        wanted = self._next(lambda key: quorum.has_caught_up(key, _CAUGHT_UP_WITHIN))
+        if wanted is None:
+            return
+        try:
+            await self._change(wanted, _CHANGE_TIMEOUT)
+        except ApiError as problem:
+            log.warning("voters not changed, retrying: %s", problem)
+
+    def _next(self, caught_up: Callable[[ReplicaKey], bool]) -> Voters | None:
+        quorum, now = self._quorum, self._clock.monotonic()
+        return next_voters(
+            quorum.voters,
+            quorum.image.brokers.values(),
+            quorum.me,
+            caught_up=lambda key: key not in self._unwanted and caught_up(key),
+            gone=lambda node_id: now - self._away.get(node_id, now) > self._grace,
+            limit=self._most,
+            keep=self._wanted,
+        )
+
+    async def hand_over(self, node_id: int) -> None:
+        """Lets another node vote in place of one that stops. Returns once that is committed, or cannot be done soon.
+
+        Waits for a moment until a successor has caught up, because other nodes must first find a new controller."""
+        quorum, patient_until = self._quorum, self._clock.monotonic() + _CAUGHT_UP_WITHIN
+        with suppress(TimeoutError):
+            async with asyncio.timeout(_HANDOVER_SECONDS):
+                while quorum.leading and any(
+                    each.node_id == node_id for each in stopping(quorum.voters, quorum.image.brokers.values())
+                ):
+                    before = quorum.voters
+                    await self.tend()
+                    awaited = self._clock.monotonic() < patient_until and self._next(lambda _: True) is not None
+                    if quorum.voters_settled and quorum.voters == before and not awaited:
+                        return
+                    await sleep(_LOOK_AGAIN)
+
+    def forget(self) -> None:
+        """Another controller begins."""
+        self._wanted.clear()
+        self._unwanted.clear()
+
+    # -- how ----------------------------------------------------------------------------------------------------
+
+    async def _change(self, voters: Voters, timeout: float) -> None:
+        log.info("voters of the metadata quorum change from %s to %s", self._quorum.voters, voters)
+        try:
+            async with asyncio.timeout(timeout):
+                await self._quorum.change_voters(voters)
+        except TimeoutError:
+            raise ApiError(
+                ErrorCode.REQUEST_TIMED_OUT,
+                "A majority did not accept the new voters in time: check `quorum describe` and retry.",
+            ) from None
+
+    def _check_leading(self) -> None:
+        if not self._quorum.leading:
+            raise ApiError(ErrorCode.NOT_CONTROLLER, "This node is not the controller.")
+
+
+def _report(task: asyncio.Task[None]) -> None:
+    if not task.cancelled() and task.exception() is not None:
+        log.warning("voters not changed: %s", task.exception())
+
+
+def wanted_size(brokers: int, limit: int) -> int:
+    """The greatest odd number of voters that `brokers` nodes give, of 1, 3 and 5, and at most `limit`."""
+    return max(size for size in (1, 3, 5) if size == 1 or size <= min(brokers, limit))
+
+
+def next_voters(
+    voters: Voters,
+    brokers: Iterable[BrokerImage],
+    me: ReplicaKey,
+    *,
+    caught_up: Callable[[ReplicaKey], bool],
+    gone: Callable[[int], bool],
+    limit: int,
+    keep: Collection[ReplicaKey] = (),
+) -> Voters | None:
+    """Returns the next set of voters, at most one step from the present one (KIP-853). None if all is well, or if
+    nothing can be done for now.
+
+    A node that stops in an orderly way gives its vote to another one, so that several nodes may stop one after the
+    other. It keeps its vote if there is no other one, because it is expected back. Nodes of its own machine come last,
+    because they may stop next.
+
+    Voters that share a rack or a machine give way to nodes elsewhere, while all voters are well.
+
+    A replacement is added before the lost voter is removed: with four voters of whom three are there, as many may fail
+    as before. Only a node that returned with another disk is removed first, because a node votes once.
+
+    Lost voters without a replacement may be removed if three remain. Three voters stay three even if one is lost: two
+    would not tolerate more failures, and a single voter's decisions are on one disk only.
+
+    `caught_up`: whether a replica of the metadata has everything. `gone`: whether a node has been away for so long that
+    it is not expected back. `keep`: voters that stay while they run, also if there are too many.
+    """
+    registered = {broker.id: broker for broker in brokers}
+    lost = sorted(key for key in voters.keys if key != me and _is_lost(key, registered, gone))
+    for key in lost:
+        broker = registered.get(key.node_id)
+        if broker is not None and broker.active:
+            return voters.without(key)  # it is back, with another disk
+    here = wanted_size(sum(not gone(each) for each in registered), limit)
+    size = max(here, min(_FEWEST, wanted_size(len(registered), limit)))
+    leaving = stopping(voters, registered.values()) - frozenset(lost)
+    choice = _VoterChoice(voters, registered, caught_up)
+    movable = voters.keys - {me, *keep}
+    coming: ReplicaKey | None = None
+    if len(voters) - len(lost) - len(leaving) < size:
+        coming = choice.best_addition(voters.keys - {*lost, *leaving})
+    elif len(voters) == size and all(map(choice.is_well, voters.keys - {me})):
+        coming = choice.better_than(movable)
+    if coming is not None:
+        return voters.with_voter(coming, peer_address(registered[coming.node_id]))
+    if len(voters) > size:
+        if leaving == {me} and not lost:
+            # The next leader removes it, if the others can elect one without it.
+            return None if len(voters) > voters.majority else voters.without(me)
+        spare = lost[:1] or leaving - {me} or movable
+        return voters.without(choice.best_removal(spare)) if spare else None
+    return None
+
+
+class _VoterChoice:
+    """Chooses the nodes that begin or cease to vote, so that the loss of a rack or a machine takes the fewest votes."""
+
+    def __init__(
+        self, voters: Voters, registered: Mapping[int, BrokerImage], caught_up: Callable[[ReplicaKey], bool]
+    ) -> None:
+        self._voters = voters
+        self._registered = registered
+        self._caught_up = caught_up
+        self._machines = {broker.id: machine_of(broker) for broker in registered.values()}
+        self._stopping_machines = {
+            self._machines[broker.id] for broker in registered.values() if broker.shutting_down and not broker.fenced
+        }
+
+    def is_well(self, key: ReplicaKey) -> bool:
+        broker = self._registered.get(key.node_id)
+        return broker is not None and broker.active and self._caught_up(key)
+
+    def best_addition(self, staying: Collection[ReplicaKey]) -> ReplicaKey | None:
+        def rank(key: ReplicaKey) -> tuple[bool, object, ReplicaKey]:
+            return self._machines[key.node_id] in self._stopping_machines, self._crowding([*staying, key]), key
+
+        return min(self._candidates(self._registered), key=rank, default=None)
+
+    def best_removal(self, spare: Iterable[ReplicaKey]) -> ReplicaKey:
+        """Prefers a voter that is not well, then a crowded voter, then the highest id."""
+        return min(spare, key=lambda key: (self.is_well(key), self._crowding(self._voters.keys - {key}), -key.node_id))
+
+    def better_than(self, movable: Collection[ReplicaKey]) -> ReplicaKey | None:
+        """Returns the node that spreads the voters best in place of a `movable` voter; None if no node helps."""
+        keys = self._voters.keys
+        by_machine = Counter(self._machines_of(keys))
+        by_rack = Counter(machine.rack for machine in by_machine.elements())
+        rack_limit = max(by_rack.values(), default=0) - 1
+        machine_limit = max(by_machine.values(), default=0) - 1
+        with_room = (
+            node_id
+            for node_id, machine in self._machines.items()
+            if by_rack[machine.rack] < rack_limit or by_machine[machine] < machine_limit
+            if machine not in self._stopping_machines
+        )
+        swaps = [(self._crowding(keys - {old} | {new}), new) for new in self._candidates(with_room) for old in movable]
+        if not swaps:
+            return None
+        after, coming = min(swaps)
+        return coming if after < self._crowding(keys) else None
+
+    def _candidates(self, node_ids: Iterable[int]) -> list[ReplicaKey]:
+        keys = (_key_of(self._registered[node_id]) for node_id in node_ids if self._voters.key_of(node_id) is None)
+        return [key for key in keys if key is not None and self.is_well(key)]
+
+    def _machines_of(self, keys: Iterable[ReplicaKey]) -> list[BrokerMachine]:
+        return [self._machines[key.node_id] for key in keys if key.node_id in self._machines]
+
+    def _crowding(self, keys: Iterable[ReplicaKey]) -> tuple[list[int], list[int]]:
+        return crowding(self._machines_of(keys))
+
+
+def stopping(voters: Voters, brokers: Iterable[BrokerImage]) -> frozenset[ReplicaKey]:
+    """Returns the voters that have begun an orderly stop."""
+    return voters.keys & {_key_of(each) for each in brokers if each.shutting_down}
+
+
+def _is_lost(key: ReplicaKey, registered: dict[int, BrokerImage], gone: Callable[[int], bool]) -> bool:
+    broker = registered.get(key.node_id)
+    if broker is None:
+        return gone(key.node_id)
+    return gone(key.node_id) or (not broker.fenced and _key_of(broker) not in (None, key))
+
+
+def _key_of(broker: BrokerImage) -> ReplicaKey | None:
+    return ReplicaKey(broker.id, broker.directories[0]) if broker.directories else None

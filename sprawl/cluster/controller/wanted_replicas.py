@@ -1,0 +1,101 @@
+"""Notes the topics that wait for more replicas. `broker/healing/healing.py` adds the replicas as nodes join.
+
+A note ends when its topic has the wanted number, can no longer be undeleted, or is given fewer replicas by an operator.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from dataclasses import dataclass
+from enum import Enum
+from typing import Final
+from uuid import UUID
+
+from sprawl.base.config.broker import BrokerConfig
+from sprawl.base.contract.topics import WANTED_REPLICAS
+from sprawl.cluster.controller.brokers import weight_of
+from sprawl.cluster.metadata.addresses import host_label, peer_address
+from sprawl.cluster.metadata.deleted_topics import find_kept
+from sprawl.cluster.metadata.image import BrokerImage, MetadataImage, Move, TopicImage
+from sprawl.cluster.metadata.notes import Notes
+from sprawl.cluster.metadata.records import MetadataRecord
+
+NOTES_AT_ONCE: Final = 100
+"""Notes in one batch of the metadata log."""
+
+
+class Shortage(Enum):
+    """The reason for a note. Each value names a stored resource, which has the number of replicas by topic id."""
+
+    RECOVERY = "former replicas"
+    """The topic lost replicas in `recover-quorum` or a restore. Any new node may get them."""
+    MACHINES = "wanted replicas"
+    """The topic named no number, or `topic grow` chose it. Each machine gets one replica."""
+
+    @property
+    def notes(self) -> Notes[UUID, int]:
+        return Notes(self.value, key_type=UUID, value_type=int)
+
+
+@dataclass(frozen=True, slots=True)
+class WantedReplicas:
+    topic_id: UUID
+    count: int
+    shortage: Shortage
+
+    def note(self) -> MetadataRecord:
+        return self.shortage.notes.put(self.topic_id, self.count)
+
+    def end(self) -> MetadataRecord:
+        return self.shortage.notes.put(self.topic_id, None)
+
+    def is_over(self, image: MetadataImage) -> bool:
+        topic = image.topics_by_id.get(self.topic_id)
+        if topic is None:
+            return find_kept(image, self.topic_id) is None
+        return fewest_replicas(topic) >= self.count
+
+
+def all_wanted(image: MetadataImage) -> Iterator[WantedReplicas]:
+    for shortage in Shortage:
+        for topic_id, count in shortage.notes.read(image).items():
+            yield WantedReplicas(topic_id, count, shortage)
+
+
+def wanted_of(image: MetadataImage, topic_id: UUID) -> Iterator[WantedReplicas]:
+    for shortage in Shortage:
+        if count := shortage.notes.get(image, topic_id):
+            yield WantedReplicas(topic_id, count, shortage)
+
+
+def wanted_count(image: MetadataImage, topic: TopicImage, own_replicas: Callable[[str], int]) -> int:
+    """Returns the number of replicas to which a topic grows as machines join; 0 if it does not."""
+    counts = [wanted.count for wanted in wanted_of(image, topic.id)]
+    return max([*counts, own_replicas(topic.name) if topic.is_own else 0])
+
+
+def former_replicas_of(image: MetadataImage, topic_id: UUID) -> int:
+    """Returns the number of replicas before a recovery or a restore; 0 for a topic that lacks none of them."""
+    return Shortage.RECOVERY.notes.get(image, topic_id) or 0
+
+
+def fewest_replicas(topic: TopicImage) -> int:
+    """Counts the replicas of the narrowest partition, without replicas that are still being copied."""
+    return min(len(Move.of(partition).original) for partition in topic.partitions)
+
+
+def machine_of(broker: BrokerImage) -> tuple[str, str]:
+    """Tells containers on one host apart by their addresses, because each has its own volume and stops alone."""
+    address = peer_address(broker)
+    return host_label(broker), "" if address is None else address.host
+
+
+def default_replicas(image: MetadataImage, config: BrokerConfig) -> int:
+    """Returns the first number of replicas of a topic that names none.
+
+    A machine that is down counts, because with fewer replicas `min.insync.replicas` would protect less.
+    """
+    if config.names_replicas:
+        return config.default_replication_factor
+    machines = {machine_of(broker) for broker in image.brokers.values() if weight_of(image, broker.id) > 0}
+    return max(1, min(WANTED_REPLICAS, len(machines)))

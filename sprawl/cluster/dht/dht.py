@@ -1,0 +1,225 @@
+"""The one-hop DHT: hashing maps a partition to the nodes that own it, bounded by each node's fair share.
+
+`propose` returns replicas for new partitions. `rebalance` returns the few moves that bring a cluster within its bounds
+again. Both only propose: the metadata quorum commits the result, and committed placements stay. All nodes compute the
+same result, because there is no randomness, clock or I/O. docs/inside/placement.md has the algorithm. `ring.py` orders
+the nodes, `placements.py` computes fair shares, and `rebalancing.py` corrects a placement.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass, field
+from typing import Final, TypeVar
+from uuid import UUID
+
+from sprawl.cluster.dht.placements import Bounds, Placements, bounds, whole
+from sprawl.cluster.dht.rebalancing import Rebalancing
+from sprawl.cluster.dht.ring import SLOTS, Candidate, first_slot, ring_of
+
+__all__ = ["Candidate", "Load", "ReplicaMove", "TooFewNodes", "crowded", "propose", "rebalance"]
+
+T = TypeVar("T", int, float)
+Assignments = Mapping[tuple[UUID, int], tuple[int, ...]]
+
+NODE_LEFT: Final = "node left"
+NODE_DRAINED: Final = "node drained"
+SHARES_HOST: Final = "shares a host"
+SHARES_RACK: Final = "shares a rack"
+
+
+class TooFewNodes(ValueError):
+    """The cluster has fewer nodes with weight than a partition should have replicas."""
+
+
+@dataclass(frozen=True, slots=True)
+class Load:
+    """Replicas and preferred leaders per node id. A missing node has none."""
+
+    replicas: Mapping[int, int] = field(default_factory=dict)
+    leaders: Mapping[int, int] = field(default_factory=dict)
+
+
+@dataclass(frozen=True, slots=True)
+class ReplicaMove:
+    """The replicas of one partition before and after a move, preferred leader first, and the reason."""
+
+    topic_id: UUID
+    partition: int
+    old: tuple[int, ...]
+    new: tuple[int, ...]
+    reason: str
+
+    @property
+    def leader_only(self) -> bool:
+        """True if only the order of the replicas changes, so that nothing is copied."""
+        return set(self.old) == set(self.new)
+
+
+def propose(
+    topic_id: UUID, partitions: range, replication_factor: int, candidates: Sequence[Candidate], load: Load
+) -> list[tuple[int, ...]]:
+    """Returns the node ids for each of `partitions`, preferred leader first.
+
+    `load` counts what the candidates already hold, of all topics. Raises `TooFewNodes`.
+    """
+    ring = ring_of(tuple(candidates))
+    if replication_factor > len(ring.candidates):
+        raise TooFewNodes(f"{replication_factor} replicas need as many nodes, and there are {len(ring.candidates)}")
+    placements = Placements(ring)
+    placements.counts[:] = [load.replicas.get(node, 0) for node in placements.ids]
+    placements.leads[:] = [load.leaders.get(node, 0) for node in placements.ids]
+    held, led = sum(placements.counts), sum(placements.leads)
+    portion = placements.portion(replication_factor)
+    present = placements.portion(max(1, round(held / led)) if led else replication_factor)
+    topic = [len(partitions) * share for share in portion.replicas]
+    topic_leaders = [len(partitions) * share for share in portion.leaders]
+    cluster = bounds(_sum(topic, present.replicas, held / sum(present.replicas)))
+    cluster_leaders = bounds(_sum(topic_leaders, present.leaders, led))
+    aim = _with_topic(cluster, topic, placements.counts)
+    leader_aim = _with_topic(cluster_leaders, topic_leaders, placements.leads)
+    placements.judge(aim, leader_aim)
+    start = first_slot(topic_id)
+    for partition in partitions:
+        _place(placements, (start + partition) % SLOTS, replication_factor)
+    rebalancing = Rebalancing(placements)
+    rebalancing.replicas()
+    rebalancing.leaders()
+    return [placements.named(partition) for partition in range(len(partitions))]
+
+
+def rebalance(
+    assignments: Assignments, candidates: Sequence[Candidate], budget: int | None = None
+) -> list[ReplicaMove]:
+    """Returns the moves to make now: leader moves first, then replica moves, beginning with replicas on departed nodes.
+
+    `budget` limits the replicas that move; reordering replicas is free. Returns no moves if the placement is within
+    bounds.
+    """
+    ring = ring_of(tuple(candidates))
+    if not ring.candidates:
+        return []
+    placements = Placements(ring)
+    keys = sorted((key for key, nodes in assignments.items() if nodes), key=lambda key: (key[0].int, key[1]))
+    starts = {topic_id: first_slot(topic_id) for topic_id, _ in keys}
+    factors: Counter[int] = Counter()
+    for topic_id, partition in keys:
+        nodes = assignments[topic_id, partition]
+        placements.add((starts[topic_id] + partition) % SLOTS, [placements.place_of(node) for node in nodes])
+        factors[len(nodes)] += 1
+    fair = leaders = [0.0] * placements.live
+    for factor, number in sorted(factors.items()):
+        portion = placements.portion(factor)
+        fair, leaders = _sum(fair, portion.replicas, number), _sum(leaders, portion.leaders, number)
+    placements.judge(bounds(fair), bounds(leaders))
+
+    rebalancing = Rebalancing(placements, budget)
+    draining = {candidate.id for candidate in candidates if candidate.weight <= 0}
+    _evacuate(placements, rebalancing, {placements.places[node] for node in draining if node in placements.places})
+    _spread(placements, rebalancing)
+    rebalancing.replicas()
+    rebalancing.leaders()
+    moves = []
+    for at, reason in placements.reasons.items():
+        old, new = assignments[keys[at]], placements.named(at)
+        if old != new:
+            moves.append(ReplicaMove(*keys[at], old, new, reason))
+    return sorted(moves, key=lambda move: not move.leader_only)
+
+
+def crowded(assignments: Assignments, candidates: Sequence[Candidate]) -> set[tuple[UUID, int]]:
+    """Returns the partitions of which a host or a rack holds more replicas than necessary. `rebalance` spreads them."""
+    ring = ring_of(tuple(candidates))
+    if not ring.candidates:
+        return set()
+    placements = Placements(ring)
+    crowded_sets = {
+        nodes
+        for nodes in set(assignments.values())
+        if nodes and any(_surplus(placements, [placements.place_of(node) for node in nodes]))
+    }
+    return {key for key, nodes in assignments.items() if nodes in crowded_sets}
+
+
+def _place(placements: Placements, slot: int, replication_factor: int) -> None:
+    """Places a new partition: first a node with room for a replica and for a leader, then the other replicas."""
+    portion = placements.portion(replication_factor)
+    leader = placements.leading_home(slot)
+    replicas = [] if leader is None else [leader]
+    while len(replicas) < replication_factor:
+        place = placements.home(slot, replicas, portion)
+        assert place is not None, "limits per host and rack leave room for every replica"
+        replicas.append(place)
+    if leader is None:
+        leader = placements.readiest(replicas)
+        replicas.remove(leader)
+        replicas.insert(0, leader)
+    placements.add(slot, replicas)
+
+
+def _evacuate(placements: Placements, rebalancing: Rebalancing, draining: set[int]) -> None:
+    """Moves all replicas away from nodes that have left or have no weight, if other nodes can take them."""
+    gone = range(placements.live, len(placements.ids))
+    held = placements.holdings(set(gone))
+    for place in gone:
+        reason = NODE_DRAINED if place in draining else NODE_LEFT
+        for partition in held[place]:
+            if rebalancing.spent:
+                return
+            _rehouse(placements, partition, place, reason)
+
+
+def _spread(placements: Placements, rebalancing: Rebalancing) -> None:
+    """Moves replicas so that no host and no rack holds more of a partition than necessary."""
+    for partition, replicas in enumerate(placements.replicas):
+        for place, reason in _surplus(placements, replicas):
+            if rebalancing.spent:
+                return
+            _rehouse(placements, partition, place, reason)
+
+
+def _surplus(placements: Placements, replicas: list[int]) -> Iterator[tuple[int, str]]:
+    """Yields the replicas of hosts and racks that hold too many, with the reason. `replicas` may change meanwhile."""
+    limits = placements.portion(len(replicas))
+    rules = ((placements.host, limits.per_host, SHARES_HOST), (placements.rack, limits.per_rack, SHARES_RACK))
+    for labels, limit, reason in rules:
+        if len({labels[place] for place in replicas}) == len(replicas):
+            continue
+        for place in reversed(replicas.copy()):
+            if sum(labels[other] == labels[place] for other in replicas) > limit:
+                yield place, reason
+
+
+def _rehouse(placements: Placements, partition: int, leaving: int, reason: str) -> None:
+    """Moves one replica to the node that the ring and the load choose. If it was the preferred leader, another one
+    is."""
+    replicas = placements.replicas[partition]
+    others = [place for place in replicas if place != leaving]
+    coming = placements.home(placements.slots[partition], others, placements.portion(len(replicas)))
+    if coming is None:
+        return
+    led = replicas[0] == leaving
+    placements.move(partition, leaving, coming, reason)
+    staying = [place for place in others if place < placements.live]
+    if led and staying:
+        placements.lead(partition, placements.readiest(staying), reason)
+
+
+def _with_topic(cluster: Bounds, topic: Sequence[float], present: Sequence[int]) -> Bounds:
+    """Limits the cluster's bounds for one topic.
+
+    Each node gets its share of the topic, up to whole replicas, because partitions spread a topic's load. Only the rest
+    evens out what the nodes hold of other topics.
+    """
+    least = [has + whole(share) for has, share in zip(present, topic, strict=True)]
+    most = [has + share for has, share in zip(present, bounds(topic).tight, strict=True)]
+
+    def within(limits: Sequence[T]) -> list[T | int]:
+        return [max(low, min(limit, high)) for low, limit, high in zip(least, limits, most, strict=True)]
+
+    return Bounds(within(cluster.fair), within(cluster.low), within(cluster.tight), within(cluster.high))
+
+
+def _sum(shares: Sequence[float], portion: Sequence[float], times: float) -> list[float]:
+    return [share + times * part for share, part in zip(shares, portion, strict=True)]

@@ -1,0 +1,127 @@
+"""The load digest of a node: a few rounded numbers in at most 256 bytes, which every node gets from every other.
+
+Placement and routing use digests as hints. An unknown value is None, never 0.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from typing import Final
+from uuid import UUID
+
+from sprawl.cluster.gossip.packets import MAX_DIGEST_BYTES
+from sprawl_protocol.errors import ProtocolError
+from sprawl_protocol.message import Struct, array, field, int32, int64, uint16, uint32, uuid
+from sprawl_protocol.primitives import NO_ID, Buffer
+
+MOST_PARTITIONS: Final = 6
+_VERSION: Final = 0
+_UNIT: Final = 1024
+_PARTS: Final = 10_000
+_DISK_UNIT: Final = 1024 * 1024
+_SYNC_UNIT_MS: Final = 0.01
+_UNKNOWN_16: Final = 2**16 - 1
+_UNKNOWN_32: Final = 2**32 - 1
+_MOST_16: Final = _UNKNOWN_16 - 1
+_MOST_32: Final = _UNKNOWN_32 - 1
+_NO_TIME: Final = -1
+
+
+@dataclass(frozen=True, slots=True)
+class HotPartition:
+    topic_id: UUID
+    partition: int
+    bytes_per_s: float
+    """Bytes written to the leader; reads are not counted."""
+
+
+@dataclass(frozen=True, slots=True)
+class Digest:
+    cpu: float | None = None
+    """Used part of the one core that a node's event loop can have, 0 to 1."""
+    net_in: float | None = None
+    net_out: float | None = None
+    """Bytes per second, of the whole machine."""
+    disk_free: float | None = None
+    """Bytes."""
+    disk_write: float | None = None
+    """Bytes per second."""
+    loop_lag_ms: float | None = None
+    """The longest recent delay."""
+    hottest: tuple[HotPartition, ...] = ()
+    """Hottest partition first; the encoded digest holds at most `MOST_PARTITIONS`."""
+    wall_ms: int | None = None
+    """The node's wall clock when it made the digest; None from earlier versions."""
+    sync_ms: float | None = None
+    """Present time of a sync, or the age of a sync that does not end; None from earlier versions."""
+
+
+class _Hot(Struct):
+    topic_id: UUID = field(uuid, default=NO_ID)
+    partition: int = field(int32, default=0)
+    rate: int = field(uint32, default=0)
+
+
+class _Digest(Struct, versions="0", flexible="0+"):
+    cpu: int = field(uint16, default=0)
+    net_in: int = field(uint32, default=0)
+    net_out: int = field(uint32, default=0)
+    disk_free: int = field(uint32, default=0)
+    disk_write: int = field(uint32, default=0)
+    loop_lag_ms: int = field(uint16, default=0)
+    hottest: list[_Hot] = field(array(_Hot), default_factory=list)
+    wall_ms: int = field(int64, default=_NO_TIME, tag=0, tagged="0+")
+    sync_time: int = field(uint32, default=_UNKNOWN_32, tag=1, tagged="0+")
+
+
+def encode(digest: Digest) -> bytes:
+    """Encodes rates in KiB, disk space in MiB and parts in ten-thousandths, each limited to its range."""
+    data = _Digest(
+        cpu=_packed(digest.cpu, 1 / _PARTS, _PARTS, _UNKNOWN_16),
+        net_in=_packed(digest.net_in, _UNIT, _MOST_32, _UNKNOWN_32),
+        net_out=_packed(digest.net_out, _UNIT, _MOST_32, _UNKNOWN_32),
+        disk_free=_packed(digest.disk_free, _DISK_UNIT, _MOST_32, _UNKNOWN_32),
+        disk_write=_packed(digest.disk_write, _UNIT, _MOST_32, _UNKNOWN_32),
+        loop_lag_ms=_packed(digest.loop_lag_ms, 1, _MOST_16, _UNKNOWN_16),
+        hottest=[
+            _Hot(
+                topic_id=hot.topic_id,
+                partition=hot.partition,
+                rate=_packed(hot.bytes_per_s, _UNIT, _MOST_32, _UNKNOWN_32),
+            )
+            for hot in digest.hottest[:MOST_PARTITIONS]
+        ],
+        wall_ms=_NO_TIME if digest.wall_ms is None else digest.wall_ms,
+        sync_time=_packed(digest.sync_ms, _SYNC_UNIT_MS, _MOST_32, _UNKNOWN_32),
+    ).encode(_VERSION)
+    assert len(data) <= MAX_DIGEST_BYTES
+    return data
+
+
+def decode(data: Buffer) -> Digest:
+    """Raises `ProtocolError`."""
+    if len(data) > MAX_DIGEST_BYTES:
+        raise ProtocolError(f"load digest of {len(data)} bytes; the limit is {MAX_DIGEST_BYTES}")
+    decoded = _Digest.parse(data, _VERSION)
+    return Digest(
+        cpu=_unpacked(decoded.cpu, 1 / _PARTS, _UNKNOWN_16),
+        net_in=_unpacked(decoded.net_in, _UNIT, _UNKNOWN_32),
+        net_out=_unpacked(decoded.net_out, _UNIT, _UNKNOWN_32),
+        disk_free=_unpacked(decoded.disk_free, _DISK_UNIT, _UNKNOWN_32),
+        disk_write=_unpacked(decoded.disk_write, _UNIT, _UNKNOWN_32),
+        loop_lag_ms=_unpacked(decoded.loop_lag_ms, 1, _UNKNOWN_16),
+        hottest=tuple(HotPartition(hot.topic_id, hot.partition, float(hot.rate * _UNIT)) for hot in decoded.hottest),
+        wall_ms=None if decoded.wall_ms == _NO_TIME else decoded.wall_ms,
+        sync_ms=_unpacked(decoded.sync_time, _SYNC_UNIT_MS, _UNKNOWN_32),
+    )
+
+
+def _packed(value: float | None, unit: float, most: int, unknown: int) -> int:
+    """Rounds the value; None and NaN become `unknown`."""
+    if value is None or value != value:
+        return unknown
+    return round(min(max(value / unit, 0.0), most))
+
+
+def _unpacked(number: int, unit: float, unknown: int) -> float | None:
+    return None if number == unknown else float(number * unit)

@@ -1,0 +1,121 @@
+"""Lifeguard: a node that may be unhealthy itself is slower to suspect others.
+
+Follows Dadgar, Phillips and Currey, "Lifeguard: Local Health Awareness for More Accurate Failure Detection", 2018.
+`LocalHealth` is the multiplier of LHA-Probe, and `Suspicion` the timer of LHA-Suspicion. The buddy system is in
+`swim.py`. Callers pass the time.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from math import ceil, log, log10
+from typing import Final
+
+from sprawl.cluster.gossip.members import NOBODY
+
+WORST: Final = 8
+_LAG_WORTH_NOTICE: Final = 0.2
+"""Part of the probe timeout from which a lag of the event loop counts."""
+
+
+@dataclass(frozen=True, slots=True)
+class SwimSettings:
+    """Times in seconds. The defaults suit a data centre. All nodes of a cluster should use the same values."""
+
+    probe_interval: float = 1.0
+    probe_timeout: float = 0.5
+    """Wait for a direct answer. The rest of the interval is for answers through relays."""
+    relays: int = 3
+    suspicion_multiplier: int = 4
+    suspicion_stretch: int = 6
+    """Factor by which an unconfirmed suspicion lasts longer than a confirmed one."""
+    confirmations: int = 2
+    gossip_interval: float = 0.2
+    """Time between packets that only carry rumours; sent only while there are rumours."""
+    gossip_fanout: int = 3
+    retransmit_multiplier: int = 4
+    sync_interval: float = 30.0
+    """Time between push-pulls over TCP; longer in clusters of more than 32 nodes."""
+    reconnect_interval: float = 5.0
+    """Time between attempts to reach a dead member."""
+    forget_after: float = 3600.0
+    """Time until a dead or departed member is forgotten."""
+    digest_interval: float = 5.0
+    """Time between versions of this node's digest; longer in clusters of more than a hundred nodes."""
+    most_members: int = 4096
+    lifeguard: bool = True
+    """False gives plain SWIM, for comparison only."""
+
+    def __post_init__(self) -> None:
+        if not 0 < self.probe_timeout < self.probe_interval:
+            raise ValueError("probe_timeout must be shorter than probe_interval")
+
+    def suspicion_times(self, nodes: int) -> tuple[float, float]:
+        """Returns the shortest and the longest time that a suspicion waits for a refutation."""
+        least = self.suspicion_multiplier * max(1.0, log10(max(nodes, 1))) * self.probe_interval
+        return least, least * (self.suspicion_stretch if self.lifeguard else 1)
+
+    def sync_pause(self, nodes: int) -> float:
+        return self.sync_interval * max(1, ceil(log(max(nodes, 1), 2)) - 4)
+
+    def digest_pause(self, nodes: int) -> float:
+        """Grows with the cluster, so that digests fit into packets that are sent anyway (docs/inside/gossip.md)."""
+        return max(self.digest_interval, nodes / 20)
+
+
+class LocalHealth:
+    """Score from 0 (healthy) to `WORST`. Probe timeouts are multiplied by 1 + score."""
+
+    __slots__ = ("_settings", "score")
+
+    def __init__(self, settings: SwimSettings) -> None:
+        self._settings = settings
+        self.score = 0
+
+    @property
+    def factor(self) -> int:
+        return 1 + self.score
+
+    def add(self, change: int) -> None:
+        if self._settings.lifeguard:
+            self.score = min(WORST, max(0, self.score + change))
+
+    def lagged(self, seconds: float) -> bool:
+        """Counts a lag of this node's event loop. Returns True if timers should be extended by it."""
+        timeout = self._settings.probe_timeout
+        if not self._settings.lifeguard or seconds < _LAG_WORTH_NOTICE * timeout:
+            return False
+        self.add(ceil(min(seconds / timeout, WORST)))
+        return True
+
+
+class Suspicion:
+    """The timer of one suspicion. Each independent confirmation shortens it, logarithmically."""
+
+    __slots__ = ("_least", "_most", "_needed", "_start", "accusers")
+
+    def __init__(self, settings: SwimSettings, nodes: int, by: int, now: float) -> None:
+        self._least, self._most = settings.suspicion_times(nodes)
+        others = nodes - 2  # possible confirmers: all but the suspect and the first accuser
+        self._needed = settings.confirmations if others >= settings.confirmations else 0
+        self._start = now
+        self.accusers = {by} - {NOBODY}
+
+    @property
+    def ends(self) -> float:
+        confirmed = max(0, len(self.accusers) - 1)
+        if confirmed >= self._needed:
+            return self._start + self._least
+        part = log(confirmed + 1) / log(self._needed + 1)
+        return self._start + self._most - (self._most - self._least) * part
+
+    def confirm(self, by: int) -> bool:
+        """Adds an accuser. Returns True if it is new and still counts, so that other nodes should hear of it."""
+        if by == NOBODY or by in self.accusers or len(self.accusers) > self._needed:
+            return False
+        self.accusers.add(by)
+        return True
+
+    def postpone(self, seconds: float) -> None:
+        """Extends the timer, because this node was not listening and may have missed the refutation."""
+        self._start += seconds

@@ -1,0 +1,264 @@
+"""Messages between gossiping nodes, with their encoding and their sizes.
+
+One message is one packet. Messages of all kinds carry as many rumours and digests as fit. Decoding raises only
+`ProtocolError`, whatever a holder of the cluster's key sends. The decoded message is never larger than its input.
+Tagged fields of later versions are skipped.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from enum import IntEnum
+from functools import lru_cache
+from typing import Final
+
+from sprawl.cluster.gossip.members import NOBODY, GossipMember, Rumour, State
+from sprawl_protocol.errors import ProtocolError
+from sprawl_protocol.message import Struct, array, binary, field, int8, int32, int64, string
+from sprawl_protocol.primitives import Buffer
+
+MAX_DIGEST_BYTES: Final = 256
+VERSION: Final = 0
+MAX_PACKET_BYTES: Final = 1400
+"""Size on the wire, envelope included. It is below every usual MTU, so that no packet is fragmented."""
+MAX_SNAPSHOT_BYTES: Final = 4 << 20
+"""Room for 4,096 members with long names, and their digests."""
+MAX_TEXT_BYTES: Final = 128
+"""Limit of each text in a member's record."""
+FIXED_BYTES: Final = 20
+"""Largest size of a message without rumours and digests."""
+_DIGEST_BYTES: Final = 4 + 8 + 4 + 2 + 1
+
+
+class MessageKind(IntEnum):
+    PING = 1
+    """Asks `subject` for an ACK."""
+    ACK = 2
+    """Answers a PING, or reports the ACK of a relayed ping."""
+    RELAY = 3
+    """Asks the receiver to ping `subject` (SWIM's ping-req)."""
+    NACK = 4
+    """Reports that a relayed ping has no answer so far, which proves the sender's own connection (Lifeguard)."""
+    NEWS = 5
+    """Carries rumours and digests only; needs no answer."""
+
+
+@dataclass(frozen=True, slots=True)
+class DigestNote:
+    """The digest of a node, encoded by `digest.py`. The one with the greatest life and version wins."""
+
+    node_id: int
+    life: int
+    version: int
+    content: bytes
+
+
+@dataclass(frozen=True, slots=True)
+class GossipMessage:
+    kind: MessageKind
+    number: int = 0
+    """Number of the probe, chosen by the sender of the ping and repeated in the answer."""
+    subject: int = NOBODY
+    rumours: tuple[Rumour, ...] = ()
+    digests: tuple[DigestNote, ...] = ()
+
+
+@dataclass(frozen=True, slots=True)
+class GossipSnapshot:
+    """The whole state of a node, as exchanged by push-pull over TCP."""
+
+    rumours: tuple[Rumour, ...]
+    digests: tuple[DigestNote, ...]
+
+
+class _Record(Struct):
+    node_id: int = field(int32, default=0)
+    life: int = field(int64, default=0)
+    incarnation: int = field(int32, default=0)
+    state: int = field(int8, default=0)
+    by: int = field(int32, default=NOBODY)
+    directory_id: str = field(string, default="")
+    host: str = field(string, default="")
+    gossip_port: int = field(int32, default=0)
+    peer_host: str = field(string, default="")
+    peer_port: int = field(int32, default=0)
+    rack: str = field(string, default="")
+    host_label: str = field(string, default="")
+    software: str = field(string, default="")
+
+
+class _Opinion(Struct):
+    node_id: int = field(int32, default=0)
+    life: int = field(int64, default=0)
+    incarnation: int = field(int32, default=0)
+    state: int = field(int8, default=0)
+    by: int = field(int32, default=NOBODY)
+
+
+class _DigestEntry(Struct):
+    node_id: int = field(int32, default=0)
+    life: int = field(int64, default=0)
+    version: int = field(int32, default=0)
+    content: Buffer = field(binary, default=b"")
+
+
+class _Packet(Struct, versions="0", flexible="0+"):
+    kind: int = field(int8, default=0)
+    number: int = field(int32, default=0)
+    subject: int = field(int32, default=NOBODY)
+    records: list[_Record] = field(array(_Record), default_factory=list)
+    opinions: list[_Opinion] = field(array(_Opinion), default_factory=list)
+    digests: list[_DigestEntry] = field(array(_DigestEntry), default_factory=list)
+
+
+class _Snapshot(Struct, versions="0", flexible="0+"):
+    records: list[_Record] = field(array(_Record), default_factory=list)
+    opinions: list[_Opinion] = field(array(_Opinion), default_factory=list)
+    digests: list[_DigestEntry] = field(array(_DigestEntry), default_factory=list)
+
+
+def encode(message: GossipMessage) -> bytes:
+    records, opinions = _split(message.rumours)
+    return _Packet(
+        kind=message.kind,
+        number=message.number,
+        subject=message.subject,
+        records=records,
+        opinions=opinions,
+        digests=[_digest(note) for note in message.digests],
+    ).encode(VERSION)
+
+
+def decode(data: Buffer) -> GossipMessage:
+    """Raises `ProtocolError`."""
+    if len(data) > MAX_PACKET_BYTES:
+        raise ProtocolError(f"packet of {len(data)} bytes; the limit is {MAX_PACKET_BYTES}")
+    packet = _Packet.parse(data, VERSION)
+    try:
+        kind = MessageKind(packet.kind)
+    except ValueError:
+        raise ProtocolError(f"unknown message kind {packet.kind}") from None
+    rumours = _joined(packet.records, packet.opinions)
+    return GossipMessage(kind, packet.number, packet.subject, rumours, _notes(packet.digests))
+
+
+def encode_snapshot(snapshot: GossipSnapshot) -> bytes:
+    records, opinions = _split(snapshot.rumours)
+    return _Snapshot(records=records, opinions=opinions, digests=[_digest(note) for note in snapshot.digests]).encode(
+        VERSION
+    )
+
+
+def decode_snapshot(data: Buffer) -> GossipSnapshot:
+    """Raises `ProtocolError`."""
+    if len(data) > MAX_SNAPSHOT_BYTES:
+        raise ProtocolError(f"snapshot of {len(data)} bytes; the limit is {MAX_SNAPSHOT_BYTES}")
+    snapshot = _Snapshot.parse(data, VERSION)
+    return GossipSnapshot(_joined(snapshot.records, snapshot.opinions), _notes(snapshot.digests))
+
+
+@lru_cache(maxsize=8192)
+def rumour_bytes(rumour: Rumour) -> int:
+    """Returns the bytes that the rumour adds to a packet."""
+    records, opinions = _split((rumour,))
+    return len(_Packet(records=records, opinions=opinions).encode(VERSION)) - len(_Packet().encode(VERSION))
+
+
+def digest_bytes(note: DigestNote) -> int:
+    return _DIGEST_BYTES + len(note.content)
+
+
+def check(member: GossipMember) -> None:
+    """Checks that the member's record fits into a packet. Raises `ValueError`."""
+    if not member.host:
+        raise ValueError("a member must have a host")
+    for name in ("directory_id", "host", "peer_host", "rack", "host_label", "version"):
+        text: str = getattr(member, name)
+        if len(text.encode()) > MAX_TEXT_BYTES:
+            raise ValueError(f"{name} is {text!r}: the limit is {MAX_TEXT_BYTES} bytes")
+
+
+def _split(rumours: tuple[Rumour, ...]) -> tuple[list[_Record], list[_Opinion]]:
+    """Splits rumours into those with a member record and the others. Their order may change, because rumours
+    commute."""
+    records = [_record(rumour, rumour.member) for rumour in rumours if rumour.member is not None]
+    return records, [_opinion(rumour) for rumour in rumours if rumour.member is None]
+
+
+def _record(rumour: Rumour, member: GossipMember) -> _Record:
+    return _Record(
+        node_id=rumour.node_id,
+        life=rumour.life,
+        incarnation=rumour.incarnation,
+        state=rumour.state,
+        by=rumour.by,
+        directory_id=member.directory_id,
+        host=member.host,
+        gossip_port=member.gossip_port,
+        peer_host=member.peer_host,
+        peer_port=member.peer_port,
+        rack=member.rack,
+        host_label=member.host_label,
+        software=member.version,
+    )
+
+
+def _opinion(rumour: Rumour) -> _Opinion:
+    return _Opinion(
+        node_id=rumour.node_id,
+        life=rumour.life,
+        incarnation=rumour.incarnation,
+        state=rumour.state,
+        by=rumour.by,
+    )
+
+
+def _digest(note: DigestNote) -> _DigestEntry:
+    return _DigestEntry(node_id=note.node_id, life=note.life, version=note.version, content=note.content)
+
+
+def _joined(records: list[_Record], opinions: list[_Opinion]) -> tuple[Rumour, ...]:
+    with_record = [_rumour(record, _member(record)) for record in records]
+    return tuple(with_record + [_rumour(opinion, None) for opinion in opinions])
+
+
+def _rumour(entry: _Record | _Opinion, member: GossipMember | None) -> Rumour:
+    if entry.node_id < 0 or entry.life < 0 or entry.incarnation < 0:
+        raise ProtocolError(f"invalid rumour: node {entry.node_id}, life {entry.life}, incarnation {entry.incarnation}")
+    try:
+        state = State(entry.state)
+    except ValueError:
+        raise ProtocolError(f"unknown member state {entry.state}") from None
+    return Rumour(entry.node_id, state, entry.life, entry.incarnation, entry.by, member)
+
+
+def _member(record: _Record) -> GossipMember:
+    if not (0 < record.gossip_port < 65536 and 0 <= record.peer_port < 65536):
+        raise ProtocolError(f"invalid ports {record.gossip_port} and {record.peer_port}")
+    member = GossipMember(
+        node_id=record.node_id,
+        directory_id=record.directory_id,
+        host=record.host,
+        gossip_port=record.gossip_port,
+        peer_host=record.peer_host,
+        peer_port=record.peer_port,
+        rack=record.rack,
+        host_label=record.host_label,
+        version=record.software,
+        life=record.life,
+        incarnation=record.incarnation,
+    )
+    try:
+        check(member)
+    except ValueError as problem:
+        raise ProtocolError(str(problem)) from None
+    return member
+
+
+def _notes(digests: list[_DigestEntry]) -> tuple[DigestNote, ...]:
+    for digest in digests:
+        if digest.node_id < 0 or digest.life < 0 or digest.version < 0 or len(digest.content) > MAX_DIGEST_BYTES:
+            raise ProtocolError(
+                f"invalid digest: node {digest.node_id}, version {digest.version}, {len(digest.content)} bytes"
+            )
+    return tuple(DigestNote(one.node_id, one.life, one.version, bytes(one.content)) for one in digests)

@@ -1,0 +1,140 @@
+"""The other members as this node knows them, and the effect of rumours on them.
+
+Applies rumours, records events, and picks the members to probe and to gossip to. It sends nothing, and does not contain
+this node, which `swim.py` handles.
+"""
+
+from __future__ import annotations
+
+import random
+from collections.abc import Collection, Iterator
+from dataclasses import dataclass, replace
+
+from sprawl.cluster.gossip.lifeguard import Suspicion, SwimSettings
+from sprawl.cluster.gossip.members import (
+    NOBODY,
+    GossipMember,
+    MemberChange,
+    MemberEvent,
+    Rumour,
+    State,
+    about,
+    transition,
+)
+
+
+@dataclass(slots=True)
+class RosterEntry:
+    member: GossipMember
+    state: State
+    since: float
+    by: int = NOBODY
+
+    @property
+    def rank(self) -> tuple[int, int, State]:
+        return self.member.life, self.member.incarnation, self.state
+
+    def rumour(self, *, introduce: bool = False) -> Rumour:
+        return about(self.member, self.state, self.by, introduce=introduce)
+
+
+class Roster:
+    def __init__(self, settings: SwimSettings, rng: random.Random) -> None:
+        self._settings = settings
+        self._rng = rng
+        self.entries: dict[int, RosterEntry] = {}
+        self.suspicions: dict[int, Suspicion] = {}
+        self.events: list[MemberEvent] = []
+        self._round: list[int] = []
+        """All present members, in the random order of this probe round (SWIM, section 4.3)."""
+        self._next = 0
+
+    @property
+    def present(self) -> int:
+        """Number of present members, without this node."""
+        return len(self._round)
+
+    @property
+    def absent(self) -> int:
+        return len(self.entries) - len(self._round)
+
+    def apply(self, rumour: Rumour, now: float) -> bool:
+        """Applies a rumour. Returns True if other nodes should hear of it too."""
+        entry = self.entries.get(rumour.node_id)
+        if entry is None:
+            return self._meet(rumour, now)
+        if rumour.rank > entry.rank:
+            self._adopt(entry, rumour, now)
+            return True
+        if rumour.rank[:2] == entry.rank[:2] and rumour.member is not None:
+            entry.member = rumour.member  # it may have been known only by rumours without a record
+        if rumour.rank == entry.rank and rumour.state is State.SUSPECT:
+            return self.suspicions[rumour.node_id].confirm(rumour.by)
+        return False
+
+    def next_to_probe(self) -> GossipMember | None:
+        if not self._round:
+            return None
+        if self._next >= len(self._round):
+            self._rng.shuffle(self._round)
+            self._next = 0
+        node_id = self._round[self._next]
+        self._next += 1
+        return self.entries[node_id].member
+
+    def random_members(self, count: int, besides: Collection[int] = ()) -> list[GossipMember]:
+        """Returns up to `count` random present members."""
+        wanted = min(count + len(besides), len(self._round))
+        drawn = [node_id for node_id in self._rng.sample(self._round, wanted) if node_id not in besides]
+        return [self.entries[node_id].member for node_id in drawn[:count]]
+
+    def random_dead_member(self) -> GossipMember | None:
+        dead = [entry.member for entry in self.entries.values() if entry.state is State.DEAD]
+        return self._rng.choice(dead) if dead else None
+
+    def expired(self, now: float) -> Iterator[Rumour]:
+        """Yields rumours that declare members dead whose suspicion has expired."""
+        for node_id, suspicion in list(self.suspicions.items()):
+            if now >= suspicion.ends:
+                yield about(self.entries[node_id].member, State.DEAD)
+
+    def forget(self, now: float) -> None:
+        for node_id, entry in list(self.entries.items()):
+            if not entry.state.present and now - entry.since >= self._settings.forget_after:
+                del self.entries[node_id]
+                self.events.append(MemberEvent(MemberChange.FORGOTTEN, entry.member))
+
+    def _meet(self, rumour: Rumour, now: float) -> bool:
+        """Adds a new member if it is present. Dead members are not added, because push-pulls would bring them back
+        forever."""
+        if rumour.member is None or not rumour.state.present or len(self.entries) >= self._settings.most_members:
+            return False
+        self.entries[rumour.node_id] = RosterEntry(rumour.member, rumour.state, now, rumour.by)
+        self._settle(rumour, None, now)
+        return True
+
+    def _adopt(self, entry: RosterEntry, rumour: Rumour, now: float) -> None:
+        before, old = entry.state, entry.member
+        record = rumour.member or replace(old, life=rumour.life, incarnation=rumour.incarnation)
+        entry.member, entry.state, entry.since, entry.by = record, rumour.state, now, rumour.by
+        self._settle(rumour, before, now)
+        if before is rumour.state is State.ALIVE and replace(old, incarnation=record.incarnation) == record:
+            self.events.pop()  # the member only refuted a suspicion
+
+    def _settle(self, rumour: Rumour, before: State | None, now: float) -> None:
+        node_id, after = rumour.node_id, rumour.state
+        was_present = before is not None and before.present
+        if after.present and not was_present:
+            at = self._rng.randint(0, len(self._round))
+            self._round.insert(at, node_id)
+            self._next += at < self._next
+        elif was_present and not after.present:
+            at = self._round.index(node_id)
+            del self._round[at]
+            self._next -= at < self._next
+        self.suspicions.pop(node_id, None)
+        if after is State.SUSPECT:
+            self.suspicions[node_id] = Suspicion(self._settings, len(self._round) + 1, rumour.by, now)
+        what = transition(before, after)
+        if what is not None:
+            self.events.append(MemberEvent(what, self.entries[node_id].member))

@@ -1,0 +1,142 @@
+"""The rumours and load digests that this node passes on.
+
+`take` fills a packet: items sent least often come first, and among those the newest. Each item is sent a limited number
+of times, which grows with the logarithm of the cluster's size. A newer item about the same node replaces it (SWIM,
+section 4.1).
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable
+from math import ceil, log10
+from typing import Final, Generic, TypeVar
+
+from sprawl.cluster.gossip.lifeguard import SwimSettings
+from sprawl.cluster.gossip.members import GossipMember
+from sprawl.cluster.gossip.packets import DigestNote, digest_bytes
+
+T = TypeVar("T")
+
+_MOST_TIMES: Final = 64
+_MISFITS: Final = 3
+"""Number of items that do not fit before the packet counts as full."""
+_MULTIPLIER: Final = 1
+
+
+def retransmit_limit(multiplier: int, nodes: int) -> int:
+    """Returns how often each node sends an item. If all nodes send it k times at random, a node misses it with
+    probability exp(-k)."""
+    return min(_MOST_TIMES, ceil(multiplier * (1 + log10(nodes))))
+
+
+class GossipQueue(Generic[T]):
+    """Holds one item per node, in rows by the number of times it was sent."""
+
+    __slots__ = ("_row_of", "_rows", "_size_of")
+
+    def __init__(self, size_of: Callable[[T], int]) -> None:
+        self._size_of = size_of
+        self._rows: list[dict[int, T]] = [{}]
+        self._row_of: dict[int, int] = {}
+
+    def __len__(self) -> int:
+        return len(self._row_of)
+
+    def put(self, node_id: int, item: T) -> None:
+        self.drop(node_id)
+        self._rows[0][node_id] = item
+        self._row_of[node_id] = 0
+
+    def drop(self, node_id: int) -> None:
+        row = self._row_of.pop(node_id, None)
+        if row is not None:
+            del self._rows[row][node_id]
+
+    def take(self, room: int, limit: int, to: int) -> list[T]:
+        """Takes items of at most `room` bytes in total. An item is removed after it was taken `limit` times.
+
+        Skips items about the receiver `to`: in a small cluster they would waste much of the traffic.
+        """
+        taken: list[tuple[int, int, T]] = []
+        misfits = 0
+        for number, row in enumerate(self._rows):
+            for node_id in reversed(row):
+                if node_id == to:
+                    continue
+                size = self._size_of(row[node_id])
+                if size <= room:
+                    room -= size
+                    taken.append((number, node_id, row[node_id]))
+                elif (misfits := misfits + 1) > _MISFITS:
+                    break
+            if misfits > _MISFITS:
+                break
+        for number, node_id, item in taken:
+            del self._rows[number][node_id]
+            if number + 1 >= limit:
+                del self._row_of[node_id]
+                continue
+            if number + 1 == len(self._rows):
+                self._rows.append({})
+            self._rows[number + 1][node_id] = item
+            self._row_of[node_id] = number + 1
+        return [item for _, _, item in taken]
+
+
+class LatestDigests:
+    """The latest load digest of each node, and the queue of digests to pass on.
+
+    Digests are opaque bytes here. They fill the space that rumours leave in a packet. A lost digest does no harm: a new
+    version follows soon, and push-pull exchanges all of them.
+    """
+
+    def __init__(self, settings: SwimSettings) -> None:
+        self._settings = settings
+        self._latest: dict[int, DigestNote] = {}
+        self._prompt: dict[int, tuple[DigestNote, float]] = {}
+        """The latest digest of each node that came without delay, and the time at which it came."""
+        self._outbox: GossipQueue[DigestNote] = GossipQueue(digest_bytes)
+        self._sent_at = float("-inf")
+
+    def set_mine(self, me: GossipMember, content: bytes, now: float, nodes: int, *, urgent: bool) -> DigestNote | None:
+        """Returns the new digest if it is to be sent, and None if the last one was sent too recently."""
+        old = self._latest.get(me.node_id)
+        version = old.version + 1 if old is not None and old.life == me.life else 1
+        mine = DigestNote(me.node_id, me.life, version, content)
+        self._latest[me.node_id] = mine
+        if now - self._sent_at < self._settings.digest_pause(nodes) / (10 if urgent else 1):
+            return None
+        self._sent_at = now
+        self._outbox.put(me.node_id, mine)
+        return mine
+
+    def merge(self, notes: Iterable[DigestNote], now: float, snapshot_of: int | None = None) -> None:
+        """`snapshot_of`: the node that told all digests it had. Those of other nodes may be minutes old if UDP is
+        blocked."""
+        for note in notes:
+            held = self._latest.get(note.node_id)
+            if held is None and len(self._latest) >= self._settings.most_members:
+                continue
+            if held is None or (note.life, note.version) > (held.life, held.version):
+                self._latest[note.node_id] = note
+                if snapshot_of in (None, note.node_id) or note.node_id not in self._prompt:
+                    self._prompt[note.node_id] = note, now
+                self._outbox.drop(note.node_id)
+                if snapshot_of is None:
+                    self._outbox.put(note.node_id, note)
+
+    def take(self, room: int, nodes: int, to: int) -> tuple[DigestNote, ...]:
+        return tuple(self._outbox.take(room, retransmit_limit(_MULTIPLIER, nodes), to))
+
+    def forget(self, node_id: int) -> None:
+        self._latest.pop(node_id, None)
+        self._prompt.pop(node_id, None)
+        self._outbox.drop(node_id)
+
+    def but(self, me: int) -> list[tuple[DigestNote, float]]:
+        """Returns the latest digest of each other node that came without delay, and the time at which it came. Others
+        may have sent one of an earlier run of this node."""
+        return [heard for node_id, heard in self._prompt.items() if node_id != me]
+
+    def all(self) -> tuple[DigestNote, ...]:
+        return tuple(self._latest.values())

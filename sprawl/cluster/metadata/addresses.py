@@ -1,0 +1,109 @@
+"""Knows the addresses of other nodes, from several sources, the freshest source first.
+
+Sources are the metadata image, the saved addresses, the voters' record and other nodes. Addresses are only hints: a
+node proves its identity on each connection.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable
+from typing import Final
+
+from sprawl.cluster.metadata.image import BrokerImage
+from sprawl.cluster.metadata.voters import LISTENER, Address
+
+HOST_LABEL: Final = "SPRAWL-HOST"
+"""No listener: the host of an endpoint with this name is the label of the broker's machine. Kafka's record of a broker
+has no other place for it."""
+WEIGHT_LABEL: Final = "SPRAWL-WEIGHT"
+"""The same for `sprawl.weight`, as the broker's own settings have it."""
+START_LABEL: Final = "SPRAWL-START"
+"""The same for the command that starts the broker."""
+HTTP_LABEL: Final = "SPRAWL-HTTP"
+"""The same for the URL of the broker's HTTP listener."""
+_WITH_TLS: Final = (1, 3)
+"""SSL and SASL_SSL, as `ListenerImage` has them."""
+_REPORTS_KEPT: Final = 4
+Source = Callable[[int], Address | None]
+
+
+def peer_address(broker: BrokerImage) -> Address | None:
+    """Returns the address that other nodes use to reach a broker."""
+    found = [each for each in broker.listeners if each.name == LISTENER] or broker.listeners[:1]
+    return Address(found[0].host, found[0].port) if found else None
+
+
+def speaks_tls(brokers: Iterable[BrokerImage], address: Address) -> bool | None:
+    """Returns True if the listener for nodes at this address speaks TLS; None if it is unknown."""
+    for broker in brokers:
+        for each in broker.listeners:
+            if each.name == LISTENER and (each.host, each.port) == (address.host, address.port):
+                return each.security_protocol in _WITH_TLS
+    return None
+
+
+def host_label(broker: BrokerImage) -> str:
+    """Returns a broker's machine: its host label, or else the host of its address for other nodes."""
+    for each in broker.listeners:
+        if each.name == HOST_LABEL:
+            return each.host
+    address = peer_address(broker)
+    return "" if address is None else address.host
+
+
+def own_weight(broker: BrokerImage) -> float | None:
+    """Returns the weight that the broker was started with; None if it reports none."""
+    return next((float(each.host) for each in broker.listeners if each.name == WEIGHT_LABEL), None)
+
+
+def start_command(broker: BrokerImage) -> str:
+    """Returns the command that starts the broker again; empty if it reports none."""
+    return next((each.host for each in broker.listeners if each.name == START_LABEL), "")
+
+
+def http_url(broker: BrokerImage) -> str:
+    """Returns the URL of the broker's HTTP listener; empty if it reports none."""
+    return next((label.host for label in broker.listeners if label.name == HTTP_LABEL), "")
+
+
+class AddressBook:
+    def __init__(self, me: int, seeds: Iterable[Address] = ()) -> None:
+        self._me = me
+        self.sources: list[Source] = []
+        """Each is asked for the addresses that earlier ones lack."""
+        self.reported: dict[int, list[Address]] = {}
+        """Addresses that other nodes have told, the latest first."""
+        self._met: dict[int, tuple[Address, Address | None]] = {}
+        """The address at which a node proved its identity, and the address that the sources gave at that time."""
+        self.seeds = tuple(seeds)
+        """Addresses of nodes that are not known by number."""
+
+    def learn(self, node_id: int, address: Address) -> None:
+        """Another node says so: used where no source knows better."""
+        if node_id != self._me and address.host and 0 < address.port < 1 << 16:
+            self.reported[node_id] = list(dict.fromkeys([address, *self.reported.get(node_id, ())]))[:_REPORTS_KEPT]
+
+    def met(self, node_id: int, address: Address) -> None:
+        """A node proved its identity there, or leads the metadata quorum from there. This outranks every source
+        until that source has news. So nodes find each other again at new addresses."""
+        if node_id != self._me:
+            self._met[node_id] = (address, self._recorded(node_id))
+
+    def of(self, node_id: int) -> Address | None:
+        recorded = self._recorded(node_id)
+        met, recorded_then = self._met.get(node_id, (None, None))
+        if met is not None and recorded == recorded_then:
+            return met
+        return recorded or next(iter(self.reported.get(node_id, ())), None)
+
+    def all_of(self, node_id: int) -> list[Address]:
+        """Returns each known address of a node: the one in use, and then the newest first."""
+        known = [self.of(node_id), *self.reported.get(node_id, ()), *(source(node_id) for source in self.sources)]
+        return list(dict.fromkeys(filter(None, known)))
+
+    def _recorded(self, node_id: int) -> Address | None:
+        for source in self.sources:
+            found = source(node_id)
+            if found is not None:
+                return found
+        return None

@@ -1,0 +1,72 @@
+"""The table of capabilities that need a certain release on every broker, because clusters are upgraded node by node.
+
+A broker registers with features (KIP-584), and each capability names the feature that proves it. Ask for the capability
+that you need, never for another of the same release. A new capability takes one row: `features.py` registers it.
+"""
+
+from __future__ import annotations
+
+from enum import Enum, unique
+
+from sprawl.cluster.metadata.image import BrokerImage, MetadataImage
+from sprawl_protocol.errors import ApiError, ErrorCode
+
+
+@unique
+class Capability(Enum):
+    """Each row has the first release, the feature with its level, and the behaviour of an older broker."""
+
+    SECURITY_RECORDS = "0.1.0 (second release)", "metadata.version", 33, "cannot read this change"
+    OWN_TOPIC_SETTINGS = "0.1.0 (second release)", "metadata.version", 33, "would stop at this setting"
+    DISKLESS = "0.1.0 (third release)", "sprawl.diskless", 1, "cannot lead diskless topics"
+    """A broker registers with this feature only if `diskless.storage.system.enable` is set."""
+    LINKS = "0.1.0 (fourth release)", "sprawl.links", 2, "has no links"
+    DELAY_TOPICS = "0.1.0 (fourth release)", "sprawl.links", 2, "would not deliver the records"
+    KEY_ORDER = "0.1.0 (fourth release)", "sprawl.links", 2, "would ignore share.key.order.mode"
+    RELEASE_BACKOFF = "0.1.0 (fourth release)", "sprawl.links", 2, "would ignore share.release.backoff.mode"
+    SCHEMA_VALIDATION = "0.2.0", "sprawl.schema.validation", 1, "would take any record"
+    DELETE_PROTECTION = "0.2.0", "sprawl.undelete", 1, "would delete a protected topic"
+    UNDELETE = "0.2.0", "sprawl.undelete", 1, "keeps no deleted topics"
+    TRANSACTION_TOPIC_IDS = "0.2.0", "sprawl.undelete", 1, "knows the topics of transactions by name only"
+    AWS_MSK_IAM = "0.2.0", "sprawl.undelete", 1, "cannot log in with AWS_MSK_IAM"
+    SLOW_DISKS = "0.3.0", "sprawl.slow.disks", 1, "cannot step aside for a slow disk"
+    TABLE_ERASURE = "0.4.0", "sprawl.table.erasure", 1, "would ignore sprawl.table.erase.lag.ms"
+    MAX_DELAY = "0.4.0", "sprawl.delay.limits", 1, "would ignore sprawl.max.delay.ms"
+    TRAFFIC_DROPS = "0.4.0", "sprawl.delay.limits", 1, "would ignore sprawl.traffic.drop.level"
+    STOP_GRANTS = "0.5.0", "sprawl.stop.grants", 1, "would stop without a grant"
+    GROUP_PAUSES = "0.6.0", "sprawl.group.pauses", 1, "would give partitions to the members of a paused group"
+    SESSION_ENDS = "0.6.0", "sprawl.session.ends", 1, "keeps the connections of a revoked user"
+    LOADING_REPORTS = "0.6.0", "sprawl.tier.pages", 1, "does not tell whether it still loads"
+    CATALOG_PAGES = "0.6.0", "sprawl.tier.pages", 1, "would delete the segments that only a page lists"
+    START_OFFSETS = "0.7.0", "sprawl.start.offsets", 1, "would let a paused group skip records where it has no commit"
+    ENCODED_PROPOSALS = "0.7.0", "sprawl.encoded.proposals", 1, "may leave orphaned records in the metadata log"
+
+    def __init__(self, release: str, feature: str, level: int, older_behaviour: str) -> None:
+        self.release = release
+        self.feature = feature
+        self.level = level
+        self.older_behaviour = older_behaviour
+
+
+def supports(broker: BrokerImage, capability: Capability) -> bool:
+    return broker.features.get(capability.feature, (0, 0))[1] >= capability.level
+
+
+def brokers_without(image: MetadataImage, capability: Capability) -> list[int]:
+    """Returns the ids of the registered brokers that lack a capability. Fenced brokers count, as they may return."""
+    return sorted(broker.id for broker in image.brokers.values() if not supports(broker, capability))
+
+
+def upgrade_advice(image: MetadataImage, capability: Capability) -> str:
+    """Names the brokers to upgrade; empty if all brokers have the capability."""
+    older = ", ".join(map(str, brokers_without(image, capability)))
+    return older and (
+        f"Broker {older} runs an older version, which {capability.older_behaviour}: upgrade it to "
+        f"{capability.release} or newer first."
+    )
+
+
+def require(image: MetadataImage, capability: Capability) -> None:
+    """Raises `ApiError` unless all registered brokers have the capability."""
+    if advice := upgrade_advice(image, capability):
+        raise ApiError(ErrorCode.UNSUPPORTED_VERSION, advice)

@@ -1,0 +1,186 @@
+"""Deleted topics that can be brought back, as the metadata image has them.
+
+The batch that removes a topic also notes its name, settings and replicas. Nodes keep its records while the note exists.
+
+    live --delete--> kept --mark--> returning --undelete--> live
+                      | ^--------------' a replica is missing
+                      '--purge, or its time is over--> gone
+
+Pure: an image in, records out.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass
+from typing import Final
+from uuid import UUID
+
+import msgspec
+
+from sprawl.base.config.definitions import canonical
+from sprawl.base.config.topics import TOPIC_DEFINITIONS
+from sprawl.cluster.metadata.capabilities import Capability, brokers_without
+from sprawl.cluster.metadata.image import MetadataImage, StoredSettings, TopicImage
+from sprawl.cluster.metadata.notes import Notes, all_notes
+from sprawl.cluster.metadata.own_settings import (
+    OwnTopicSettings,
+    topic_settings,
+)
+from sprawl.cluster.metadata.records import MetadataRecord
+
+_RESOURCE: Final = "deleted topic "
+"""Begins the names of resources. Links store facts under their own names, which have no spaces."""
+_NAME: Final = "name"
+_DELETED_MS: Final = "deleted.ms"
+_PARTITION_COUNT: Final = "partition.count"
+_OBSTACLE: Final = "obstacle"
+_RETURNING: Final = "returning"
+_SETTING: Final = "setting."
+_PARTITIONS: Final = "partitions."
+_PARTITIONS_PER_VALUE: Final = 100
+
+
+class DeletedPartition(msgspec.Struct, frozen=True, array_like=True):
+    leader_epoch: int
+    partition_epoch: int
+    replicas: tuple[int, ...]
+    complete: tuple[int, ...]
+    """Replicas that had all committed records: those in sync, and the eligible ones."""
+    adding: tuple[int, ...]
+    removing: tuple[int, ...]
+
+
+@dataclass(frozen=True, slots=True)
+class DeletedTopic:
+    id: UUID
+    note: StoredSettings
+
+    @property
+    def name(self) -> str:
+        return self.note[_NAME]
+
+    @property
+    def deleted_ms(self) -> int:
+        return int(self.note[_DELETED_MS])
+
+    @property
+    def partition_count(self) -> int:
+        return int(self.note[_PARTITION_COUNT])
+
+    @property
+    def obstacle(self) -> str:
+        """The reason why the records were not kept; empty if they were."""
+        return self.note.get(_OBSTACLE, "")
+
+    @property
+    def returning(self) -> str:
+        """The id of a running attempt to undelete the topic; empty if there is none. Nodes free nothing meanwhile."""
+        return self.note.get(_RETURNING, "")
+
+    @property
+    def settings(self) -> OwnTopicSettings:
+        return self.note.parsed(_noted_settings)
+
+    def partitions(self) -> Iterator[DeletedPartition]:
+        for first in range(0, self.partition_count, _PARTITIONS_PER_VALUE):
+            yield from msgspec.json.decode(self.note[f"{_PARTITIONS}{first}"], type=list[DeletedPartition])
+
+
+def _noted_settings(note: Mapping[str, str]) -> OwnTopicSettings:
+    texts = {key.removeprefix(_SETTING): value for key, value in note.items() if key.startswith(_SETTING)}
+    return OwnTopicSettings.parse(texts)
+
+
+def deleted_topics(image: MetadataImage) -> Iterator[DeletedTopic]:
+    """Yields the topics in the order of their deletion."""
+    for resource, note in all_notes(image).items():
+        if resource.startswith(_RESOURCE):
+            yield DeletedTopic(UUID(resource.removeprefix(_RESOURCE)), note)
+
+
+def ended_notes(before: MetadataImage, after: MetadataImage) -> Iterator[DeletedTopic]:
+    """Yields the topics that were purged or undeleted between two images."""
+    if all_notes(before) is not all_notes(after):
+        for resource in sorted(all_notes(before).keys() - all_notes(after).keys()):
+            if resource.startswith(_RESOURCE):
+                yield DeletedTopic(UUID(resource.removeprefix(_RESOURCE)), all_notes(before)[resource])
+
+
+def find_deleted(image: MetadataImage, topic_id: UUID) -> DeletedTopic | None:
+    note = all_notes(image).get(_RESOURCE + topic_id.hex)
+    return DeletedTopic(topic_id, note) if note else None
+
+
+def find_kept(image: MetadataImage, topic_id: UUID) -> DeletedTopic | None:
+    """Returns a deleted topic whose records must stay."""
+    deleted = find_deleted(image, topic_id)
+    return None if deleted is None or deleted.obstacle else deleted
+
+
+def is_live_or_kept(image: MetadataImage, topic_id: UUID) -> bool:
+    return topic_id in image.topics_by_id or find_kept(image, topic_id) is not None
+
+
+def note_deletion(image: MetadataImage, topic: TopicImage, now_ms: int) -> list[MetadataRecord]:
+    """Returns the note of a topic that is removed in the same batch."""
+    note = {_NAME: topic.name, _DELETED_MS: str(now_ms), _PARTITION_COUNT: str(len(topic.partitions))}
+    settings = topic_settings(image, topic.name)
+    if obstacle := why_not_kept(image, settings):
+        note[_OBSTACLE] = obstacle
+    else:
+        note |= {_SETTING + key: value for key, value in canonical(TOPIC_DEFINITIONS, settings.stored_text).items()}
+        note |= _encoded_partitions(topic)
+    return [_note_of(topic.id).put(key, value) for key, value in note.items()]
+
+
+def why_not_kept(image: MetadataImage, settings: OwnTopicSettings) -> str:
+    """Returns the reason why the deletion of a topic with these settings is final; empty if it can be undone."""
+    if older := brokers_without(image, Capability.UNDELETE):
+        return f"broker {', '.join(map(str, older))} ran an older version, which keeps no deleted topics"
+    return why_kind_is_not_kept(settings)
+
+
+def why_kind_is_not_kept(settings: OwnTopicSettings) -> str:
+    if settings.linked.is_mirror:
+        return "mirrors are not kept: the link copies the topic again"
+    if settings.delivers_to:
+        return "delay topics are not kept"
+    return ""
+
+
+def _encoded_partitions(topic: TopicImage) -> dict[str, str]:
+    partitions = [
+        DeletedPartition(
+            partition.leader_epoch,
+            partition.partition_epoch,
+            partition.replicas,
+            (*partition.isr, *partition.eligible_leader_replicas),
+            partition.adding_replicas,
+            partition.removing_replicas,
+        )
+        for partition in topic.partitions
+    ]
+    return {
+        f"{_PARTITIONS}{first}": msgspec.json.encode(partitions[first : first + _PARTITIONS_PER_VALUE]).decode()
+        for first in range(0, len(partitions), _PARTITIONS_PER_VALUE)
+    }
+
+
+def mark_returning(topic_id: UUID, attempt: str | None) -> list[MetadataRecord]:
+    """None ends the attempt. The topic must have a note."""
+    return [_note_of(topic_id).put(_RETURNING, attempt)]
+
+
+def end_note(deleted: DeletedTopic) -> list[MetadataRecord]:
+    return [_note_of(deleted.id).put(key, None) for key in deleted.note]
+
+
+def give_up_all(image: MetadataImage, broker_id: int) -> list[MetadataRecord]:
+    """Marks all kept topics as lost, because a broker of an older version deletes what it finds of them."""
+    obstacle = f"broker {broker_id} has run an older version since, which keeps no deleted topics"
+    return [_note_of(deleted.id).put(_OBSTACLE, obstacle) for deleted in deleted_topics(image) if not deleted.obstacle]
+
+
+def _note_of(topic_id: UUID) -> Notes[str, str]:
+    return Notes(_RESOURCE + topic_id.hex, key_type=str, value_type=str)

@@ -1,0 +1,325 @@
+"""Applies metadata records to an image and returns the next image.
+
+The old image stays unchanged. The cost follows the size of the change, except that each touched map is copied once per
+delta (one change among 10,000 topics: 0.09 ms), and so are the partitions of a touched topic (10,000: 0.04 ms). A
+record that does not fit the image, such as a change to a missing topic, is a bug or a damaged log: `DeltaError`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Mapping
+from dataclasses import replace
+from typing import Any, Final, TypeVar
+from uuid import UUID
+
+from sprawl.cluster.metadata.image import (
+    INTERNAL_TOPICS,
+    BrokerImage,
+    ConfigKind,
+    ListenerImage,
+    MetadataImage,
+    PartitionImage,
+    StoredSettings,
+    TopicImage,
+    TopicsChanged,
+)
+from sprawl.cluster.metadata.records import (
+    NO_CHANGE,
+    BrokerRegistrationChangeRecord,
+    ConfigRecord,
+    FeatureLevelRecord,
+    FenceBrokerRecord,
+    MetadataRecord,
+    NoOpRecord,
+    PartitionChangeRecord,
+    PartitionRecord,
+    ProducerIdsRecord,
+    RegisterBrokerRecord,
+    RemoveTopicRecord,
+    TopicRecord,
+    UnfenceBrokerRecord,
+    UnregisterBrokerRecord,
+)
+from sprawl.cluster.metadata.security_image import CopyOnWrite, SecurityDelta
+
+V = TypeVar("V")
+
+
+class DeltaError(Exception):
+    """A record that cannot follow the records before it."""
+
+
+_STEPS_KEPT: Final = 31
+"""Steps that an image remembers. A reader that is further behind compares all topics."""
+
+
+def apply(
+    image: MetadataImage, records: Iterable[MetadataRecord], *, offset: int, epoch: int | None = None
+) -> MetadataImage:
+    """Raises `DeltaError`."""
+    delta = _Delta(image)
+    for record in records:
+        _APPLY.get(type(record), _Delta.security)(delta, record)
+    return delta.finish(offset, image.epoch if epoch is None else epoch)
+
+
+def apply_consistent(
+    image: MetadataImage, records: Iterable[MetadataRecord], *, offset: int, epoch: int
+) -> tuple[MetadataImage, list[MetadataRecord]]:
+    """Applies the records that are consistent with the image. Returns the next image and the skipped records."""
+    delta = _Delta(image)
+    skipped: list[MetadataRecord] = []
+    duplicates: set[tuple[int, str]] = set()
+    """Topics that were created a second time. The new settings must not change the existing topic."""
+    for record in records:
+        if isinstance(record, ConfigRecord) and (record.resource_type, record.resource_name) in duplicates:
+            skipped.append(record)
+            continue
+        try:
+            _APPLY.get(type(record), _Delta.security)(delta, record)
+        except DeltaError:
+            skipped.append(record)
+            if isinstance(record, TopicRecord):
+                duplicates.add((ConfigKind.TOPIC, record.name))
+    return delta.finish(offset, epoch), skipped
+
+
+def metric_name(topic: str) -> str:
+    """The name a topic has in metrics, where '.' cannot be told from '_'."""
+    return topic.replace(".", "_")
+
+
+class _Delta:
+    def __init__(self, image: MetadataImage) -> None:
+        self._image = image
+        self._topics = CopyOnWrite(image.topics)
+        self._topics_by_id = CopyOnWrite(image.topics_by_id)
+        self._partitions: dict[UUID, list[PartitionImage]] = {}
+        self._brokers = CopyOnWrite(image.brokers)
+        self._settings: dict[tuple[ConfigKind, str], dict[str, str]] = {}
+        self._features = CopyOnWrite(image.features)
+        self._lookalikes = CopyOnWrite(image.lookalikes)
+        self._next_producer_id = image.next_producer_id
+        self._partition_count = image.partition_count
+        self._changed: dict[str, None] = {}
+        """Topics, by name."""
+        self._security: SecurityDelta | None = None
+
+    def finish(self, offset: int, epoch: int) -> MetadataImage:
+        image = self._image
+        for topic_id, partitions in self._partitions.items():
+            self._put_topic(replace(self._topics_by_id.now[topic_id], partitions=tuple(partitions)))
+        configs = self._configs()
+        steps = image.steps
+        if self._changed:
+            steps = (*steps[-_STEPS_KEPT:], TopicsChanged(tuple(self._changed)))
+        is_snapshot = image.offset < 0  # it hides the changes before it
+        has_notes = any(kind is ConfigKind.BROKER_LOGGER for kind, _ in self._settings)
+        return replace(
+            image,
+            offset=offset,
+            epoch=epoch,
+            topics=self._topics.now,
+            topics_by_id=self._topics_by_id.now,
+            brokers=self._brokers.now,
+            configs=configs,
+            features=self._features.now,
+            lookalikes=self._lookalikes.now,
+            next_producer_id=self._next_producer_id,
+            partition_count=self._partition_count,
+            security=image.security if self._security is None else self._security.finish(),
+            steps=steps,
+            notes_version=offset if has_notes or is_snapshot else image.notes_version,
+        )
+
+    # Topics and partitions
+
+    def topic(self, record: TopicRecord) -> None:
+        if record.name in self._topics.now or record.topic_id in self._topics_by_id.now:
+            raise DeltaError(f"topic {record.name!r} ({record.topic_id}) is there already")
+        self._put_topic(TopicImage(record.name, record.topic_id, (), record.name in INTERNAL_TOPICS))
+        if "_" in (alike := metric_name(record.name)):
+            self._lookalikes.put(alike, self._lookalikes.now.get(alike, frozenset()) | {record.name})
+
+    def _put_topic(self, topic: TopicImage) -> None:
+        self._topics.own()[topic.name] = self._topics_by_id.own()[topic.id] = topic
+        self._changed[topic.name] = None
+
+    def remove_topic(self, record: RemoveTopicRecord) -> None:
+        topic = self._topics_by_id.own().pop(record.topic_id, None)
+        if topic is None:
+            raise DeltaError(f"there is no topic with id {record.topic_id} to remove")
+        del self._topics.own()[topic.name]
+        self._changed[topic.name] = None
+        touched = self._partitions.pop(topic.id, None)
+        self._partition_count -= len(topic.partitions if touched is None else touched)
+        self._settings[(ConfigKind.TOPIC, topic.name)] = {}
+        if "_" in (alike := metric_name(topic.name)):
+            self._lookalikes.put(alike, self._lookalikes.now.get(alike, frozenset()) - {topic.name})
+
+    def partition(self, record: PartitionRecord) -> None:
+        partitions = self._owned_partitions(record.topic_id)
+        if record.partition_id != len(partitions):
+            raise DeltaError(
+                f"partition {record.partition_id} of topic {record.topic_id} cannot follow {len(partitions)} others"
+            )
+        partitions.append(
+            PartitionImage(
+                index=record.partition_id,
+                leader=record.leader,
+                leader_epoch=record.leader_epoch,
+                partition_epoch=record.partition_epoch,
+                replicas=tuple(record.replicas),
+                isr=tuple(record.isr),
+                eligible_leader_replicas=tuple(record.eligible_leader_replicas or ()),
+                last_known_elr=tuple(record.last_known_elr or ()),
+                directories=tuple(record.directories),
+                adding_replicas=tuple(record.adding_replicas),
+                removing_replicas=tuple(record.removing_replicas),
+                recovering=record.leader_recovery_state == 1,
+            )
+        )
+        self._partition_count += 1
+
+    def partition_change(self, record: PartitionChangeRecord) -> None:
+        partitions = self._owned_partitions(record.topic_id)
+        if not 0 <= record.partition_id < len(partitions):
+            raise DeltaError(f"there is no partition {record.partition_id} of topic {record.topic_id} to change")
+        before = partitions[record.partition_id]
+        led = record.leader != NO_CHANGE
+        partitions[record.partition_id] = PartitionImage(  # `replace` takes twice as long, and there may be thousands
+            before.index,
+            leader=record.leader if led else before.leader,
+            leader_epoch=before.leader_epoch + led if record.leader_epoch < 0 else record.leader_epoch,
+            partition_epoch=before.partition_epoch + 1,
+            replicas=_changed(record.replicas, before.replicas),
+            isr=_changed(record.isr, before.isr),
+            eligible_leader_replicas=_changed(record.eligible_leader_replicas, before.eligible_leader_replicas),
+            last_known_elr=_changed(record.last_known_elr, before.last_known_elr),
+            directories=_changed(record.directories, before.directories),
+            adding_replicas=_changed(record.adding_replicas, before.adding_replicas),
+            removing_replicas=_changed(record.removing_replicas, before.removing_replicas),
+            recovering=before.recovering if record.leader_recovery_state < 0 else record.leader_recovery_state == 1,
+        )
+
+    # Settings, features, producer ids
+
+    def config(self, record: ConfigRecord) -> None:
+        try:
+            kind = ConfigKind(record.resource_type)
+        except ValueError:
+            raise DeltaError(f"settings of unknown resource type {record.resource_type}") from None
+        key = (kind, record.resource_name)
+        settings = self._settings.get(key)
+        if settings is None:
+            settings = self._settings[key] = dict(self._image.config(kind, record.resource_name))
+        if record.value is None:
+            settings.pop(record.name, None)
+        else:
+            settings[record.name] = record.value
+
+    def feature_level(self, record: FeatureLevelRecord) -> None:
+        self._features.put(record.name, record.feature_level)
+
+    def producer_ids(self, record: ProducerIdsRecord) -> None:
+        if record.next_producer_id <= self._next_producer_id:
+            raise DeltaError(f"producer ids would go back from {self._next_producer_id} to {record.next_producer_id}")
+        self._next_producer_id = record.next_producer_id
+
+    def no_op(self, record: NoOpRecord) -> None:
+        pass
+
+    def security(self, record: MetadataRecord) -> None:
+        if self._security is None:
+            self._security = SecurityDelta(self._image.security)
+        try:
+            self._security.apply(record)
+        except KeyError as missing:
+            raise DeltaError(f"{type(record).__name__} removes {missing}, which is not there") from None
+        except ValueError as problem:
+            raise DeltaError(f"{type(record).__name__}: {problem}") from None
+
+    # Brokers
+
+    def register_broker(self, record: RegisterBrokerRecord) -> None:
+        self._brokers.own()[record.broker_id] = BrokerImage(
+            id=record.broker_id,
+            listeners=tuple(
+                ListenerImage(each.name, each.host, each.port, each.security_protocol) for each in record.end_points
+            ),
+            rack=record.rack,
+            epoch=record.broker_epoch,
+            fenced=record.fenced,
+            incarnation=record.incarnation_id,
+            directories=tuple(record.log_dirs),
+            features={each.name: (each.min_supported_version, each.max_supported_version) for each in record.features},
+            shutting_down=record.in_controlled_shutdown,
+        )
+
+    def unregister_broker(self, record: UnregisterBrokerRecord) -> None:
+        self._registered(record.broker_id, record.broker_epoch)
+        del self._brokers.own()[record.broker_id]
+
+    def fence_broker(self, record: FenceBrokerRecord) -> None:
+        self._brokers.own()[record.id] = replace(self._registered(record.id, record.epoch), fenced=True)
+
+    def unfence_broker(self, record: UnfenceBrokerRecord) -> None:
+        self._brokers.own()[record.id] = replace(self._registered(record.id, record.epoch), fenced=False)
+
+    def broker_change(self, record: BrokerRegistrationChangeRecord) -> None:
+        broker = self._registered(record.broker_id, record.broker_epoch)
+        self._brokers.own()[broker.id] = replace(
+            broker,
+            fenced=broker.fenced if record.fenced == 0 else record.fenced > 0,
+            shutting_down=broker.shutting_down or record.in_controlled_shutdown == 1,
+            directories=tuple(record.log_dirs) or broker.directories,
+        )
+
+    # Copies that the delta changes
+
+    def _registered(self, broker_id: int, epoch: int) -> BrokerImage:
+        broker = self._brokers.now.get(broker_id)
+        if broker is None or broker.epoch != epoch:
+            raise DeltaError(f"broker {broker_id} is not registered with epoch {epoch}")
+        return broker
+
+    def _owned_partitions(self, topic_id: UUID) -> list[PartitionImage]:
+        found = self._partitions.get(topic_id)
+        if found is None:
+            topic = self._topics_by_id.now.get(topic_id)
+            if topic is None:
+                raise DeltaError(f"there is no topic with id {topic_id}")
+            found = self._partitions[topic_id] = list(topic.partitions)
+        return found
+
+    def _configs(self) -> Mapping[ConfigKind, Mapping[str, StoredSettings]]:
+        configs = CopyOnWrite(self._image.configs)
+        of_kinds = {kind: CopyOnWrite(configs.now.get(kind, {})) for kind, _ in self._settings}
+        for (kind, name), settings in self._settings.items():
+            if settings != self._image.config(kind, name):
+                of_kinds[kind].put(name, StoredSettings(settings))
+                configs.put(kind, of_kinds[kind].now)
+                if kind is ConfigKind.TOPIC:
+                    self._changed[name] = None
+        return configs.now
+
+
+def _changed(value: list[V] | None, before: tuple[V, ...]) -> tuple[V, ...]:
+    return before if value is None else tuple(value)
+
+
+_APPLY: Final[Mapping[type[MetadataRecord], Callable[[_Delta, Any], None]]] = {
+    RegisterBrokerRecord: _Delta.register_broker,
+    UnregisterBrokerRecord: _Delta.unregister_broker,
+    TopicRecord: _Delta.topic,
+    PartitionRecord: _Delta.partition,
+    ConfigRecord: _Delta.config,
+    PartitionChangeRecord: _Delta.partition_change,
+    FenceBrokerRecord: _Delta.fence_broker,
+    UnfenceBrokerRecord: _Delta.unfence_broker,
+    RemoveTopicRecord: _Delta.remove_topic,
+    FeatureLevelRecord: _Delta.feature_level,
+    ProducerIdsRecord: _Delta.producer_ids,
+    BrokerRegistrationChangeRecord: _Delta.broker_change,
+    NoOpRecord: _Delta.no_op,
+}

@@ -1,0 +1,301 @@
+"""The metadata image: everything that all nodes of a cluster agree on, as of one offset of the metadata log.
+
+An image never changes; `delta.py` makes the next one from it, sharing all that stayed the same. So a reader may keep
+one for as long as it likes, and may ask `is` to learn whether a topic or a resource's settings changed between two.
+Plain data: nothing here decides, reads or writes.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, KeysView, Mapping, Sequence
+from dataclasses import dataclass, field
+from enum import IntEnum
+from types import MappingProxyType
+from typing import Any, Final, TypeVar, cast
+from uuid import UUID
+
+from sprawl.cluster.metadata.security_image import NO_SECURITY, SecurityImage
+from sprawl_protocol.primitives import NO_ID
+
+METADATA_TOPIC: Final = "__cluster_metadata"
+METADATA_TOPIC_ID: Final = UUID(int=1)
+"""Kafka's reserved id of the metadata topic."""
+EVENTS_TOPIC: Final = "__sprawl_events"
+TIER_TOPIC: Final = "__sprawl_tier"
+LOAD_TOPIC: Final = "__sprawl_load"
+INTERNAL_TOPICS: Final = frozenset(
+    {"__consumer_offsets", "__transaction_state", "__share_group_state", EVENTS_TOPIC, TIER_TOPIC, LOAD_TOPIC}
+)
+SCHEMAS_TOPIC: Final = "_schemas"
+"""The registry's topic. Clients may write to it, so it is no internal topic for them."""
+LOST: Final = UUID(int=1)
+"""Directory id of a replica that does not have its data, or not all of it. Kafka reserves this id (KIP-858)."""
+OFFLINE: Final = UUID(int=2)
+"""Directory id of a replica whose log does not open at present. It may have all its data. Kafka reserves this id."""
+FORMER_REPLICAS: Final = "sprawl.former.replicas"
+"""The name under which DescribeConfigs tells the number of replicas that a recovered topic waits for."""
+CLUSTER_WIDE: Final = ""
+"""The resource name that broker settings for all brokers are kept under."""
+TopicIdPartition = tuple[UUID, int]
+"""A partition: the id of its topic, and its index."""
+T = TypeVar("T")
+
+
+class StoredSettings(dict[str, str]):
+    """The settings of one resource, as text. Images share the object until a setting changes, and never modify it."""
+
+    __slots__ = ("_parsed",)
+
+    def __init__(self, texts: Mapping[str, str]) -> None:
+        super().__init__(texts)
+        self._parsed: dict[object, Any] = {}
+
+    def parsed(self, parse: Callable[[Mapping[str, str]], T]) -> T:
+        """Returns the result of `parse`, which runs only once."""
+        if parse not in self._parsed:
+            self._parsed[parse] = parse(dict(self))  # a copy, so that no cycle keeps replaced settings alive
+        return cast(T, self._parsed[parse])
+
+
+NO_SETTINGS: Final = StoredSettings({})
+NO_RESOURCES: Final[Mapping[str, StoredSettings]] = MappingProxyType({})
+
+
+def is_own_topic(name: str | None, is_internal: bool) -> bool:
+    """Returns True for the topics that the cluster creates for itself. Lists for people call them internal."""
+    return is_internal or name == SCHEMAS_TOPIC
+
+
+class ConfigKind(IntEnum):
+    """Kinds of resources that have settings. The numbers are Kafka's."""
+
+    TOPIC = 2
+    BROKER = 4
+    BROKER_LOGGER = 8
+    """Levels of loggers are not stored. The metadata has its notes here (`notes.py`)."""
+    CLIENT_METRICS = 16
+    GROUP = 32
+    LINK = 64
+    """Links to other clusters. Clients cannot change them as they change the settings of other resources."""
+
+
+@dataclass(frozen=True, slots=True)
+class PartitionImage:
+    index: int
+    leader: int
+    """-1 if there is none."""
+    leader_epoch: int
+    partition_epoch: int
+    replicas: tuple[int, ...]
+    isr: tuple[int, ...]
+    eligible_leader_replicas: tuple[int, ...] = ()
+    last_known_elr: tuple[int, ...] = ()
+    directories: tuple[UUID, ...] = ()
+    """The directory id of each replica, in the order of `replicas`."""
+    adding_replicas: tuple[int, ...] = ()
+    removing_replicas: tuple[int, ...] = ()
+    recovering: bool = False
+    """True if the leader was elected uncleanly and has not recovered yet."""
+
+    @property
+    def lost(self) -> tuple[int, ...]:
+        """The replicas that do not have their data, or not all of it, until they have caught up."""
+        return self._replicas_in(LOST)
+
+    @property
+    def offline(self) -> tuple[int, ...]:
+        """The replicas whose logs do not open at present."""
+        return self._replicas_in(OFFLINE)
+
+    def _replicas_in(self, directory: UUID) -> tuple[int, ...]:
+        if directory not in self.directories:
+            return ()
+        return tuple(each for each, at in zip(self.replicas, self.directories, strict=True) if at == directory)
+
+
+@dataclass(frozen=True, slots=True)
+class TopicImage:
+    name: str
+    id: UUID
+    partitions: tuple[PartitionImage, ...]
+    internal: bool
+
+    @property
+    def is_own(self) -> bool:
+        return is_own_topic(self.name, self.internal)
+
+
+@dataclass(frozen=True, slots=True)
+class ListenerImage:
+    name: str
+    host: str
+    port: int
+    security_protocol: int
+    """Kafka's numbers: 0 PLAINTEXT, 1 SSL, 2 SASL_PLAINTEXT, 3 SASL_SSL."""
+
+
+@dataclass(frozen=True, slots=True)
+class BrokerImage:
+    id: int
+    listeners: tuple[ListenerImage, ...]
+    rack: str | None
+    epoch: int
+    """The offset of its registration: higher for each later one."""
+    fenced: bool
+    incarnation: UUID
+    """Id of the process; each start has a new one."""
+    directories: tuple[UUID, ...] = ()
+    features: Mapping[str, tuple[int, int]] = field(default_factory=dict)
+    """The least and greatest level it supports, by feature."""
+    shutting_down: bool = False
+
+    @property
+    def host(self) -> str:
+        return self.listeners[0].host if self.listeners else ""
+
+    @property
+    def port(self) -> int:
+        return self.listeners[0].port if self.listeners else 0
+
+    @property
+    def active(self) -> bool:
+        """True if the broker may lead and get replicas."""
+        return not self.fenced and not self.shutting_down
+
+
+@dataclass(frozen=True, slots=True, eq=False)
+class TopicsChanged:
+    """One step from an image to the next. Compared by identity, because an equal step may replace an undone step."""
+
+    names: tuple[str, ...]
+
+
+@dataclass(frozen=True, slots=True)
+class MetadataImage:
+    cluster_id: str
+    controller_id: int = -1
+    """Node id of the quorum's leader; -1 if unknown."""
+    offset: int = -1
+    """Offset of the last record in the image."""
+    epoch: int = 0
+    """The quorum's epoch in which that record was written."""
+    topics: Mapping[str, TopicImage] = field(default_factory=dict)
+    topics_by_id: Mapping[UUID, TopicImage] = field(default_factory=dict)
+    brokers: Mapping[int, BrokerImage] = field(default_factory=dict)
+    configs: Mapping[ConfigKind, Mapping[str, StoredSettings]] = field(default_factory=dict)
+    features: Mapping[str, int] = field(default_factory=dict)
+    """The level each feature is finalized at."""
+    next_producer_id: int = 0
+    partition_count: int = 0
+    lookalikes: Mapping[str, frozenset[str]] = field(default_factory=dict)
+    """Topics with '.' or '_' in their names, by the name they would have in a metric (`_` for `.`)."""
+    security: SecurityImage = NO_SECURITY
+    """ACLs, SCRAM credentials, quotas and delegation tokens. The same object as long as none of them changes."""
+    steps: tuple[TopicsChanged, ...] = field(default=(), compare=False, repr=False)
+    """The latest that led here, the last one at the end: see `changed_topics`."""
+    notes_version: int = field(default=-1, compare=False, repr=False)
+    """Grows with each committed change of notes, also with one that a later change undoes. It differs between nodes."""
+
+    def changed_topics(self, before: MetadataImage | None) -> KeysView[str]:
+        """The names of all topics that were made, deleted or changed since `before`, or whose own settings were.
+
+        Costs as much as has changed, unless `before` is many steps old. In the same order on every node.
+        """
+        if before is None:
+            return dict.fromkeys(self.topics).keys()
+        if before.steps:
+            last = before.steps[-1]
+            for back, step in enumerate(reversed(self.steps)):
+                if step is last:
+                    since = self.steps[len(self.steps) - back :]
+                    return dict.fromkeys(name for each in since for name in each.names).keys()
+        return dict.fromkeys(self._different_topics(before)).keys()
+
+    def _different_topics(self, before: MetadataImage) -> Iterator[str]:
+        old, new = before.topics, self.topics
+        if old is not new:
+            yield from (name for name, topic in new.items() if old.get(name) is not topic)
+            yield from (name for name in old if name not in new)
+        told, tells = (each.configs.get(ConfigKind.TOPIC, {}) for each in (before, self))
+        if told is not tells:
+            yield from (name for name in (*tells, *told) if told.get(name) is not tells.get(name))
+
+    def config(self, kind: ConfigKind, name: str) -> StoredSettings:
+        """Returns a resource's text, to store or describe it. Decisions read `own_settings.py` and `settings.py`."""
+        of_kind = self.configs.get(kind)
+        return NO_SETTINGS if of_kind is None else of_kind.get(name, NO_SETTINGS)
+
+    def revision(self, kind: ConfigKind) -> object:
+        """Returns the same object for two images if no setting of this kind has changed between them."""
+        return self.configs.get(kind, NO_RESOURCES)
+
+    def configured(self, kind: ConfigKind) -> Iterator[str]:
+        """The resources of a kind that have settings."""
+        return iter(self.configs.get(kind, ()))
+
+    def only_directory(self, broker_id: int) -> UUID:
+        """Returns the id of the broker's only log directory; `NO_ID` if it has none or several."""
+        broker = self.brokers.get(broker_id)
+        return broker.directories[0] if broker is not None and len(broker.directories) == 1 else NO_ID
+
+    def partition(self, topic_id: UUID, index: int) -> PartitionImage | None:
+        topic = self.topics_by_id.get(topic_id)
+        if topic is None or not 0 <= index < len(topic.partitions):
+            return None
+        return topic.partitions[index]
+
+
+@dataclass(frozen=True, slots=True)
+class Move:
+    """The replicas of a partition and their target during a move (KIP-455).
+
+    During a move, `replicas` holds the target followed by the replicas to remove, and all of them fetch. The move is
+    done once the target can carry the partition alone:
+
+    - Every added replica is in sync.
+    - Every other target replica whose broker is alive is in sync too, so that an early end costs no redundancy.
+    - The in-sync set does not fall below min.insync.replicas.
+
+    The other replicas are then removed together.
+    """
+
+    replicas: tuple[int, ...]
+    adding: tuple[int, ...] = ()
+    removing: tuple[int, ...] = ()
+
+    @classmethod
+    def of(cls, partition: PartitionImage) -> Move:
+        return cls(partition.replicas, partition.adding_replicas, partition.removing_replicas)
+
+    @property
+    def under_way(self) -> bool:
+        return bool(self.adding or self.removing)
+
+    @property
+    def target(self) -> tuple[int, ...]:
+        return tuple(each for each in self.replicas if each not in self.removing)
+
+    @property
+    def original(self) -> tuple[int, ...]:
+        """Returns the replicas before the move. Their original order is lost."""
+        return tuple(each for each in self.replicas if each not in self.adding)
+
+    def to(self, target: Sequence[int]) -> Move:
+        """Another target. Replicas that were being added, but are not in it, are dropped."""
+        before = self.original
+        removing = tuple(each for each in before if each not in target)
+        return Move((*target, *removing), tuple(each for each in target if each not in before), removing)
+
+    def cancelled(self) -> Move:
+        return Move(self.original)
+
+    def settled(self, in_sync: Sequence[int], active: Callable[[int], bool], min_insync_replicas: int) -> Move:
+        """Returns the rest of the move for a given in-sync set. A move that is done has no rest."""
+        if not self.under_way:
+            return self
+        target = self.target
+        staying = [each for each in target if each in in_sync]
+        needed = [each for each in target if each in self.adding or active(each)]
+        enough = min(len(in_sync), min_insync_replicas, len(target))
+        done = bool(staying) and set(needed) <= set(staying) and len(staying) >= enough
+        return Move(target) if done else self

@@ -1,0 +1,181 @@
+"""The settings that decide where records are kept, and for how long, as each node has registered them. Pure.
+
+They may be start settings, which the metadata would not have otherwise. The join and the gate compare them, the backup
+stores them, and a restore or a recovery puts them in force again.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from dataclasses import dataclass
+from functools import lru_cache
+from typing import Any, Final, Self
+
+import msgspec
+
+from sprawl.base.config.broker import BrokerConfig
+from sprawl.base.config.definitions import attribute, definitions_of, parse_value, text_of
+from sprawl.base.config.tables import can_write_tables
+from sprawl.base.runtime.installation import is_installing
+from sprawl.cluster.metadata.image import CLUSTER_WIDE, ConfigKind, MetadataImage
+from sprawl.cluster.metadata.own_settings import setting_records, topics_that_set
+from sprawl.cluster.metadata.records import MetadataRecord
+
+KEPT_LABEL: Final = "SPRAWL-KEPT"
+"""See `HOST_LABEL`."""
+UNCONFIRMED: Final = "sprawl.defaults.unconfirmed"
+CONFIRM_COMMAND: Final = f"sprawl-admin config alter broker '' --unset {UNCONFIRMED}"
+
+
+def _longest(limits: Sequence[int]) -> int:
+    return -1 if min(limits) < 0 else max(limits)
+
+
+def _common(policies: Sequence[tuple[str, ...]]) -> tuple[str, ...]:
+    return tuple(word for word in policies[0] if all(word in policy for policy in policies))
+
+
+_KEEPS_MOST: Final[Mapping[str, Callable[[Sequence[Any]], Any]]] = {
+    "log.cleanup.policy": _common,
+    "log.retention.ms": _longest,
+    "log.retention.bytes": _longest,
+    "log.cleaner.delete.retention.ms": max,
+    "log.cleaner.min.compaction.lag.ms": max,
+    "log.cleaner.max.compaction.lag.ms": max,
+    "log.cleaner.enable": all,
+    "sprawl.tier.by.default": any,
+    "offsets.retention.minutes": max,
+    "sprawl.deleted.topic.retention.ms": max,
+    "sprawl.tier.trash.ms": max,
+}
+"""Each default, with the function that chooses among the values of several nodes."""
+_NAMES: Final = (*_KEEPS_MOST, "log.retention.minutes", "log.retention.hours")
+_ONLY_AT_START: Final = ("log.cleaner.enable", "offsets.retention.minutes")
+
+
+class KeptSettings(msgspec.Struct, frozen=True, omit_defaults=True):
+    tier: str | None = None
+    """`sprawl.tier.url`; None without a tier."""
+    second_region: str = ""
+    tables: str = ""
+    writes_tables: bool = True
+    """False if the node lacks the libraries."""
+    defaults: dict[str, str] = {}
+    """Those that the start has set."""
+
+
+def kept_label(config: BrokerConfig) -> str:
+    own = KeptSettings(
+        tier=config.sprawl_tier_url if config.remote_log_storage_system_enable else None,
+        second_region=config.sprawl_tier_replica_url,
+        tables=config.table_url,
+        writes_tables=is_installing("tables") or can_write_tables(),
+        defaults={name: config.given[name] for name in _NAMES if name in config.given},
+    )
+    return msgspec.json.encode(own).decode()
+
+
+def kept_settings(image: MetadataImage) -> dict[int, KeptSettings]:
+    """Returns them by broker. Versions up to 0.5.0 register none. Fenced brokers count, as they may return."""
+    return {
+        broker.id: msgspec.json.decode(label.host, type=KeptSettings)
+        for broker in image.brokers.values()
+        for label in broker.listeners
+        if label.name == KEPT_LABEL
+    }
+
+
+def brokers_without_tier(image: MetadataImage) -> list[int]:
+    return sorted(node for node, settings in kept_settings(image).items() if settings.tier is None)
+
+
+def tiered_topics(image: MetadataImage) -> list[str]:
+    return [topic.name for topic, own in topics_that_set(image, "remote.storage.enable") if own.is_tiered]
+
+
+def defaults_by_broker(image: MetadataImage) -> dict[int, Mapping[str, Any]]:
+    """Returns the values in force, however they were set."""
+    by_broker = {}
+    for node, settings in kept_settings(image).items():
+        texts = {
+            **settings.defaults,
+            **image.config(ConfigKind.BROKER, CLUSTER_WIDE),
+            **image.config(ConfigKind.BROKER, str(node)),
+        }
+        by_broker[node] = _values(tuple((name, texts[name]) for name in _NAMES if name in texts))
+    return by_broker
+
+
+@lru_cache(maxsize=64)
+def _values(texts: tuple[tuple[str, str], ...]) -> Mapping[str, Any]:
+    definitions = definitions_of(BrokerConfig)
+    given: dict[str, Any] = {
+        attribute(name): parse_value(definitions[name].type, text)
+        for name, text in texts
+        if text or name == "log.cleanup.policy"
+    }
+    config = BrokerConfig(**given)
+    values = {name: getattr(config, attribute(name)) for name in _KEEPS_MOST}
+    return values | {"log.retention.ms": config.topic_defaults["retention_ms"]}
+
+
+def cluster_defaults(image: MetadataImage) -> dict[str, str] | None:
+    """Returns the defaults that keep all that any broker keeps; None if a broker does not tell its own."""
+    nodes = defaults_by_broker(image).values()
+    if not nodes or len(nodes) < len(image.brokers):
+        return None
+    return {name: text_of(choose([node[name] for node in nodes])) or "" for name, choose in _KEEPS_MOST.items()}
+
+
+def differing_settings(image: MetadataImage) -> dict[str, dict[int, str]]:
+    """Returns the values by broker, for each setting in which the brokers differ."""
+    defaults = defaults_by_broker(image)
+    values = defaultdict[str, dict[int, str]](dict)
+    for node, settings in sorted(kept_settings(image).items()):
+        stores = {
+            "sprawl.tier.url": settings.tier,
+            "sprawl.tier.replica.url": settings.second_region,
+            "sprawl.table.url": settings.tables,
+        }
+        for name, value in {**stores, **defaults[node]}.items():
+            values[name][node] = text_of(value) or "none"
+    return {name: by_broker for name, by_broker in values.items() if len(set(by_broker.values())) > 1}
+
+
+@dataclass(frozen=True, slots=True)
+class InheritedDefaults:
+    """The defaults of a lost cluster, as a restore or a recovery passes them on."""
+
+    changes: Mapping[str, str]
+    """Settings for all brokers."""
+    report: Sequence[str]
+
+    @classmethod
+    def of(cls, former: Mapping[str, str] | None, survivors: Iterable[Mapping[str, Any]] = ()) -> Self:
+        """`former`: see `cluster_defaults`. The next start may have no settings, or those of the `survivors`."""
+        held = (
+            f"Retention and compaction wait until you have checked the brokers' settings, and run `{CONFIRM_COMMAND}`"
+        )
+        if former is None:
+            return cls(
+                {UNCONFIRMED: "true"}, [f"The backup lacks the brokers' defaults, such as log.retention.ms. {held}"]
+            )
+        starts = [_values(()), *survivors]
+        changes: dict[str, str] = {}
+        report: list[str] = []
+        for name, text in former.items():
+            if name not in _KEEPS_MOST or all(text_of(start[name]) == text for start in starts):
+                continue
+            if name in _ONLY_AT_START:
+                report.append(f"The cluster had {name}={text}: start each node with this setting")
+            else:
+                changes[name] = text
+                report.append(f"The cluster had {name}={text}. It is set for all brokers, and wins over start settings")
+        if former.get("log.cleaner.enable") == "false":
+            return cls(changes | {UNCONFIRMED: "true"}, [*report, held])
+        return cls(changes, report)
+
+    @property
+    def records(self) -> list[MetadataRecord]:
+        return setting_records(ConfigKind.BROKER, CLUSTER_WIDE, self.changes)

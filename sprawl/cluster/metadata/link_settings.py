@@ -1,0 +1,273 @@
+"""The settings of a link, by the names of Kafka's clients where they have one."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass
+from datetime import UTC, datetime
+from functools import cached_property
+from typing import Any, Final
+
+from sprawl.base.config.definitions import (
+    BOOLEAN,
+    LIST,
+    LONG,
+    PASSWORD,
+    STRING,
+    UNSET_OR_POSITIVE,
+    Definition,
+    InvalidValueError,
+    attribute,
+    definitions_of,
+    one_of,
+    parse_value,
+    setting,
+)
+from sprawl.base.config.delays import PROGRESS_GROUP
+from sprawl.base.wire.sasl import AWS_MSK_IAM, MECHANISMS, OAUTHBEARER
+from sprawl.cluster.metadata.image import INTERNAL_TOPICS, METADATA_TOPIC, ConfigKind, MetadataImage, StoredSettings
+from sprawl_protocol.errors import ApiError, ErrorCode
+from sprawl_protocol.text import whole_number
+
+_NAME: Final = re.compile(r"[a-zA-Z0-9._-]{1,100}", re.ASCII)
+_LAST_PORT: Final = 65_535
+_OWN_GROUPS: Final = ("sprawl-table-", PROGRESS_GROUP)
+"""Groups that note the progress of one cluster's own work."""
+FORWARD: Final = "forward"
+_OF_THE_SERVICE: Final = re.compile(
+    r"(__amazon_msk_|_confluent[-_](?!ksql)|_{1,2}redpanda\.|__strimzi|strimzi\.cruisecontrol\.|__(Kafka)?CruiseControl"
+    r"|__remote_log_metadata$|__internal_confluent_).*"
+)
+"""Topics that the source's brokers or their operator write for themselves. Those of ksqlDB are an application's."""
+
+
+class _DerivesPatterns:
+    """Gives settings with slots a `__dict__` too, for `cached_property`."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class LinkSettings(_DerivesPatterns):
+    bootstrap_servers: tuple[str, ...] = setting(LIST, (), "Addresses of brokers of the source.")
+    security_protocol: str = setting(
+        STRING,
+        "PLAINTEXT",
+        "Encryption and login of the source's listener.",
+        one_of("PLAINTEXT", "SSL", "SASL_PLAINTEXT", "SASL_SSL"),
+    )
+    sasl_mechanism: str = setting(
+        STRING, "", "Mechanism of the login.", one_of("", *MECHANISMS, OAUTHBEARER, AWS_MSK_IAM)
+    )
+    sasl_jaas_config: str = setting(PASSWORD, "", 'The login: `username="..." password="..."`.')
+    sasl_oauthbearer_token_endpoint_url: str = setting(STRING, "", "Address that gives out tokens for OAUTHBEARER.")
+    sasl_oauthbearer_client_credentials_client_id: str = setting(STRING, "", "The link's client id there.")
+    sasl_oauthbearer_client_credentials_client_secret: str = setting(PASSWORD, "", "Its secret.")
+    sasl_oauthbearer_scope: str = setting(STRING, "", "Scope of the tokens.")
+    ssl_truststore_certificates: str = setting(
+        STRING, "", "Certificates of trusted authorities, as PEM. Empty: those that the nodes trust."
+    )
+    ssl_keystore_key: str = setting(PASSWORD, "", "Private key and certificates of the client, as PEM.")
+    ssl_endpoint_identification_algorithm: str = setting(
+        STRING, "https", "Empty: the source's certificates need not have the names of its brokers.", one_of("", "https")
+    )
+    topics_include: tuple[str, ...] = setting(LIST, (".*",), "Regular expressions for the names of followed topics.")
+    topics_exclude: tuple[str, ...] = setting(LIST, (), "The same for topics that are not followed.")
+    groups_include: tuple[str, ...] = setting(
+        LIST, (".*",), "Regular expressions for the consumer groups whose committed offsets are copied."
+    )
+    groups_exclude: tuple[str, ...] = setting(LIST, (), "The same for groups whose offsets are not copied.")
+    acls_include: tuple[str, ...] = setting(
+        LIST, (), "Regular expressions for the principals whose ACL entries are copied, such as `User:.*`."
+    )
+    start: str = setting(
+        STRING,
+        "earliest",
+        "`latest`, or a time such as `2026-12-01T00:00Z`: new copies leave out older records, unless compacted.",
+    )
+    writes: str = setting(
+        STRING,
+        "refuse",
+        "`forward` passes producers' records on to the source, so that producers may change sides before a promotion.",
+        one_of("refuse", "forward"),
+    )
+    bytes_per_second: int = setting(LONG, -1, "Limit for the whole link; -1: none.", UNSET_OR_POSITIVE)
+    paused: bool = setting(BOOLEAN, False, "The link copies nothing until it is resumed.")
+
+    @classmethod
+    def of(cls, texts: Mapping[str, str]) -> LinkSettings:
+        """Raises `ApiError` INVALID_CONFIG."""
+        values: dict[str, Any] = {}
+        for name, text in texts.items():
+            definition = LINK_DEFINITIONS.get(name)
+            if definition is None:
+                known = ", ".join(LINK_DEFINITIONS)
+                raise _invalid(f"a link has no setting {name}; it has {known}")
+            try:
+                values[attribute(name)] = definition.parse(text)
+            except InvalidValueError as problem:
+                raise _invalid(f"{name}: {problem}") from None
+        settings = cls(**values)
+        if not settings.addresses:
+            raise _invalid("bootstrap.servers is missing: name brokers of the source as HOST:PORT")
+        _ = settings._topics, settings._groups, settings._principals, settings.start_ms
+        return settings
+
+    @classmethod
+    def accepted(cls, texts: Mapping[str, str]) -> LinkSettings:
+        """Parses stored settings, without those that this version does not know."""
+        known = (name for name in texts if name in LINK_DEFINITIONS)
+        values: dict[str, Any] = {
+            attribute(name): parse_value(LINK_DEFINITIONS[name].type, texts[name]) for name in known
+        }
+        return cls(**values)
+
+    @property
+    def forwards(self) -> bool:
+        return self.writes == FORWARD
+
+    @property
+    def encrypted(self) -> bool:
+        return self.security_protocol.endswith("SSL")
+
+    @property
+    def has_login(self) -> bool:
+        return self.security_protocol.startswith("SASL")
+
+    def for_client(self) -> dict[str, str]:
+        """Returns the settings for TLS and login, by the names of Kafka's clients."""
+        names = [name for name in LINK_DEFINITIONS if name.startswith(("sasl.", "ssl."))]
+        return {name: getattr(self, attribute(name)) for name in names}
+
+    @cached_property
+    def addresses(self) -> list[tuple[str, int]]:
+        return [_address(server) for servers in self.bootstrap_servers for server in servers.split()]
+
+    @cached_property
+    def _topics(self) -> _Names:
+        return _Names.of("topics", self.topics_include, self.topics_exclude)
+
+    @cached_property
+    def _groups(self) -> _Names:
+        return _Names.of("groups", self.groups_include, self.groups_exclude)
+
+    @cached_property
+    def _principals(self) -> _Names:
+        return _Names.of("acls", self.acls_include, ())
+
+    @cached_property
+    def start_ms(self) -> int | None:
+        """Returns the time of the first record to copy; None: all are copied."""
+        if self.start == "earliest":
+            return None
+        try:
+            time = datetime.fromisoformat(self.start)
+        except ValueError:
+            raise _invalid(f"start: {self.start!r} is not earliest, latest, or a time like 2026-12-01T00:00Z") from None
+        return max(round(time.replace(tzinfo=time.tzinfo or UTC).timestamp() * 1000), 0)
+
+    def follows_acls(self, principal: str) -> bool:
+        return self._principals.match(principal)
+
+    def follows(self, topic: str) -> bool:
+        """Topics of the service itself follow only if `topics.include` has their very name."""
+        return self._topics.match(topic) and (not is_service_topic(topic) or topic in self.topics_include)
+
+    def follows_group(self, group: str) -> bool:
+        return self._groups.match(group) and not group.startswith(_OWN_GROUPS)
+
+    def excludes_group(self, group: str) -> bool:
+        """Returns True for a group of clients that the settings leave out."""
+        return not self._groups.match(group) and not group.startswith(_OWN_GROUPS)
+
+
+@dataclass(frozen=True, slots=True)
+class _Names:
+    included: re.Pattern[str]
+    excluded: re.Pattern[str] | None
+
+    @classmethod
+    def of(cls, kind: str, included: tuple[str, ...], excluded: tuple[str, ...]) -> _Names:
+        """Raises `ApiError`."""
+        without = _any_of(f"{kind}.exclude", excluded) if excluded else None
+        return cls(_any_of(f"{kind}.include", included), without)
+
+    def match(self, name: str) -> bool:
+        if self.included.fullmatch(name) is None:
+            return False
+        return self.excluded is None or self.excluded.fullmatch(name) is None
+
+
+LINK_DEFINITIONS: Final[Mapping[str, Definition]] = definitions_of(LinkSettings)
+
+
+def has_link(image: MetadataImage, name: str) -> bool:
+    return bool(image.config(ConfigKind.LINK, name))
+
+
+def stored_link(image: MetadataImage, name: str) -> StoredSettings:
+    """Returns the text, to describe, change or unseal it. Raises `ApiError` if there is no such link."""
+    settings = image.config(ConfigKind.LINK, name)
+    if not settings:
+        known = ", ".join(sorted(image.configured(ConfigKind.LINK))) or "none"
+        raise ApiError(ErrorCode.RESOURCE_NOT_FOUND, f"There is no link {name!r}; there are: {known}.")
+    return settings
+
+
+def link_settings(image: MetadataImage, name: str) -> LinkSettings:
+    """Returns the settings with their secrets still sealed. Raises `ApiError` if there is no such link."""
+    return stored_link(image, name).parsed(LinkSettings.accepted)
+
+
+def is_followed(settings: LinkSettings, topic: str) -> bool:
+    return topic not in INTERNAL_TOPICS and topic != METADATA_TOPIC and settings.follows(topic)
+
+
+def is_expected(image: MetadataImage, topic: str) -> bool:
+    """Returns True if a link would follow a topic of this name. No client's question creates such a topic here, because
+    the source may have it."""
+    return any(is_followed(link_settings(image, name), topic) for name in image.configured(ConfigKind.LINK))
+
+
+def is_service_topic(topic: str) -> bool:
+    return _OF_THE_SERVICE.fullmatch(topic) is not None
+
+
+def in_usual_case(settings: Mapping[str, Any]) -> dict[str, Any]:
+    """Rewrites the values that Kafka's clients take in any case, such as `HTTPS` and `sasl_ssl`."""
+    cases: dict[str, Callable[[str], str]] = {
+        "security.protocol": str.upper,
+        "sasl.mechanism": str.upper,
+        "ssl.endpoint.identification.algorithm": lambda value: "" if value.lower() == "none" else value.lower(),
+    }
+    return {name: cases[name](value) if name in cases and value else value for name, value in settings.items()}
+
+
+def with_start_time(settings: Mapping[str, Any], now_ms: int) -> dict[str, Any]:
+    """Replaces `start=latest` with the present time, so that later topics are copied whole."""
+    now = datetime.fromtimestamp(now_ms / 1000, UTC).isoformat(timespec="milliseconds")
+    return {name: now if (name, value) == ("start", "latest") else value for name, value in settings.items()}
+
+
+def check_link_name(name: str) -> None:
+    """Raises `ApiError`."""
+    if not _NAME.fullmatch(name):
+        raise _invalid(f"{name!r} is no name for a link: use up to 100 letters, digits, '.', '_' and '-'")
+
+
+def _address(text: str) -> tuple[str, int]:
+    host, _, digits = text.rpartition("://")[2].rstrip("/").rpartition(":")
+    port = whole_number(digits)
+    if not host or port is None or port > _LAST_PORT:
+        raise _invalid(f"bootstrap.servers: {text!r} is no address: use HOST:PORT, such as kafka-1:9092")
+    return host.strip("[]"), port
+
+
+def _any_of(name: str, patterns: tuple[str, ...]) -> re.Pattern[str]:
+    try:
+        return re.compile("|".join(f"(?:{re.compile(pattern).pattern})" for pattern in patterns))
+    except (re.error, OverflowError, RecursionError) as problem:
+        raise _invalid(f"{name}: {','.join(patterns)} is no regular expression: {problem}") from None
+
+
+def _invalid(message: str) -> ApiError:
+    return ApiError(ErrorCode.INVALID_CONFIG, message)

@@ -1,0 +1,136 @@
+"""The typed settings that a topic or a group has of its own, and the records that change stored settings.
+
+The text of a resource is parsed at its first use after a change. `settings.py` adds the brokers' defaults.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass
+from typing import Any, Final, TypeVar, cast
+
+from sprawl.base.config.definitions import parse_value
+from sprawl.base.config.delays import DELIVER_TO
+from sprawl.base.config.groups import GROUP_DEFINITIONS
+from sprawl.base.config.tables import TABLE_MODE
+from sprawl.base.config.topics import TOPIC_DEFINITIONS, WAIT_GROUPS, TopicConfig, TopicDefaults, accepted_values
+from sprawl.cluster.metadata.image import NO_RESOURCES, ConfigKind, MetadataImage, TopicImage
+from sprawl.cluster.metadata.mirrors import EPOCHS, RETENTION, LinkedTopic
+from sprawl.cluster.metadata.records import ConfigRecord, MetadataRecord
+
+T = TypeVar("T")
+PROTECTION: Final = "sprawl.delete.protection"
+
+
+@dataclass(frozen=True, slots=True)
+class OwnTopicSettings:
+    """The properties tell the kind of a topic, which no default of a broker changes. For all else, ask `in_force`."""
+
+    values: Mapping[str, Any]
+    linked: LinkedTopic
+    stored_text: Mapping[str, str]
+    """Serves only to store and describe the settings. `make lint` checks that."""
+
+    @classmethod
+    def parse(cls, texts: Mapping[str, str]) -> OwnTopicSettings:
+        return cls(accepted_values(texts), LinkedTopic.of(texts), texts)
+
+    @classmethod
+    def described(cls, texts: Mapping[str, str]) -> OwnTopicSettings:
+        """Parses the answer of any Kafka broker, which may have settings of its own."""
+        return cls.parse({name: text for name, text in texts.items() if name in TOPIC_DEFINITIONS})
+
+    def __contains__(self, name: str) -> bool:
+        return name in self.values
+
+    def in_force(self, broker: TopicDefaults | None) -> TopicConfig:
+        """Adds the broker's defaults. A mirror inherits no retention, because its source may keep records longer."""
+        unlimited = dict.fromkeys(RETENTION, -1) if self.linked.is_mirror else {}
+        return TopicConfig.over({**unlimited, **self.values}, broker)
+
+    @property
+    def is_diskless(self) -> bool:
+        """True if the records are in the object store only. The topic's replicas are nodes without data."""
+        return bool(self.values.get("diskless.enable"))
+
+    @property
+    def is_tiered(self) -> bool:
+        return bool(self.values.get("remote.storage.enable"))
+
+    @property
+    def has_table(self) -> bool:
+        return bool(self.values.get(TABLE_MODE, "off") != "off")
+
+    @property
+    def delivers_to(self) -> str:
+        """The target of a delay topic; empty for other topics."""
+        return str(self.values.get(DELIVER_TO, ""))
+
+    @property
+    def awaited_groups(self) -> tuple[str, ...]:
+        return tuple(self.values.get(WAIT_GROUPS, ()))
+
+    @property
+    def follows_retention(self) -> bool:
+        """True if the source of a mirror decides which old records stay."""
+        return self.linked.is_mirror and not any(name in self for name in RETENTION)
+
+    @property
+    def epoch_shifts(self) -> str:
+        """See `features/links/epoch_shift.py`; empty unless the topic has returned to its source."""
+        return str(self.values.get(EPOCHS, ""))
+
+    @property
+    def protection(self) -> bool | None:
+        return self.values.get(PROTECTION)
+
+    @property
+    def min_insync_replicas(self) -> int | None:
+        return self.values.get("min.insync.replicas")
+
+
+@dataclass(frozen=True, slots=True)
+class OwnGroupSettings:
+    values: Mapping[str, Any]
+
+    @classmethod
+    def parse(cls, texts: Mapping[str, str]) -> OwnGroupSettings:
+        """Leaves out the settings that this version does not know."""
+        known = (name for name in texts if name in GROUP_DEFINITIONS)
+        return cls({name: parse_value(GROUP_DEFINITIONS[name].type, texts[name]) for name in known})
+
+    def get(self, name: str, default: T) -> T:
+        return cast(T, self.values.get(name, default))
+
+
+def topic_settings(image: MetadataImage, topic: str) -> OwnTopicSettings:
+    """Returns the same object until a setting of the topic changes."""
+    return image.config(ConfigKind.TOPIC, topic).parsed(OwnTopicSettings.parse)
+
+
+def group_settings(image: MetadataImage, group: str) -> OwnGroupSettings:
+    """Returns the same object until a setting of the group changes."""
+    return image.config(ConfigKind.GROUP, group).parsed(OwnGroupSettings.parse)
+
+
+def topics_that_set(image: MetadataImage, key: str) -> Iterator[tuple[TopicImage, OwnTopicSettings]]:
+    """Yields the topics with an own value for a setting, and parses no other topic."""
+    for name, stored in image.configs.get(ConfigKind.TOPIC, NO_RESOURCES).items():
+        if key in stored and name in image.topics:
+            yield image.topics[name], stored.parsed(OwnTopicSettings.parse)
+
+
+def setting_records(kind: ConfigKind, resource: str, changes: Mapping[str, str | None]) -> list[MetadataRecord]:
+    """None removes a setting. Changes of topics get their records from `cluster/controller/topic_rules/gate.py`."""
+    return [
+        ConfigRecord(resource_type=kind, resource_name=resource, name=name, value=value)
+        for name, value in changes.items()
+    ]
+
+
+def changes_between(present: Mapping[str, str], wanted: Mapping[str, str]) -> dict[str, str | None]:
+    return {name: wanted.get(name) for name in {**wanted, **present} if present.get(name) != wanted.get(name)}
+
+
+def with_changes(present: Mapping[str, str], changes: Mapping[str, str | None]) -> dict[str, str]:
+    return {name: value for name, value in {**present, **changes}.items() if value is not None}

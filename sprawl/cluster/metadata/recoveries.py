@@ -1,0 +1,96 @@
+"""Notes the recoveries and restores of a cluster, and lists the counters that skip ahead at each. Pure.
+
+A repair starts from an old state, and cannot know what the cluster gave out since. So no counter continues where that
+state ends:
+
+    counter                  skips                        or else
+    quorum's epoch, offset   100,000 and 100,000,000      a lost voter or broker would seem newer
+    leader epochs            1,000                        a consumer would not notice that offsets were used again
+    producer ids             10 to 20 million             new records would count as repeated ones
+    producer epochs          all of former producer ids   two instances of a transactional id would share an epoch
+    schema ids               1 to 2 million               records would be decoded with another schema
+
+Ids skip by a random amount, because two repairs from the same state may know nothing of each other. Producer epochs
+have only 15 bits, so each transactional id gets a new producer id instead (`first_producer_id`).
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Final
+
+import msgspec
+
+from sprawl.cluster.metadata.image import MetadataImage
+from sprawl.cluster.metadata.notes import Notes
+from sprawl.cluster.metadata.records import MetadataRecord, ProducerIdsRecord
+
+QUORUM_EPOCHS_SKIPPED: Final = 100_000
+QUORUM_OFFSETS_SKIPPED: Final = 100_000_000
+LEADER_EPOCHS_SKIPPED: Final = 1_000
+_PRODUCER_IDS_SKIPPED: Final = 10_000_000
+_SCHEMA_IDS_SKIPPED: Final = 1_000_000
+_LARGEST_SCHEMA_ID: Final = 2**31 - 1
+
+
+class ClusterRecovery(msgspec.Struct, frozen=True):
+    """One run of `recover-quorum` or of `cluster restore`. The defaults are those of a restore."""
+
+    id: str
+    time_ms: int
+    first_producer_id: int
+    """Lower ids were given out before. Their transactions are aborted, and their transactional producers fenced."""
+    node_id: int = -1
+    """The node whose metadata the recovery has continued."""
+    position: tuple[int, int] = (-1, -1)
+    """Epoch and offset of that metadata."""
+    partitions_crc32c: int = 0
+    """Tells whether other metadata has the same topics and partitions."""
+    directories: tuple[str, ...] = ()
+    """The nodes that became the cluster."""
+    addresses: tuple[tuple[str, int], ...] = ()
+    """The other machines' nodes, where an operator may have run another recovery."""
+    replaced: tuple[str, ...] = ()
+    """Recoveries and clusters from which this one may take over a bucket."""
+
+    def records(self, number: int) -> list[MetadataRecord]:
+        """`number`: of the earlier recoveries."""
+        return [
+            _RECOVERIES.put(number, self),
+            ProducerIdsRecord(broker_id=-1, broker_epoch=-1, next_producer_id=self.first_producer_id),
+        ]
+
+
+_RECOVERIES: Final = Notes("recoveries of the cluster", key_type=int, value_type=ClusterRecovery)
+
+
+def recoveries_of(image: MetadataImage) -> list[ClusterRecovery]:
+    """Returns the oldest first."""
+    return [recovery for _, recovery in sorted(_RECOVERIES.read(image).items())]
+
+
+def last_recovery_id(image: MetadataImage) -> str:
+    """Returns an empty id if the cluster had no recovery."""
+    return next((recovery.id for recovery in reversed(recoveries_of(image))), "")
+
+
+def first_valid_producer_id(image: MetadataImage) -> int:
+    return max((recovery.first_producer_id for recovery in recoveries_of(image)), default=0)
+
+
+def new_recovery_id(token_bytes: Callable[[int], bytes]) -> str:
+    return token_bytes(6).hex()
+
+
+def above_lost_producers(next_known: int, recovery_id: str) -> int:
+    return next_known + _at_random(_PRODUCER_IDS_SKIPPED, recovery_id)
+
+
+def above_lost_schemas(highest_known: int, recovery_id: str = "0") -> int:
+    """Returns a floor that also skips the ids of schemas which were registered after the highest known one."""
+    floor = highest_known + _at_random(_SCHEMA_IDS_SKIPPED, recovery_id)
+    return min(floor, (highest_known + _LARGEST_SCHEMA_ID) // 2)
+
+
+def _at_random(least: int, recovery_id: str) -> int:
+    return least + int(recovery_id, 16) % least

@@ -1,0 +1,179 @@
+"""The settings that are in force: what was set at start, under what the metadata image adds to it.
+
+In: an image. Out: the `BrokerConfig` of this node and the `TopicConfig` of a topic, as of that image. Answers are kept
+as long as what they follow from is the same, so that asking for each of 10,000 topics is cheap. The answers for two
+images are kept, because a change is judged by comparing the settings before and after it.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Mapping
+from dataclasses import dataclass, field, replace
+from typing import Any, Final
+
+from sprawl.base.config.broker import BrokerConfig
+from sprawl.base.config.definitions import ConfigError, attribute
+from sprawl.base.config.topics import FOREVER, Durability, TopicConfig
+from sprawl.cluster.metadata.cluster_state import is_protected
+from sprawl.cluster.metadata.growth_minimum import copies_needed
+from sprawl.cluster.metadata.image import (
+    CLUSTER_WIDE,
+    INTERNAL_TOPICS,
+    NO_SETTINGS,
+    SCHEMAS_TOPIC,
+    TIER_TOPIC,
+    ConfigKind,
+    MetadataImage,
+)
+from sprawl.cluster.metadata.own_settings import (
+    OwnTopicSettings,
+    topic_settings,
+)
+from sprawl_protocol.errors import ApiError, ErrorCode
+
+log = logging.getLogger("sprawl.quorum.settings")
+
+LEADERSHIP_SETTINGS: Final = frozenset({"min.insync.replicas", "unclean.leader.election.enable"})
+"""The settings that `leadership_rules` depend on. They have the same names on brokers and on topics."""
+JOURNALS: Final = frozenset({"__consumer_offsets", "__transaction_state", "__share_group_state", TIER_TOPIC})
+_DEFAULTS: Final = TopicConfig()
+
+
+@dataclass(slots=True)
+class _Settings:
+    """The settings that result from the dynamic settings of all brokers and of this broker."""
+
+    cluster_wide: Mapping[str, str]
+    own: Mapping[str, str]
+    broker: BrokerConfig
+    plain_topic: TopicConfig
+    """Settings of a topic that has none of its own."""
+    topics: dict[str, tuple[OwnTopicSettings, TopicConfig]] = field(default_factory=dict)
+
+
+class ClusterSettings:
+    def __init__(self, static: BrokerConfig, node_id: int) -> None:
+        self.static = static
+        self.node_name = str(node_id)
+        """The resource name that this node's own settings are kept under."""
+        self._latest = self._earlier = _Settings(NO_SETTINGS, NO_SETTINGS, static, TopicConfig.of({}, static))
+
+    def broker(self, image: MetadataImage) -> BrokerConfig:
+        """Returns the broker's settings, without dynamic values that contradict its static values.
+
+        The controller checks a change against its own static settings, which may differ from this node's."""
+        return self._of(image).broker
+
+    def _of(self, image: MetadataImage) -> _Settings:
+        cluster_wide = image.config(ConfigKind.BROKER, CLUSTER_WIDE)
+        own = image.config(ConfigKind.BROKER, self.node_name)
+        latest, found = self._latest, self._earlier
+        if latest.cluster_wide is cluster_wide and latest.own is own:
+            return latest
+        if found.cluster_wide is not cluster_wide or found.own is not own:
+            broker = self._with_changes({**cluster_wide, **own})
+            found = _Settings(cluster_wide, own, broker, TopicConfig.accepted({}, broker))
+        self._latest, self._earlier = found, latest
+        return found
+
+    def _with_changes(self, changes: Mapping[str, str]) -> BrokerConfig:
+        if not changes:
+            return self.static
+        try:
+            return self.static.with_dynamic(changes)
+        except ConfigError:
+            broker, kept = self.static, dict[str, str]()
+        for key, value in changes.items():
+            try:
+                broker = self.static.with_dynamic({**kept, key: value})
+                kept[key] = value
+            except ConfigError as problem:
+                log.error(
+                    "%s was changed while brokers ran, but does not fit this node, and is ignored: %s", key, problem
+                )
+        return broker
+
+    def log_config(self, image: MetadataImage, topic: str) -> TopicConfig:
+        """Returns the settings that a topic's logs obey. Internal topics ignore some of theirs."""
+        config = obeyed(topic, self.topic(image, topic))
+        if topic not in INTERNAL_TOPICS:
+            config = while_unconfirmed(config, topic_settings(image, topic), self.broker(image))
+        if (copies := copies_needed(image, topic, config.min_insync_replicas)) != config.min_insync_replicas:
+            config = replace(config, min_insync_replicas=copies)
+        if self.static.sprawl_diskless_node and topic in INTERNAL_TOPICS:
+            segment_bytes = min(config.segment_bytes, _COPIED_SEGMENT_BYTES)
+            return replace(config, sprawl_durability=Durability.STORE, segment_bytes=segment_bytes)
+        if topic == SCHEMAS_TOPIC:
+            config = replace(config, sprawl_delete_protection=is_protected(topic, topic_settings(image, topic)))
+        return config
+
+    def topic(self, image: MetadataImage, name: str) -> TopicConfig:
+        """Returns a topic's own settings over the defaults in force."""
+        settings = self._of(image)
+        own = topic_settings(image, name)
+        if not own.values:
+            settings.topics.pop(name, None)
+            return settings.plain_topic
+        found = settings.topics.get(name)
+        if found is None or found[0] is not own:
+            found = settings.topics[name] = (own, own.in_force(settings.broker))
+        return found[1]
+
+
+_COPIED_SEGMENT_BYTES: Final = 16 * 1024 * 1024
+"""A node without a volume copies the segments of its internal topics to the bucket, with their trimmed records."""
+_FIXED: Final[Mapping[str, Any]] = {
+    "cleanup.policy": ("delete",),  # so that trimmed segments leave the disk, and the cleaner stays away
+    "retention.ms": -1,
+    "retention.bytes": -1,
+    "segment.ms": FOREVER,  # a journal with few writes is never trimmed, and would get an open file each week
+    "compression.type": "producer",
+    "message.timestamp.type": "CreateTime",
+    "message.timestamp.before.max.ms": FOREVER,
+    "message.timestamp.after.max.ms": FOREVER,
+}
+"""The settings of a journal that would delete or refuse live state, or let its files pile up."""
+_RETENTION: Final = ("retention.ms", "retention.bytes")
+_FIXED_ATTRIBUTES: Final = {attribute(name): value for name, value in _FIXED.items()}
+
+
+def obeyed(topic: str, config: TopicConfig) -> TopicConfig:
+    """Returns `config` without the settings that an internal topic's logs do not obey.
+
+    As in Kafka, any setting of an internal topic can be changed. Here some have no effect, because live offsets and
+    tier metadata must never be deleted. A journal holds live state: its writer appends that state anew and trims what
+    lies before it. Every other internal topic holds history, and retention deletes it. Retention never deletes
+    schemas, although a client may have created their topic with the default settings.
+    """
+    if topic in JOURNALS:
+        largest = max(config.max_message_bytes, _DEFAULTS.max_message_bytes)
+        return replace(config, max_message_bytes=largest, **_FIXED_ATTRIBUTES)
+    if topic == SCHEMAS_TOPIC:
+        return replace(config, retention_ms=-1, retention_bytes=-1)
+    if topic in INTERNAL_TOPICS and config.compacts:
+        return replace(config, cleanup_policy=("delete",))
+    return config
+
+
+def while_unconfirmed(config: TopicConfig, own: OwnTopicSettings, broker: BrokerConfig) -> TopicConfig:
+    """Returns settings that delete nothing by a default, if the defaults may not be those of the former cluster."""
+    if not broker.sprawl_defaults_unconfirmed:
+        return config
+    inherited = (name for name in _RETENTION if name not in own or "cleanup.policy" not in own)
+    unlimited: dict[str, Any] = {attribute(name): -1 for name in inherited}
+    return replace(config, min_compaction_lag_ms=FOREVER, **unlimited)
+
+
+def obeys(topic: str, name: str) -> bool:
+    """Returns True if the topic's logs obey a setting. A setting that they ignore is still stored and described."""
+    return name not in _RETENTION if topic == SCHEMAS_TOPIC else topic not in JOURNALS or name not in _FIXED
+
+
+def check_client_may_write(topic: str) -> None:
+    """Raises `ApiError`."""
+    if topic in INTERNAL_TOPICS:
+        raise ApiError(
+            ErrorCode.INVALID_TOPIC_EXCEPTION,
+            f"{topic} is an internal topic: clients can read it, and only nodes write to it",
+        )

@@ -1,0 +1,164 @@
+"""The voters of the metadata quorum, what a majority of them is, and the vote that each stores.
+
+A voter is a node with one directory: the same node with a new disk is another voter (KIP-853), because its votes are on
+the old disk.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+from dataclasses import asdict, dataclass, replace
+from typing import Final, NamedTuple
+from uuid import UUID
+
+from sprawl.base.runtime import SmallState
+from sprawl_protocol.messages import (
+    KRaftVersionFeature,
+    Listener,
+    VotersRecord,
+    VotersRecordVoter,
+)
+
+KRAFT_VERSION: Final = 1
+"""Version of the quorum's protocol: voters have directory ids and are in the log (KIP-853)."""
+LISTENER: Final = "PEER"
+"""The name under which a voter's address stands in the record."""
+KEY: Final = "quorum"
+NOBODY: Final = -1
+
+
+@dataclass(frozen=True, slots=True, order=True)
+class ReplicaKey:
+    """A replica of the metadata log."""
+
+    node_id: int
+    directory_id: UUID
+
+    def __str__(self) -> str:
+        return f"node {self.node_id} (directory {self.directory_id})"
+
+
+class Address(NamedTuple):
+    host: str
+    port: int
+
+
+class Voters:
+    """An unchanging set of voters."""
+
+    __slots__ = ("_addresses", "keys")
+
+    def __init__(self, voters: Mapping[ReplicaKey, Address | None]) -> None:
+        assert len({key.node_id for key in voters}) == len(voters), "a node is a voter once"
+        self._addresses = dict(voters)
+        self.keys = frozenset(voters)
+
+    def __contains__(self, key: ReplicaKey) -> bool:
+        return key in self.keys
+
+    def __len__(self) -> int:
+        return len(self.keys)
+
+    def __eq__(self, other: object) -> bool:
+        return isinstance(other, Voters) and self._addresses == other._addresses
+
+    def __hash__(self) -> int:
+        return hash(self.keys)
+
+    def __str__(self) -> str:
+        return ", ".join(str(key) for key in sorted(self.keys)) or "nobody"
+
+    @property
+    def majority(self) -> int:
+        return len(self.keys) // 2 + 1
+
+    @property
+    def ids(self) -> list[int]:
+        return sorted(key.node_id for key in self.keys)
+
+    def key_of(self, node_id: int) -> ReplicaKey | None:
+        return next((key for key in self.keys if key.node_id == node_id), None)
+
+    def address_of(self, node_id: int) -> Address | None:
+        key = self.key_of(node_id)
+        return None if key is None else self._addresses[key]
+
+    def with_voter(self, key: ReplicaKey, address: Address | None) -> Voters:
+        return Voters({**self._addresses, key: address})
+
+    def without(self, key: ReplicaKey) -> Voters:
+        return Voters({each: address for each, address in self._addresses.items() if each != key})
+
+    def to_record(self) -> VotersRecord:
+        return VotersRecord(
+            voters=[
+                VotersRecordVoter(
+                    voter_id=key.node_id,
+                    voter_directory_id=key.directory_id,
+                    endpoints=[]
+                    if (address := self._addresses[key]) is None
+                    else [Listener(name=LISTENER, host=address.host, port=address.port)],
+                    k_raft_version_feature=KRaftVersionFeature(
+                        min_supported_version=0, max_supported_version=KRAFT_VERSION
+                    ),
+                )
+                for key in sorted(self.keys)
+            ]
+        )
+
+    @classmethod
+    def of_record(cls, record: VotersRecord) -> Voters:
+        return cls(
+            {
+                ReplicaKey(each.voter_id, each.voter_directory_id): (
+                    Address(each.endpoints[0].host, each.endpoints[0].port) if each.endpoints else None
+                )
+                for each in record.voters
+            }
+        )
+
+    @classmethod
+    def of(cls, keys: Iterable[ReplicaKey]) -> Voters:
+        return cls(dict.fromkeys(keys))
+
+
+@dataclass(frozen=True, slots=True)
+class QuorumState:
+    """Stores a voter's epoch and vote (KIP-595's quorum state).
+
+    They are durable before the node acts on them. A voter that forgot its vote could vote twice in one epoch, and two
+    leaders could commit different records.
+    """
+
+    epoch: int = 0
+    leader_id: int = NOBODY
+    voted_id: int = NOBODY
+    voted_directory_id: str = ""
+    begun: bool = False
+    """True if this node's log has ever held a committed record. An empty log is a lost log then."""
+    others_vote: bool = False
+    """True if this node knows other voters, which have the records of a lost log."""
+    log_lost: bool = False
+    """True while a damaged log is fetched anew. The node had acknowledged records that it lost. So it neither votes nor
+    stands for election until it has everything that its leader has (`raft.py`)."""
+
+    def voting_for(self, voter_id: int, directory_id: str, epoch: int) -> QuorumState:
+        """The first vote in an epoch, or the same vote again. Any other is a bug in the caller."""
+        free = epoch > self.epoch or (epoch == self.epoch and self.voted_id == NOBODY)
+        same = (epoch, voter_id, directory_id) == (self.epoch, self.voted_id, self.voted_directory_id)
+        assert free or same, f"a second vote in epoch {epoch}"
+        return replace(self, epoch=epoch, leader_id=NOBODY, voted_id=voter_id, voted_directory_id=directory_id)
+
+    def led_by(self, leader_id: int, epoch: int) -> QuorumState:
+        assert epoch >= self.epoch, f"epoch {epoch} is behind {self.epoch}"
+        return replace(self, epoch=epoch, leader_id=leader_id)
+
+
+def state_in(state: SmallState) -> QuorumState:
+    found = state.get(KEY)
+    return QuorumState() if found is None else QuorumState(**found)
+
+
+def keep(state: SmallState, quorum: QuorumState) -> None:
+    """Durable after `state.until_stored`. Raises `OSError`."""
+    state[KEY] = asdict(quorum)

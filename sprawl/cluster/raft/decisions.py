@@ -1,0 +1,89 @@
+"""Effects and answers that the Raft state machine (`raft.py`) returns. Effects must be carried out in order."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from enum import Enum
+
+from sprawl.cluster.metadata.voters import QuorumState, ReplicaKey
+from sprawl_protocol.errors import ErrorCode
+
+
+@dataclass(frozen=True, slots=True)
+class Keep:
+    """Make the state durable. Later decisions, and the answer to the event, must wait for it."""
+
+    state: QuorumState
+
+
+@dataclass(frozen=True, slots=True)
+class AskForVote:
+    voter: ReplicaKey
+    epoch: int
+    """In a pre-vote the present epoch, otherwise the epoch to lead."""
+    last_epoch: int
+    end_offset: int
+    pre_vote: bool
+
+
+@dataclass(frozen=True, slots=True)
+class Announce:
+    """BeginQuorumEpoch: announces the leader to a voter that does not fetch."""
+
+    voter: ReplicaKey
+    epoch: int
+
+
+@dataclass(frozen=True, slots=True)
+class Lead:
+    """This replica leads `epoch` from now on: it must append the epoch's first record at once."""
+
+    epoch: int
+    granted_by: tuple[int, ...]
+
+
+@dataclass(frozen=True, slots=True)
+class StopLeading:
+    epoch: int
+    reason: str
+
+
+@dataclass(frozen=True, slots=True)
+class Follow:
+    """Fetch from `leader_id`. NOBODY: no leader is known."""
+
+    leader_id: int
+    epoch: int
+
+
+@dataclass(frozen=True, slots=True)
+class CommittedUpTo:
+    """Everything below is committed."""
+
+    high_watermark: int
+
+
+Effect = Keep | AskForVote | Announce | Lead | StopLeading | Follow | CommittedUpTo
+
+
+@dataclass(frozen=True, slots=True)
+class VoteAnswer:
+    error: ErrorCode
+    granted: bool
+    epoch: int
+    leader_id: int
+
+
+class FetchVerdict(Enum):
+    READ = "read"
+    DIVERGED = "diverged"
+    SNAPSHOT = "snapshot"
+    REFUSED = "refused"
+
+
+@dataclass(frozen=True, slots=True)
+class FetchAnswer:
+    verdict: FetchVerdict
+    error: ErrorCode = ErrorCode.NONE
+    diverging_epoch: int = -1
+    diverging_end: int = -1

@@ -1,0 +1,59 @@
+"""Stores the time at which this node last had all committed metadata, for the plan of `recover-quorum`.
+
+An idle cluster writes no metadata, so the log does not tell. The file is not synced. After a power failure it may say
+too little, or nothing, but never too much.
+"""
+
+from __future__ import annotations
+
+import logging
+from asyncio.tasks import sleep
+from contextlib import closing
+from functools import partial
+from typing import Final
+
+from crc32c import crc32c
+
+from sprawl.base.runtime import FileSystem, Runtime
+from sprawl.cluster.raft.quorum import MetadataQuorum
+
+log = logging.getLogger("sprawl.raft.last_contact")
+
+_FILE: Final = "last-contact"
+_SECONDS: Final = 5.0
+_MOST_BYTES: Final = 4000
+_DIGITS: Final = 16
+
+
+async def note_contacts(quorum: MetadataQuorum, runtime: Runtime, directory: str) -> None:
+    """Runs until it is cancelled. A node that is the whole cluster writes nothing."""
+    clock, noted = runtime.clock, None
+    while True:
+        await sleep(_SECONDS)
+        current_at = quorum.current_at
+        if current_at is None or current_at == noted or len(quorum.image.brokers) < 2:
+            continue
+        time_ms = clock.agreed_ms() - int((clock.monotonic() - current_at) * 1000)
+        try:
+            await runtime.in_thread(partial(_append, runtime.files, f"{directory}/{_FILE}", time_ms))
+            noted = current_at
+        except OSError as problem:
+            log.debug("%s not written, retrying: %s", _FILE, problem)
+
+
+def last_contact_ms(files: FileSystem, directory: str) -> int:
+    """Returns 0 if no time is stored. Raises `OSError`."""
+    path = f"{directory}/{_FILE}"
+    lines = files.read_bytes(path).splitlines(keepends=True) if files.exists(path) else []
+    return next((int(line[:_DIGITS]) for line in reversed(lines) if line == _line(line[:_DIGITS])), 0)
+
+
+def _append(files: FileSystem, path: str, time_ms: int) -> None:
+    with closing(files.open(path, create=True)) as file:
+        if file.size > _MOST_BYTES:
+            file.truncate(0)
+        file.append([_line(b"%0*d" % (_DIGITS, time_ms))])
+
+
+def _line(digits: bytes) -> bytes:
+    return b"%s %08x\n" % (digits, crc32c(digits))

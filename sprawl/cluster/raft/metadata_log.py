@@ -1,0 +1,385 @@
+"""The metadata log on one node's disk: partition 0 of `__cluster_metadata`, and the snapshots beside its segments.
+
+In: batches to append, images to keep as snapshots. Out: what a start finds (`load`), and how far the log is durable. It
+does not know what the quorum is about to decide, nor who leads: it keeps what it is given.
+
+Two snapshots are kept, and the log from the older one on: if the newer one cannot be read, the older one and the log
+still say everything. A snapshot counts only with its footer; the log is cut only after the file is durable.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Awaitable, Callable
+from dataclasses import dataclass, replace
+from typing import Final
+
+from sprawl.base.config.broker import BrokerConfig
+from sprawl.base.config.topics import Durability, TopicConfig
+from sprawl.base.runtime import Buffer, File, FileSystem, Runtime
+from sprawl.cluster.metadata.delta import DeltaError
+from sprawl.cluster.metadata.image import MetadataImage
+from sprawl.cluster.metadata.records import MetadataBatch, NewerRecordError, UnreadableRecordError, read_batches
+from sprawl.cluster.metadata.snapshots import MetadataSnapshotId, Snapshot, read_snapshot, write_snapshot
+from sprawl.cluster.metadata.voters import Voters
+from sprawl.storage.log.log import Log, LogCallbacks
+from sprawl_protocol.errors import ApiError
+from sprawl_protocol.records import crc32c, headers
+
+log = logging.getLogger("sprawl.quorum.metadata_log")
+
+_READ_BYTES: Final = 4 * 1024 * 1024
+_DAMAGED: Final = ".damaged"
+_ACKNOWLEDGED: Final = "acknowledged"
+_ACKNOWLEDGED_MOST_BYTES: Final = 64 * 1024
+
+
+class MetadataLogError(OSError):
+    """The metadata on this disk cannot be used. The node must not start. The text has the next step for an operator."""
+
+
+class DamagedMetadataError(MetadataLogError):
+    """A part of the metadata log is damaged or missing. Other voters, if there are any, have a copy."""
+
+
+def metadata_topic_config(config: BrokerConfig) -> TopicConfig:
+    """The settings to open the metadata topic's log with: always synced, never expired."""
+    return replace(
+        TopicConfig(),
+        segment_bytes=config.metadata_log_segment_bytes,
+        retention_ms=-1,
+        retention_bytes=-1,
+        segment_ms=2**63 - 1,
+        max_message_bytes=2**31 - 1,
+        sprawl_durability=Durability.STORE if config.sprawl_diskless_node else Durability.FSYNC,
+    )
+
+
+@dataclass(frozen=True, slots=True)
+class LoadedMetadata:
+    """State that a start finds on the disk."""
+
+    image: MetadataImage
+    """Image of the newest snapshot; empty if there is none."""
+    voters: Voters
+    """Voters of that snapshot; empty if there is none."""
+    batches: list[MetadataBatch]
+    """Everything in the log behind the snapshot. Whether it is committed, the quorum's leader must say."""
+    bytes_replayed: int
+
+
+class MetadataLog:
+    def __init__(
+        self,
+        replica: Log,
+        directory: str,
+        runtime: Runtime,
+        cluster_id: str,
+        set_aside: Callable[[Log], Awaitable[Log]] | None = None,
+    ) -> None:
+        """`directory`: where the segments are. `set_aside` puts an empty log in the place of a damaged one."""
+        self._replica = replica
+        self._directory = directory
+        self._runtime = runtime
+        self._cluster_id = cluster_id
+        self._base: MetadataSnapshotId | None = None
+        """The snapshot that holds what came before the log."""
+        self._bytes_appended = 0
+        self._set_aside = set_aside
+        self._acknowledged = Acknowledged(runtime.files, f"{directory}/{_ACKNOWLEDGED}")
+
+    @property
+    def start_offset(self) -> int:
+        return self._replica.log_start_offset
+
+    @property
+    def end_offset(self) -> int:
+        return self._replica.log_end_offset
+
+    @property
+    def written_offset(self) -> int:
+        """Exclusive. Records below it are final, unless the whole log fails."""
+        return self._replica.written_offset
+
+    @property
+    def durable_offset(self) -> int:
+        """Exclusive."""
+        return self._replica.durable_offset
+
+    @property
+    def failure(self) -> str | None:
+        """Returns the reason why the log cannot be trusted; None for a sound log."""
+        return self._replica.failed or self._replica.damaged
+
+    @property
+    def writable(self) -> bool:
+        """False from the first append that found the disk full until there is room again."""
+        return self.failure is None and not self._replica.full
+
+    @property
+    def last_epoch(self) -> int:
+        """Returns the epoch of the last batch, or of the snapshot before it; 0 if there is neither."""
+        latest = self._replica.epochs.latest
+        return latest if latest >= 0 else 0 if self._base is None else self._base.epoch
+
+    def end_of_epoch(self, epoch: int) -> tuple[int, int]:
+        """The largest epoch here that is not above `epoch`, and where it ends.
+
+        (-1, -1) if only a snapshot could say; `epoch` itself, ending at 0, if there is nothing so old.
+        """
+        entries = self._replica.epochs.entries
+        if not entries or epoch < entries[0][0]:
+            if self.start_offset == 0:
+                return epoch, 0
+            base = self._base
+            known = base is not None and base.end_offset == self.start_offset and epoch >= base.epoch
+            return (base.epoch, self.start_offset) if known and base is not None else (-1, -1)
+        return self._replica.epochs.end_offset_for(min(epoch, entries[-1][0]), self.end_offset)
+
+    def follow(self, advanced: Callable[[], None], rejected: Callable[[int, ApiError], None]) -> None:
+        """`advanced` is called when `durable_offset` or `failure` changes. `rejected` is called when appended batches
+        could not be written, with the offset from which they are gone."""
+
+        def durable() -> None:
+            self._acknowledged.note(self.durable_offset)
+            advanced()
+
+        self._acknowledged.note(self.durable_offset)
+        self._replica.owner = LogCallbacks(advanced=durable, rejected=rejected)
+
+    def append(self, batch: bytearray, epoch: int) -> int:
+        """Returns the offset of the first record. Raises `ApiError` if nothing was appended."""
+        offset = self._replica.log_end_offset
+        self._replica.append(memoryview(batch), headers(batch), epoch, self._runtime.clock.wall_ms())
+        self._bytes_appended += len(batch)
+        return offset
+
+    def take_bytes_appended(self) -> int:
+        """Returns the bytes appended since the last call."""
+        taken, self._bytes_appended = self._bytes_appended, 0
+        return taken
+
+    # Following
+
+    def append_replicated(self, buffer: Buffer) -> None:
+        """Whole batches of the leader, checked by the caller. Raises `ApiError` if nothing was appended."""
+        held = bytearray(buffer)
+        self._bytes_appended += len(held)
+        self._replica.append_replicated(memoryview(held), headers(held))
+
+    async def make_durable(self) -> None:
+        """Raises `ApiError`."""
+        await self._replica.make_stable()
+
+    async def truncate(self, offset: int) -> None:
+        """Cut off everything at and behind `offset`. Raises `ApiError`, `OSError`."""
+        self._acknowledged.lower(offset)
+        await self._replica.truncation.truncate_to(offset)
+
+    async def read(self, offset: int, max_bytes: int) -> list[Buffer]:
+        """Batches from `offset` on that are certain to stay in this log. Raises `ApiError`."""
+        return list((await self._replica.reader.read(offset, max_bytes, self._replica.written_offset)).buffers)
+
+    # Reading at start
+
+    async def begin_anew(self) -> None:
+        """Starts with an empty log, and keeps the damaged one for an operator. Raises `OSError`."""
+        assert self._set_aside is not None, "other voters have the records"
+        self._acknowledged.close()
+        self._replica = await self._set_aside(self._replica)
+
+    async def load(self) -> LoadedMetadata:
+        """Raises `MetadataLogError`."""
+        if self.failure is not None:
+            raise DamagedMetadataError(f"the metadata log in {self._directory} is damaged: {self.failure}")
+        acknowledged = self._acknowledged.last()
+        if self.end_offset < acknowledged:
+            raise DamagedMetadataError(
+                f"the metadata log in {self._directory} ends at offset {self.end_offset}, but this node "
+                f"acknowledged all records before offset {acknowledged}: the end of the log is lost. Restore the "
+                f"directory from a copy. To continue without these records, remove {self._acknowledged.path}"
+            )
+        start = self._replica.log_start_offset
+        found = self._newest_snapshot(start)
+        image = MetadataImage(self._cluster_id) if found is None else found.image
+        if start > image.offset + 1:
+            raise DamagedMetadataError(
+                f"the metadata log in {self._directory} begins at offset {start}, and there is no readable "
+                "snapshot of the earlier records. Restore a snapshot or the directory from a copy"
+            )
+        if image.offset + 1 > self.end_offset:
+            if not self._runtime.files.exists(self._install_mark):
+                raise DamagedMetadataError(
+                    f"the metadata log in {self._directory} ends at offset {self.end_offset}, before its snapshot at "
+                    f"{image.offset + 1}: segments are missing. Restore the directory from a copy"
+                )
+            await self._replica.truncation.reset_to(image.offset + 1)
+        if self._runtime.files.exists(self._install_mark):
+            self._runtime.files.remove(self._install_mark)
+        self._base = next((each for each in self._snapshots() if each.end_offset == self.start_offset), None)
+        return await self._replay(image, Voters({}) if found is None else Voters.of_record(found.voters))
+
+    async def _replay(self, image: MetadataImage, voters: Voters) -> LoadedMetadata:
+        offset, size, end = image.offset + 1, 0, self.end_offset
+        batches: list[MetadataBatch] = []
+        while offset < end:
+            try:
+                read = await self._replica.reader.read(offset, _READ_BYTES, end)
+            except ApiError as problem:
+                raise DamagedMetadataError(f"the metadata log in {self._directory}: {problem.message}") from problem
+            try:
+                for buffer in read.buffers:
+                    size += len(buffer)
+                    batches += [batch for batch in read_batches(buffer) if batch.last_offset >= offset]
+            except (UnreadableRecordError, DeltaError) as problem:
+                raise MetadataLogError(f"the metadata log in {self._directory} cannot be used: {problem}") from problem
+            assert read.next_offset > offset, "a read below the log's end makes progress"
+            offset = read.next_offset
+        if batches and batches[0].base_offset <= image.offset:
+            raise DamagedMetadataError(
+                f"the metadata snapshot at offset {image.offset + 1} in {self._directory} ends inside a batch of the "
+                f"log. Append {_DAMAGED} to its file name, so that the broker starts from the previous snapshot"
+            )
+        return LoadedMetadata(image, voters, batches, size)
+
+    # Snapshots
+
+    def _newest_snapshot(self, log_start: int) -> Snapshot | None:
+        """The newest that can be read; None if there is none and the log goes back to its birth."""
+        unreadable = ""
+        for each in reversed(self._snapshots()):
+            path = self._path(each)
+            try:
+                return read_snapshot(self._runtime.files.read_bytes(path), each, self._cluster_id)
+            except NewerRecordError as problem:
+                raise MetadataLogError(f"the metadata snapshot {path} cannot be used: {problem}") from problem
+            except (UnreadableRecordError, OSError) as problem:
+                log.error("metadata snapshot %s: damaged and renamed; using an older one: %s", path, problem)
+                self._runtime.files.rename(path, path + _DAMAGED)
+                unreadable = f"{path}: {problem}"
+        if unreadable and log_start > 0:
+            raise DamagedMetadataError(f"no metadata snapshot can be read; the oldest is {unreadable}")
+        return None
+
+    def _snapshots(self) -> list[MetadataSnapshotId]:
+        if not self._runtime.files.exists(self._directory):
+            return []
+        found = (MetadataSnapshotId.of_file(name) for name in self._runtime.files.list(self._directory))
+        return sorted(each for each in found if each is not None)
+
+    async def write_snapshot(self, snapshot: Snapshot) -> int:
+        """Stores a snapshot, and deletes older snapshots and needless segments. Returns the snapshot's size.
+
+        Raises `OSError`, `ApiError`; the log then keeps all segments."""
+        image = snapshot.image
+        made = MetadataSnapshotId(image.offset + 1, image.epoch)
+        now_ms = self._runtime.clock.wall_ms()
+        files, path = self._runtime.files, self._path(made)
+
+        def write() -> int:
+            data = write_snapshot(snapshot, now_ms)
+            files.write_atomic(path, data)
+            return len(data)
+
+        # Committed records may be on other disks only. A log that ends before its snapshot has lost segments.
+        await self._replica.make_stable()
+        size = await self._runtime.in_disk_thread(write)
+        self._replica.roll()
+        # From now on it is known that there is a segment behind the snapshot.
+        await self._replica.checkpoints.sync_and_store()
+        *dropped, older, _ = [None, None, *self._snapshots()]
+        if older is not None:
+            self._replica.start.advance(older.end_offset)
+            self._base = older
+            await self._replica.start.until_stored()
+        for each in dropped:
+            if each is not None:
+                files.remove(self._path(each))
+        return size
+
+    def latest_snapshot(self) -> MetadataSnapshotId | None:
+        return next(reversed(self._snapshots()), None)
+
+    def snapshot_bytes(self, snapshot: MetadataSnapshotId) -> bytes:
+        """Raises `OSError` if there is no such snapshot (any more)."""
+        return self._runtime.files.read_bytes(self._path(snapshot))
+
+    async def install(self, data: bytes, made: MetadataSnapshotId) -> Snapshot:
+        """Take the leader's snapshot in the place of this log, which lacks what the snapshot holds.
+
+        Raises `UnreadableRecordError`, `OSError`, `ApiError`; after a crash the next start has the old or the new.
+        """
+        snapshot = read_snapshot(data, made, self._cluster_id)
+        files = self._runtime.files
+        await self._runtime.in_disk_thread(lambda: files.write_atomic(self._install_mark, b""))
+        await self._runtime.in_disk_thread(lambda: files.write_atomic(self._path(made), data))
+        self._acknowledged.lower(made.end_offset)
+        await self._replica.truncation.reset_to(made.end_offset)
+        files.remove(self._install_mark)
+        for each in self._snapshots():
+            if each != made:
+                files.remove(self._path(each))
+        self._base = made
+        return snapshot
+
+    @property
+    def _install_mark(self) -> str:
+        """Path of the file that exists while a snapshot replaces the log. The snapshot may then be ahead of the log."""
+        return f"{self._directory}/snapshot-under-installation"
+
+    def _path(self, snapshot: MetadataSnapshotId) -> str:
+        return f"{self._directory}/{snapshot.file_name}"
+
+
+class Acknowledged:
+    """Stores the offset up to which a voter has acknowledged the metadata log, in a file beside the log.
+
+    After a restart, a log that ends before this offset has lost records that a leader counts on. The voter must know
+    this by itself: if the leader is away, the voter could otherwise elect a leader that lacks the same records.
+
+    Each offset is appended with one short write and no sync. The file survives the death of the process. A power
+    failure may take the newest offsets, so that the file says too little, but never too much.
+    """
+
+    def __init__(self, files: FileSystem, path: str) -> None:
+        self.path = path
+        self._files = files
+        self._file: File | None = None
+        self._noted = -1
+
+    def last(self) -> int:
+        """Returns the offset that an earlier process stored; 0 if there is none. Raises `OSError`."""
+        if not self._files.exists(self.path):
+            return 0
+        lines = self._files.read_bytes(self.path).splitlines(keepends=True)
+        return next((int(line[:20]) for line in reversed(lines) if line == _line(line[:20])), 0)
+
+    def note(self, offset: int) -> None:
+        """Smaller than before: the log is about to be cut there."""
+        if offset == self._noted:
+            return
+        try:
+            if self._file is None:
+                self._file = self._files.open(self.path, create=True)
+            if self._file.size > _ACKNOWLEDGED_MOST_BYTES:
+                self._file.truncate(0)
+            self._file.append([_line(b"%020d" % offset)])
+            self._noted = offset
+        except OSError as problem:
+            log.warning(
+                "%s: not written, so the next start may not notice a truncated metadata log: %s", self.path, problem
+            )
+
+    def lower(self, offset: int) -> None:
+        if offset < self._noted:
+            self.note(offset)
+
+    def close(self) -> None:
+        """Closes the file, because the node gives up its directory."""
+        if self._file is not None:
+            self._file.close()
+        self._file, self._noted = None, -1
+
+
+def _line(digits: bytes) -> bytes:
+    return b"%b %08x\n" % (digits, crc32c(digits))

@@ -1,0 +1,382 @@
+"""The leader's side of the metadata quorum: asking for votes, beginning an epoch, and writing proposals.
+
+All proposals of one turn of the event loop, or made while the disk is busy, become one batch with one sync. The next
+batch is written only when the previous one is durable here. So a power failure tears at most one batch, and no batch
+follows it. An offset is given out once, and only to records in the log. If the disk refuses a batch, `proposed` drops
+it and all later proposals.
+
+A proposal is encoded before it changes `proposed`, so a record that cannot be stored fails only its own request. After
+any other failure of a write, all open proposals fail and the leader resigns. The next leader starts from the log.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections import deque
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass
+from typing import Final, Protocol
+
+from sprawl.base.runtime import Clock
+from sprawl.base.wire.client import ClientError
+from sprawl.base.wire.peers import PeerConnections
+from sprawl.cluster.metadata.image import MetadataImage
+from sprawl.cluster.metadata.records import (
+    Control,
+    EncodedRecord,
+    MetadataBatch,
+    MetadataRecord,
+    encode,
+    encode_control,
+    encoded_batch,
+)
+from sprawl.cluster.metadata.voters import KRAFT_VERSION, Address, ReplicaKey
+from sprawl.cluster.raft import requests
+from sprawl.cluster.raft.decisions import Announce, AskForVote, Lead
+from sprawl.cluster.raft.history import MetadataHistory, image_after
+from sprawl.cluster.raft.metadata_log import MetadataLog
+from sprawl.cluster.raft.replica import QuorumReplica
+from sprawl_protocol.errors import ApiError, ErrorCode
+from sprawl_protocol.messages import (
+    BeginQuorumEpochResponse,
+    EndQuorumEpochResponse,
+    KRaftVersionRecord,
+    LeaderChangeMessage,
+    Voter,
+    VoteResponse,
+)
+from sprawl_protocol.unencodable import UnencodableError
+
+_BATCH_RECORDS: Final = 20_000
+"""A batch takes no further proposal once it holds so many records."""
+_PROPOSAL_BYTES: Final = 16 * 1024 * 1024
+"""Limit of one proposal, and the size at which a batch is closed. Followers must fetch a batch in one response."""
+log = logging.getLogger("sprawl.quorum.proposals")
+PATIENCE: Final = 1.0
+"""Seconds for an answer."""
+_LANE: Final = "votes"
+
+
+@dataclass(slots=True)
+class _Proposal:
+    """Either `records` or `controls`."""
+
+    records: Sequence[MetadataRecord]
+    controls: Sequence[Control]
+    encoded: Sequence[EncodedRecord]
+    image: MetadataImage
+    """Image after this proposal is committed."""
+    committed: asyncio.Future[MetadataImage]
+
+
+class ProposalOwner(Protocol):
+    """Handles failed writes. Its methods are called in the next iteration of the event loop."""
+
+    def append_rejected(self, problem: ApiError) -> None:
+        """The log has rejected a batch, for example because the disk is full."""
+
+    def append_failed(self, problem: ApiError) -> None:
+        """A write has raised an unexpected exception, and the proposals are closed."""
+
+
+class Proposals:
+    def __init__(self, log: MetadataLog, history: MetadataHistory, clock: Clock, owner: ProposalOwner) -> None:
+        self._owner = owner
+        self._log = log
+        self._history = history
+        self._clock = clock
+        self._epoch = 0
+        self.refusal: ApiError | None = ApiError(
+            ErrorCode.NOT_CONTROLLER, "the metadata quorum has not started yet; try again"
+        )
+        """The error for new proposals; None while this replica leads. Earlier proposals continue."""
+        self._unwritten: deque[_Proposal] = deque()
+        self._uncommitted: deque[_Proposal] = deque()
+        """Proposals that are in the log."""
+        self._write_scheduled = False
+        self._proposed_at: dict[asyncio.Future[MetadataImage], float] = {}
+        """Monotonic time of each open proposal, oldest first. It is kept apart from the queues, so that it also
+        reveals a proposal that a bug has dropped from them."""
+        self.proposed = history.image
+        """Image after all proposals are committed."""
+
+    @property
+    def commit_delay(self) -> float:
+        """Seconds for which the oldest open proposal has waited; 0 if none is open."""
+        oldest = next(iter(self._proposed_at.values()), None)
+        return 0.0 if oldest is None else self._clock.monotonic() - oldest
+
+    # -- leading ------------------------------------------------------------------------------------------------
+
+    def open(self, epoch: int, controls: Sequence[Control]) -> asyncio.Future[MetadataImage]:
+        """This replica leads `epoch`, which begins with `controls`. Raises `DeltaError`."""
+        assert not self._unwritten and not self._uncommitted, "proposals of a former epoch have been closed"
+        self._epoch = epoch
+        self.refusal = None
+        self.proposed = self._history.newest()
+        begun = self.change_quorum(controls)
+        self._write()
+        return begun
+
+    def close(self, refusal: ApiError) -> None:
+        """No longer leading: only the next leader knows whether the proposals are committed."""
+        self.refusal = refusal
+        lost = [*self._uncommitted, *self._unwritten]
+        self._uncommitted.clear()
+        self._unwritten.clear()
+        self.proposed = self._history.image
+        for each in lost:
+            _resolve(each.committed, refusal)
+
+    # -- proposing ------------------------------------------------------------------------------------------------
+
+    def propose(self, records: Sequence[MetadataRecord]) -> asyncio.Future[MetadataImage]:
+        """See `MetadataQuorum.propose`."""
+        if self.refusal is not None:
+            raise self.refusal
+        return self._enqueue(records, ()) if records else self.all_committed()
+
+    def change_quorum(self, controls: Sequence[Control]) -> asyncio.Future[MetadataImage]:
+        """Proposes control records of the quorum: a new leader or new voters. Raises as `propose`."""
+        if self.refusal is not None:
+            raise self.refusal
+        return self._enqueue((), controls)
+
+    def all_committed(self) -> asyncio.Future[MetadataImage]:
+        last = next(reversed(self._unwritten or self._uncommitted), None)
+        if last is not None:
+            return asyncio.shield(last.committed)
+        done: asyncio.Future[MetadataImage] = asyncio.get_running_loop().create_future()
+        done.set_result(self._history.image)
+        return done
+
+    def _enqueue(self, records: Sequence[MetadataRecord], controls: Sequence[Control]) -> asyncio.Future[MetadataImage]:
+        encoded = encode_proposal(records, controls)
+        last = self.proposed.offset + len(records) + len(controls)
+        self.proposed = image_after(self.proposed, records, controls, offset=last, epoch=self._epoch)
+        committed: asyncio.Future[MetadataImage] = asyncio.get_running_loop().create_future()
+        self._proposed_at[committed] = self._clock.monotonic()
+        committed.add_done_callback(self._resolved)
+        self._unwritten.append(_Proposal(records, controls, encoded, self.proposed, committed))
+        self.write_soon()
+        return asyncio.shield(committed)  # it is committed even if its proposer gives up
+
+    def _resolved(self, committed: asyncio.Future[MetadataImage]) -> None:
+        del self._proposed_at[committed]
+        if not committed.cancelled():
+            committed.exception()  # the proposer may have left before the leadership ended, which is not an error
+
+    # -- writing ----------------------------------------------------------------------------------------------------
+
+    def write_soon(self) -> None:
+        """Writes the next batch if the previous one is on stable storage."""
+        if self._unwritten and not self._write_scheduled and self._log.durable_offset == self._log.end_offset:
+            self._write_scheduled = True
+            asyncio.get_running_loop().call_soon(self._write)
+
+    def _write(self) -> None:
+        """Writes all gathered proposals as one batch."""
+        self._write_scheduled = False
+        if not self._unwritten or self._log.durable_offset != self._log.end_offset:
+            return
+        try:
+            self._append(self._next_batch())
+        except ApiError as problem:
+            self.rejected(self._log.end_offset, problem)
+            asyncio.get_running_loop().call_soon(self._owner.append_rejected, problem)
+        except Exception as bug:
+            log.exception("metadata log: a write failed unexpectedly, so the controller resigns; please report this")
+            message = f"the controller failed to write a change ({bug!r}): check whether it took effect, then retry"
+            failure = ApiError(ErrorCode.KAFKA_STORAGE_ERROR, message)
+            self.close(failure)
+            asyncio.get_running_loop().call_soon(self._owner.append_failed, failure)
+
+    def _next_batch(self) -> list[_Proposal]:
+        """Returns the first unwritten proposals, and leaves them queued. Control records get a batch of their own."""
+        taken: list[_Proposal] = []
+        count = size = 0
+        for proposal in self._unwritten:
+            if taken and (taken[0].controls or proposal.controls or count >= _BATCH_RECORDS or size >= _PROPOSAL_BYTES):
+                break
+            taken.append(proposal)
+            count += len(proposal.encoded)
+            size += _size_of(proposal.encoded)
+        return taken
+
+    def _append(self, taken: Sequence[_Proposal]) -> None:
+        """Raises `ApiError` if nothing was appended."""
+        base, now_ms, image = self._history.end_offset, self._clock.wall_ms(), taken[-1].image
+        encoded = [record for proposal in taken for record in proposal.encoded]
+        assert base == self._log.end_offset == image.offset + 1 - len(encoded), "log, history and proposals agree"
+        records = [record for proposal in taken for record in proposal.records]
+        batch = MetadataBatch(base, image.offset, self._epoch, now_ms, records, list(taken[0].controls))
+        try:
+            self._log.append(encoded_batch(encoded, base, self._epoch, now_ms, control=not records), self._epoch)
+        finally:
+            if self._log.end_offset > batch.last_offset:  # an unexpected exception may follow the append
+                self._history.take(batch, image)
+                self._uncommitted += [self._unwritten.popleft() for _ in taken]
+
+    def rejected(self, first_offset: int, problem: ApiError) -> None:
+        """Nothing from `first_offset` on is in the log, so nothing that was decided upon it is either.
+
+        Its proposers may try again.
+        """
+        lost = [each for each in self._uncommitted if each.image.offset >= first_offset]
+        for _ in lost:
+            self._uncommitted.pop()
+        lost += self._unwritten
+        self._unwritten.clear()
+        self._history.truncate(max(first_offset, self._history.image.offset + 1))
+        self.proposed = self._history.newest()
+        for each in lost:
+            _resolve(each.committed, problem)
+
+    # -- committing ---------------------------------------------------------------------------------------------------
+
+    def committed(self, high_watermark: int) -> None:
+        """Call it once the subscribers know the image."""
+        while self._uncommitted and self._uncommitted[0].image.offset < high_watermark:
+            proposal = self._uncommitted.popleft()
+            _resolve(proposal.committed, proposal.image)
+        self.write_soon()
+
+
+def encode_proposal(records: Sequence[MetadataRecord], controls: Sequence[Control] = ()) -> list[EncodedRecord]:
+    """Raises `UnencodableError`."""
+    encoded = [*((None, encode(record)) for record in records), *map(encode_control, controls)]
+    if (size := _size_of(encoded)) > _PROPOSAL_BYTES:
+        raise UnencodableError(f"it has {size:,} bytes, and the limit is {_PROPOSAL_BYTES:,}; split the request")
+    return encoded
+
+
+def _size_of(encoded: Sequence[EncodedRecord]) -> int:
+    return sum(len(value) for _, value in encoded)
+
+
+def _resolve(future: asyncio.Future[MetadataImage], result: MetadataImage | ApiError) -> None:
+    """Completes a future, unless its owner has cancelled it."""
+    if future.done():
+        return
+    if isinstance(result, ApiError):
+        future.set_exception(result)
+    else:
+        future.set_result(result)
+
+
+class LeaderTerm:
+    """This node's time as the leader of the metadata quorum: its first records, and its subscribers.
+
+    A leader is in charge once the first records of its epoch are committed. Only then does its image hold all records
+    that earlier leaders have committed."""
+
+    def __init__(self, replica: QuorumReplica, proposals: Proposals, founding: Sequence[MetadataRecord]) -> None:
+        """`founding` are records that a new cluster begins with."""
+        self._founding = founding
+        self._replica = replica
+        self._proposals = proposals
+        self.in_charge = False
+        """True while this node is the active controller, and has committed everything that it found."""
+        self._told: list[Callable[[bool], None]] = []
+
+    def subscribe(self, callback: Callable[[bool], None]) -> None:
+        """Called with True once this node is in charge, which may be now; with False when it is over."""
+        self._told.append(callback)
+        if self.in_charge:
+            callback(True)
+
+    def begin(self, lead: Lead) -> asyncio.Future[MetadataImage]:
+        """The epoch's first records are on their way into the log. Done once they are committed."""
+        log.info("this node leads the metadata quorum in epoch %d", lead.epoch)
+        is_new, voters = self._replica.log.end_offset == 0, self._replica.history.voters
+        controls: list[Control] = [
+            # Kafka reads version 0 of this message and no other; the voters' directory ids stand in the voters record.
+            LeaderChangeMessage(
+                leader_id=self._replica.me.node_id,
+                voters=[Voter(voter_id=each) for each in voters.ids],
+                granting_voters=[Voter(voter_id=each) for each in lead.granted_by],
+            )
+        ]
+        if not is_new:
+            return self._proposals.open(lead.epoch, controls)
+        self._proposals.open(
+            lead.epoch, [*controls, KRaftVersionRecord(k_raft_version=KRAFT_VERSION), voters.to_record()]
+        )
+        return self._proposals.propose(self._founding)
+
+    async def take_charge(self, begun: asyncio.Future[MetadataImage], epoch: int) -> bool:
+        """Prepares the term once the epoch has `begun`. Returns False if the epoch ends before that."""
+        try:
+            await begun
+        except ApiError as problem:
+            reason = f"the epoch could not begin: {problem}"
+            if self._leads(epoch):
+                self._replica.decide(lambda raft, now: raft.resign(reason, now))
+            return False
+        if not self._leads(epoch):
+            return False
+        self.tell(True)
+        return True
+
+    def _leads(self, epoch: int) -> bool:
+        return self._replica.leading and self._replica.raft.epoch == epoch
+
+    def tell(self, in_charge: bool) -> None:
+        self.in_charge = in_charge
+        for tell in self._told:
+            tell(in_charge)
+
+
+class VoteRequests:
+    """Sends requests to the other voters: for votes, for a new epoch, and for its end (KIP-595).
+
+    Answers become events of the state machine, which also decides when to ask a silent voter again.
+    """
+
+    def __init__(
+        self, replica: QuorumReplica, peers: PeerConnections, my_address: Callable[[], Address | None]
+    ) -> None:
+        self._replica = replica
+        self._peers = peers
+        self._my_address = my_address
+
+    async def ask(self, asked: AskForVote) -> None:
+        replica = self._replica
+        request = requests.vote_request(replica.cluster_id, replica.me, asked)
+        try:
+            if not asked.pre_vote:
+                await replica.until_stored()
+            response = await self._peers.request(
+                asked.voter.node_id, request, expect=VoteResponse, timeout=PATIENCE, lane=_LANE
+            )
+            answer = requests.vote_answer(response)
+        except (ApiError, ClientError, ValueError) as problem:
+            log.debug("metadata quorum: voter %s did not answer a vote request: %s", asked.voter, problem)
+            return
+        await replica.mended.wait()
+        if answer is not None:
+            replica.decide(lambda raft, now: raft.vote_answered(asked.voter, asked, answer, now))
+
+    async def announce(self, to: Announce) -> None:
+        replica = self._replica
+        request = requests.begin_epoch_request(replica.cluster_id, replica.me, to, self._my_address())
+        try:
+            response = await self._peers.request(
+                to.voter.node_id, request, expect=BeginQuorumEpochResponse, timeout=PATIENCE, lane=_LANE
+            )
+        except ClientError as problem:
+            log.debug("metadata quorum: new leader not announced to %s: %s", to.voter, problem)
+            return
+        if response.topics and response.topics[0].partitions:
+            known = response.topics[0].partitions[0]
+            replica.decide(lambda raft, now: raft.epoch_seen(known.leader_epoch, known.leader_id, now))
+
+    async def give_up(self, epoch: int, successors: Sequence[ReplicaKey]) -> None:
+        """Announces the end of `epoch` to the successors. Their order says which one stands for election first."""
+        request = requests.end_epoch_request(self._replica.cluster_id, self._replica.me, epoch, list(successors))
+        told = (
+            self._peers.request(key.node_id, request, expect=EndQuorumEpochResponse, timeout=PATIENCE, lane=_LANE)
+            for key in successors
+        )
+        await asyncio.gather(*told, return_exceptions=True)

@@ -1,0 +1,289 @@
+"""This node's replica of the metadata: the Raft state machine beside the log it decides about.
+
+`decide` passes one event to the state machine and carries out its effects in order: the vote is on disk before any
+other node hears of it. This module never waits. `MetadataQuorum` starts all work that waits, such as requests to other
+voters. While the log is truncated or replaced by a snapshot (`mended`), no timer runs that could make this replica a
+leader.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Callable
+from dataclasses import dataclass, replace
+from typing import TypeVar
+
+from sprawl.base.runtime import Clock, SmallState
+from sprawl.cluster.metadata.features import check_features
+from sprawl.cluster.metadata.snapshots import Snapshot
+from sprawl.cluster.metadata.voters import NOBODY, QuorumState, ReplicaKey, Voters, keep, state_in
+from sprawl.cluster.raft.decisions import Effect, Keep
+from sprawl.cluster.raft.history import MetadataHistory
+from sprawl.cluster.raft.metadata_log import DamagedMetadataError, LoadedMetadata, MetadataLog, MetadataLogError
+from sprawl.cluster.raft.raft import Raft, RaftTimeouts, Role
+from sprawl_protocol.errors import ApiError, ErrorCode
+
+R = TypeVar("R")
+log = logging.getLogger("sprawl.quorum.replica")
+
+
+class QuorumReplica:
+    def __init__(
+        self,
+        cluster_id: str,
+        me: ReplicaKey,
+        log: MetadataLog,
+        history: MetadataHistory,
+        state: SmallState,
+        clock: Clock,
+        act: Callable[[Effect], None],
+        fail: Callable[[str], None],
+    ) -> None:
+        """`act` carries out all effects but `Keep`. `fail` gets the reason why this replica cannot go on."""
+        self.cluster_id = cluster_id
+        self.me = me
+        self.log = log
+        self.history = history
+        self.clock = clock
+        self.mended = asyncio.Event()
+        self.mended.set()
+        self._state = state
+        self._act = act
+        self._fail = fail
+        self._raft: Raft | None = None
+        self.timeouts = RaftTimeouts()
+        self._decided_at = 0.0
+        self._timer: asyncio.TimerHandle | None = None
+        self._timer_at = 0.0
+        """Time of the timer, because handles of uvloop do not always know it."""
+        self._stopped = False
+
+    @property
+    def raft(self) -> Raft:
+        assert self._raft is not None, "start() comes first"
+        return self._raft
+
+    @property
+    def started(self) -> bool:
+        return self._raft is not None
+
+    @property
+    def leading(self) -> bool:
+        return self._raft is not None and self._raft.role is Role.LEADER
+
+    def start(self, state: QuorumState, timeouts: RaftTimeouts, jitter: Callable[[], float]) -> None:
+        self.timeouts, self._decided_at = timeouts, self.clock.monotonic()
+        self._raft = Raft(self.me, state, self.log, lambda: self.history.voters, timeouts, jitter, self._decided_at)
+        self._carry_out()
+
+    def stop(self) -> None:
+        self._stopped = True
+        if self._timer is not None:
+            self._timer.cancel()
+
+    def decide(self, event: Callable[[Raft, float], R]) -> R:
+        """Passes one event to the state machine, and carries out the effects before its answer is used.
+
+        A new vote is durable only after `until_stored`. Raises `OSError` if the node has failed to store it.
+        """
+        raft, now = self.raft, self.clock.monotonic()
+        slept, self._decided_at = now - self._decided_at, now
+        raft.slept(slept, now)
+        answer = event(raft, now)
+        self._carry_out()
+        return answer
+
+    async def until_stored(self) -> None:
+        """Waits until epoch and vote are durable. Other nodes must not learn of a vote before. Raises `ApiError`."""
+        try:
+            await self._state.until_stored()
+        except OSError as problem:
+            raise ApiError(ErrorCode.KAFKA_STORAGE_ERROR, str(problem)) from None
+
+    def note_begun(self) -> None:
+        """The log has held a committed record: from now on an empty log is a lost log."""
+        raft = self.raft
+        if not raft.state.begun:
+            raft.state = replace(raft.state, begun=True)
+            self._keep(raft.state)
+
+    def note_voters(self, voters: Voters) -> None:
+        raft, others_vote = self.raft, bool(voters.keys - {self.me})
+        if len(voters) and raft.state.others_vote != others_vote:
+            raft.state = replace(raft.state, others_vote=others_vote)
+            self._keep(raft.state)
+
+    def _carry_out(self) -> None:
+        while effects := self.raft.take_effects():
+            for effect in effects:
+                if isinstance(effect, Keep):
+                    self._keep(effect.state)
+                else:
+                    self._act(effect)
+        self._set_timer()
+
+    def _keep(self, state: QuorumState) -> None:
+        try:
+            keep(self._state, state)
+        except OSError as problem:
+            self._stopped = True
+            self._fail(f"cannot store the quorum's epoch and vote: {problem}")
+            raise
+
+    def _set_timer(self) -> None:
+        """Leaves a timer that ends too early as it is, because each answer of the leader moves the deadline."""
+        deadline = max(self.raft.deadline, 0)
+        if self._timer is not None:
+            if self._timer_at <= deadline:
+                return
+            self._timer.cancel()
+        if not self._stopped:
+            self._tick_at(deadline)
+
+    def _tick_at(self, when: float) -> None:
+        self._timer_at = when
+        self._timer = asyncio.get_running_loop().call_at(when, self._tick)
+
+    def _tick(self) -> None:
+        self._timer = None
+        if self._stopped:
+            return
+        if not self.mended.is_set():
+            self._tick_at(asyncio.get_running_loop().time() + 0.01)
+            return
+        try:
+            self.decide(lambda raft, now: raft.tick(now))
+        except Exception as problem:  # noqa: BLE001 - whatever it is, this replica can't go on
+            self._fail(f"the metadata quorum broke: {problem!r}")
+
+
+async def restore(
+    metadata_log: MetadataLog, kept: SmallState, history: MetadataHistory, me: ReplicaKey, founders: Voters
+) -> tuple[QuorumState, int]:
+    """Loads the metadata log and the stored epoch and vote when a node starts.
+
+    Returns the state, and how many bytes were read behind the last snapshot. `founders`: who votes if there is nothing
+    yet. A damaged log is dropped if other voters have its records. Otherwise the node does not start: raises
+    `MetadataLogError`, `FeatureError` or `ApiError` with the next step.
+    """
+    loaded, state = await _load(metadata_log, kept)
+    if metadata_log.end_offset == 0:
+        history.restore(loaded.image, Voters({}) if state.log_lost else founders)
+    else:
+        history.restore(loaded.image, loaded.voters)
+    for batch in loaded.batches:
+        history.take(batch)
+    _check_that_it_is_mine(history.voters, me)
+    check_features(history.newest().features)
+    if metadata_log.last_epoch > state.epoch:
+        # It followed a leader of that epoch, and died before that was kept: whom it knew of an older one is past.
+        epoch = metadata_log.last_epoch
+        state = replace(state, epoch=epoch, leader_id=NOBODY, voted_id=NOBODY, voted_directory_id="")
+        keep(kept, state)
+    return state, loaded.bytes_replayed
+
+
+async def _load(metadata_log: MetadataLog, kept: SmallState) -> tuple[LoadedMetadata, QuorumState]:
+    """Loads the log from the disk. Returns an empty log if it is damaged and other voters have the records."""
+    state = state_in(kept)
+    try:
+        loaded = await metadata_log.load()
+        if metadata_log.end_offset == 0 and state.begun and not state.log_lost:
+            raise DamagedMetadataError(
+                f"the metadata log is empty, but this node has been in epoch {state.epoch}: its files are lost. "
+                "Restore them from a copy, or start with a new data directory. The node does not continue, "
+                "because it would lose all topics"
+            )
+    except DamagedMetadataError as problem:
+        if not state.others_vote:
+            raise
+        log.error("%s. Fetching it again from the other voters; until then this node does not vote", problem)
+        state = replace(state, log_lost=True)
+        keep(kept, state)
+        await kept.until_stored()  # before anything is given up
+        await metadata_log.begin_anew()
+        loaded = await metadata_log.load()
+    return loaded, state
+
+
+def _check_that_it_is_mine(voters: Voters, me: ReplicaKey) -> None:
+    """Raises `MetadataLogError` if the only voter was this node with another directory: nobody could ever lead."""
+    if [each.node_id for each in voters.keys] == [me.node_id] and me not in voters:
+        (owner,) = voters.keys
+        raise MetadataLogError(
+            f"the metadata log belongs to node {me.node_id} with directory {owner.directory_id}, and this is node "
+            f"{me.node_id} with directory {me.directory_id}. The identity of the directory was lost: restore "
+            "node.sqlite, or use a new data directory"
+        )
+
+
+@dataclass(frozen=True, slots=True)
+class SnapshotPolicy:
+    """Limits after which a snapshot is due."""
+
+    max_bytes: int = 20 * 1024 * 1024
+    """Bytes of records since the last snapshot."""
+    max_age_ms: int = 3_600_000
+    """Age of the oldest record outside of snapshots; 0: no limit."""
+    bytes_at_stop: int = 64 * 1024
+    """A clean stop takes one if there are so many bytes to replay."""
+
+
+class Snapshotting:
+    """Decides when to write a snapshot of the metadata, and writes one at a time.
+
+    A snapshot shortens the next start and lets the log drop its beginning.
+    """
+
+    def __init__(
+        self, metadata_log: MetadataLog, history: MetadataHistory, clock: Clock, policy: SnapshotPolicy
+    ) -> None:
+        self._log = metadata_log
+        self._history = history
+        self._clock = clock
+        self._policy = policy
+        self._bytes = 0
+        """Bytes of records outside of snapshots."""
+        self._since_ms = 0
+        self._task: asyncio.Task[None] | None = None
+
+    def started(self, replayed: int) -> None:
+        """`replayed`: so many bytes of the log were read behind the last snapshot."""
+        self._bytes = replayed
+        self._since_ms = self._clock.wall_ms()
+
+    def committed(self) -> None:
+        self._bytes += self._log.take_bytes_appended()
+
+    def installed(self) -> None:
+        """The leader's snapshot has taken the place of the log."""
+        self._bytes = 0
+
+    def write_if_due(self) -> None:
+        policy = self._policy
+        age_ms = self._clock.wall_ms() - self._since_ms
+        due = self._bytes >= policy.max_bytes or 0 < policy.max_age_ms <= age_ms
+        if due and (self._task is None or self._task.done()):
+            self._task = asyncio.create_task(self._write(), name="metadata snapshot")
+
+    async def settled(self) -> None:
+        """Returns once the present write has ended or failed."""
+        if self._task is not None:
+            await asyncio.gather(self._task, return_exceptions=True)
+
+    async def write_at_stop(self) -> None:
+        if self._history.image.offset >= 0 and self._bytes >= self._policy.bytes_at_stop:
+            await self._write()
+
+    async def _write(self) -> None:
+        """A failure is logged and leaves the log as long as it is; the next commit tries again."""
+        image, size = self._history.image, self._bytes
+        try:
+            written = await self._log.write_snapshot(Snapshot(image, self._history.committed_voters.to_record()))
+        except (OSError, ApiError) as problem:
+            log.warning("metadata snapshot at offset %d: not written: %s", image.offset + 1, problem)
+            return
+        self._bytes -= size
+        self._since_ms = self._clock.wall_ms()
+        log.info("metadata snapshot at offset %d, epoch %d: %d bytes", image.offset + 1, image.epoch, written)

@@ -1,4 +1,0 @@
-"""Searches all files and objects of a topic for the values of one key, so that an erasure is observed.
-
-Read `cluster_search.py` first. `operations/key_erasure.py` writes the tombstones.
-"""

@@ -1,0 +1,409 @@
+"""Delivers the records of one partition of a delay topic that this node leads.
+
+It reads the log as a `read_committed` consumer does, asks `CopyPlan` what to copy, and lets `CopyProducer` write it. If
+anything fails, it begins a new transaction, which tells whether the last one was committed.
+"""
+
+from __future__ import annotations
+
+import logging
+from asyncio.tasks import sleep
+from collections import Counter
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
+from contextlib import asynccontextmanager
+from dataclasses import replace
+from functools import partial
+from math import inf
+from typing import Final, Protocol
+
+from sprawl.base.config.topics import TopicConfig
+from sprawl.base.runtime import Clock, Runtime
+from sprawl.base.runtime.turns import TURN
+from sprawl.base.wire.client import ClientError
+from sprawl.broker.partitions.partition import Partition
+from sprawl.broker.partitions.watchers import FetchWait
+from sprawl.cluster.metadata.image import TopicImage
+from sprawl.features.delays.batches import (
+    copies_of,
+    delayed_in,
+    first_batches,
+    is_compressed,
+    moved_batch,
+    postponed_batch,
+    waiting_in,
+)
+from sprawl.features.delays.copy_plan import Copies, CopyPlan, CopyProgress
+from sprawl.features.delays.copy_producer import CopyProducer
+from sprawl.features.delays.delay_index import DelayedRecord, DelayIndex
+from sprawl.storage.log.reading import LogRead
+from sprawl_protocol.errors import ApiError, ErrorCode, RecordsRefused
+
+log: Final = logging.getLogger("sprawl.delays.copier")
+
+_READ_BYTES: Final = 256 * 1024
+_FEW_BYTES: Final = 8 * 1024
+"""So many bytes of records are read on the event loop."""
+_BATCH_BYTES: Final = 512 * 1024
+_SLOW_DISK_SECONDS: Final = 10.0
+_PACE: Final = 0.05
+"""Least seconds between two transactions, so that records which are due one after another share one."""
+_FREE_SECONDS: Final = 60.0
+"""Seconds between two deletions of copied records."""
+_MOVED_AFTER_MS: Final = 12 * 3_600_000
+_LOOK_AGAIN: Final = 30.0
+"""Longest pause, because the wall clock may jump."""
+_PAUSES: Final = (0.1, 0.3, 1.0, 2.0)
+"""Seconds before the next attempt. The last one repeats."""
+_LATE_PART: Final = 10
+"""A copy keeps its due time if it is late by at most this part of the time for which the target keeps records."""
+
+
+class DeliveryTarget(Protocol):
+    def __call__(self) -> tuple[TopicImage, TopicConfig]:
+        """Returns the topic that gets the records. Raises `ApiError`."""
+        ...
+
+
+class DelayCopier:
+    def __init__(
+        self,
+        find: Callable[[], Partition],
+        target: DeliveryTarget,
+        producer: CopyProducer,
+        source: Callable[[], TopicImage],
+        open_index: Callable[[bool], Awaitable[DelayIndex]],
+        runtime: Runtime,
+    ) -> None:
+        """`find` returns the partition while this node leads it, and otherwise raises `ApiError`. A diskless partition
+        may be closed and opened again in the same leader epoch."""
+        self._find = find
+        self._target = target
+        self._producer = producer
+        self._source = source
+        self._open_index = open_index
+        self._runtime = runtime
+        self._plan: CopyPlan | None = None
+        self._sent: Copies | None = None
+        """The last transaction, while it may be committed or not."""
+        self._freed = runtime.clock.monotonic()
+        """Time of the last look at copied records."""
+        self._move_until = 0
+        """Waiting records before this offset are being appended again at the end of the log."""
+        self._log_start = 0
+        """The plan knows that records before this offset are deleted."""
+        self._is_read = False
+        """True if the plan had all committed records at the last look."""
+        self._due_ms: int | None = None
+        """Due time of the next record."""
+        self._caught_up = -inf
+        """Time when no record was left that was due."""
+        self.problem = ""
+        """Reason why records are not delivered now."""
+        self._refusal = ""
+        """Reason for which the target last refused a record."""
+
+    @property
+    def records(self) -> int | None:
+        """Returns the number of waiting records; None while some are not read yet."""
+        return len(self._plan) if self._plan is not None and self._is_read else None
+
+    @property
+    def refused(self) -> str:
+        """Describes the waiting records that the target has refused; empty if there are none."""
+        count = 0 if self._plan is None else self._plan.waiting.postponed
+        if not count:
+            return ""
+        reason = self._refusal or "the next attempt will show why"
+        return f"the target refuses {count} of its records, which are kept and tried again: {reason}"
+
+    def hours(self) -> Counter[int]:
+        return Counter() if self._plan is None else self._plan.hours()
+
+    @property
+    def late_seconds(self) -> float | None:
+        """Returns the time for which the next record could have been delivered; None if that is not known yet."""
+        clock = self._runtime.clock
+        if self._due_ms is None:
+            return None if self.records is None else 0.0
+        return max(min((clock.agreed_ms() - self._due_ms) / 1000, clock.monotonic() - self._caught_up), 0.0)
+
+    async def deliver_now(self) -> None:
+        """Has all committed records delivered at once. Returns when a next leader would go on with that. Raises
+        `ApiError`."""
+        until = self._find().last_stable_offset
+        while (plan := self._plan) is None or max(plan.progress.early, plan.start()) < until:
+            if plan is not None and plan.early_until < until:
+                plan.early_until = until
+                self._find().watchers.changed()
+            await sleep(_PACE)
+
+    def forget(self) -> None:
+        """Frees the space of the index. `run` has ended. Raises `OSError`."""
+        if self._plan is not None:
+            self._plan.waiting.forget()
+
+    async def run(self, name: str) -> None:
+        """Runs until it is cancelled. `name`: of the partition, for the log."""
+        failures = 0
+        while True:
+            try:
+                partition = self._find()
+                with FetchWait([partition.watchers]) as more:
+                    await self._begin(partition)
+                    async for _ in self._rounds(partition, more):
+                        failures = 0
+                        self.problem = ""
+            except Exception as problem:
+                pause = _PAUSES[min(failures, len(_PAUSES) - 1)]
+                failures += 1
+                is_news = str(problem) != self.problem
+                self.problem = str(problem)
+                if not isinstance(problem, ApiError | ClientError):
+                    log.exception("%s: failed, reading its delayed records again", name)
+                    self._plan = None  # the store may lack records
+                elif is_news or failures == len(_PAUSES):
+                    level = logging.INFO if failures < len(_PAUSES) else logging.WARNING  # a leader may just have moved
+                    log.log(level, "%s: delayed records not delivered, retrying: %s", name, problem)
+                await sleep(pause)
+
+    async def _begin(self, partition: Partition) -> None:
+        """Finds out what is copied. Raises `ApiError`, `ClientError`."""
+        await partition.until_established()
+        progress = await self._producer.begin()
+        plan = self._plan
+        sent, self._sent = self._sent, None
+        self._move_until = 0
+        if plan is not None and sent is not None and progress == sent.progress:
+            plan.copied(sent)
+        elif plan is None or progress != plan.progress:
+            self._plan = await self._new_plan(partition, progress)
+
+    async def _new_plan(self, partition: Partition, progress: CopyProgress) -> CopyPlan:
+        end = partition.whole_log.epoch_end(progress.epoch)[1]
+        if 0 <= end < progress.read:
+            log.warning("%s: records from offset %d on were lost; later ones are new", partition, end)
+            progress = progress.up_to(end)
+        self._log_start = partition.log.log_start_offset
+        self._is_read = False
+        self._due_ms = None
+        compacted = partition.config.compacts
+        return CopyPlan(progress, await self._open_index(compacted), compacted=compacted)
+
+    async def _rounds(self, partition: Partition, more: FetchWait) -> AsyncIterator[None]:
+        """Yields whenever all went well. Ends if it needs a new plan. Raises `ApiError`, `ClientError`."""
+        plan = self._plan
+        clock = self._runtime.clock
+        assert plan is not None, "_begin has made it"
+        while partition.log.log_start_offset <= max(self._log_start, plan.start()):
+            if self._find() is not partition:
+                raise ApiError(ErrorCode.NOT_LEADER_OR_FOLLOWER, f"{partition} is opened again")
+            began = clock.monotonic()
+            now_ms = present_ms(clock)  # first, so that no earlier cancellation is missed
+            await self._read(partition, plan)
+            if now_ms is None:
+                raise ApiError(ErrorCode.BROKER_NOT_AVAILABLE, "no majority of the nodes confirms the time")
+            self._free_space(partition, plan)
+            is_busy = await self._deliver(partition, plan, now_ms)
+            if plan.start() < plan.early_until:
+                is_busy |= await self._deliver_early(partition, plan, now_ms)
+            else:
+                is_busy |= await self._move(partition, plan)
+            self._due_ms = plan.next_due_ms()
+            if self._due_ms is None or self._due_ms > now_ms:
+                self._caught_up = began
+            yield
+            if is_busy:
+                await sleep(max(began + _PACE - clock.monotonic(), 0))
+            else:
+                wait_ms = inf if self._due_ms is None else max(self._due_ms - clock.agreed_ms(), 1)
+                await more.within(min(wait_ms / 1000, _LOOK_AGAIN))
+        self._plan = None  # a client has deleted records that may wait
+
+    async def _deliver(self, partition: Partition, plan: CopyPlan, now_ms: int) -> bool:
+        """Copies the next records that are due. Returns False if there are none. Raises `ApiError`, `ClientError`."""
+        target, config = self._target()
+        copies = plan.next(now_ms, _most_bytes(config, partition.config))
+        if copies is not None:
+            async with self._transaction(partition, plan, copies):
+                await self._copy(partition, plan, copies.records, now_ms, target, config)
+        return copies is not None
+
+    async def _deliver_early(self, partition: Partition, plan: CopyPlan, now_ms: int) -> bool:
+        """Copies the first waiting records for `deliver_now`. Returns False if other work must come first. Raises
+        `ApiError`, `ClientError`."""
+        if not plan.may_clear(plan.early_until):
+            return False
+        target, config = self._target()
+        offset, read = await self._piece(partition, plan.start(), plan.early_until)
+        after_ms = partition.config.sprawl_deliver_after_ms
+        records = await self._runtime.in_thread(partial(delayed_in, read, offset, after_ms))
+        if copies := plan.clear(records, read.next_offset, _most_bytes(config, partition.config)):
+            async with self._transaction(partition, plan, copies):
+                await self._copy(partition, plan, copies.records, now_ms, target, config)
+        return True
+
+    async def _move(self, partition: Partition, plan: CopyPlan) -> bool:
+        """Appends the first waiting records again, so that their segment can go. Returns False if none is to be moved.
+        Raises `ApiError`, `ClientError`."""
+        if not plan.may_clear(self._move_until):
+            return False
+        offset, read = await self._piece(partition, plan.start(), self._move_until)
+        after_ms = partition.config.sprawl_deliver_after_ms
+        waiting = await self._runtime.in_thread(partial(waiting_in, read, offset, after_ms, plan.progress.place))
+        if copies := plan.clear([delayed for delayed, _ in waiting], read.next_offset, _most_bytes(partition.config)):
+            moved = [record for _, record in waiting[: len(copies.records)]]
+            async with self._transaction(partition, plan, copies):
+                await self._producer.write(self._source(), partial(moved_batch, moved, copies.records[0].codec))
+        return True
+
+    @asynccontextmanager
+    async def _transaction(self, partition: Partition, plan: CopyPlan, copies: Copies) -> AsyncIterator[None]:
+        """Commits the progress of `copies` with the batches that the block writes. Raises `ApiError`, `ClientError`."""
+        epoch = partition.epoch_at(max(copies.progress.read - 1, 0))
+        self._sent = copies = replace(copies, progress=replace(copies.progress, epoch=epoch))
+        await self._producer.store(copies.progress)
+        yield
+        await self._producer.commit()
+        self._sent = None
+        plan.copied(copies)
+
+    async def _copy(
+        self,
+        partition: Partition,
+        plan: CopyPlan,
+        records: Sequence[DelayedRecord],
+        now_ms: int,
+        target: TopicImage,
+        config: TopicConfig,
+    ) -> None:
+        """Writes records to the target, and postpones the refused ones. Raises `ApiError`, `ClientError`.
+
+        Postponing comes first, because it may abort the transaction, whose copies some consumers would get twice.
+        """
+        oldest_ms = now_ms - _longest_lateness_ms(config)
+        postponed = 0
+        while records:
+            try:
+                await self._producer.write(target, partial(copies_of, records, now_ms, oldest_ms))
+                break
+            except RecordsRefused as refusal:
+                blamed = set(refusal.wrong or range(len(records)))
+                self._refusal = f"{target.name} refuses offset {records[min(blamed)].offset}: {refusal.message}"
+            refused = [records[index] for index in sorted(blamed)]
+            records = [record for index, record in enumerate(records) if index not in blamed]
+            postponed += await self._postpone(partition, plan, refused, now_ms, postponed)
+
+    async def _postpone(
+        self, partition: Partition, plan: CopyPlan, records: Sequence[DelayedRecord], now_ms: int, sequence: int
+    ) -> int:
+        """Appends refused records again, and returns their number. Raises `ApiError`, `ClientError`.
+
+        In a compacted topic, a record must not land behind a newer one of its key, because it would replace that one.
+        So replaced records are left out, and the transaction fails if a newer record arrives just before the append.
+        """
+        is_compacted = partition.config.compacts
+        committed = partition.last_stable_offset
+        if is_compacted:
+            newer = await self._with_keys_of(records, partition, plan.read_until, committed)
+            records = [record for record in records if record.key not in newer and not plan.is_replaced(record)]
+        if not records:
+            return 0
+        offset = await self._producer.write(
+            self._source(), partial(postponed_batch, records, now_ms, sequence=sequence)
+        )
+        if is_compacted:
+            if not committed <= offset <= partition.high_watermark:
+                raise ApiError(ErrorCode.NOT_LEADER_OR_FOLLOWER, f"{partition} has another leader now")
+            if await self._with_keys_of(records, partition, committed, offset):
+                message = f"{self._refusal}; a newer record of a refused key is being written"
+                raise ApiError(ErrorCode.CONCURRENT_TRANSACTIONS, message)
+        return len(records)
+
+    async def _with_keys_of(
+        self, records: Sequence[DelayedRecord], partition: Partition, first: int, until: int
+    ) -> set[bytes | None]:
+        """Returns the keys of `records` that occur between two offsets, open transactions included.
+
+        Raises `ApiError`.
+        """
+        wanted = {record.key for record in records}
+        keys: set[bytes | None] = set()
+        while first < until:
+            offset, read = await self._piece(partition, first, until)
+            later = await self._runtime.in_thread(partial(delayed_in, read, offset, 0))
+            keys |= wanted.intersection(record.key for record in later)
+            first = read.next_offset
+        return keys
+
+    async def _read(self, partition: Partition, plan: CopyPlan) -> None:
+        """Reads the records that are committed now. Raises `ApiError`."""
+        after_ms = partition.config.sprawl_deliver_after_ms
+        until = partition.last_stable_offset
+        while plan.read_until < until and plan.may_read:
+            await self._until_index_keeps_up(plan)
+            offset, read = await self._piece(partition, plan.read_until, until)
+            parse = partial(delayed_in, read, offset, after_ms)
+            records = (
+                parse() if read.size <= _FEW_BYTES and not is_compressed(read) else await self._runtime.in_thread(parse)
+            )
+            last = max(len(records) - 1, 0) // TURN * TURN
+            for at in range(0, last, TURN):
+                plan.learn(records[at : at + TURN], records[at + TURN].offset)
+                await sleep(0)
+            plan.learn(records[last:], read.next_offset)
+        self._is_read = plan.read_until >= until
+        self._due_ms = plan.next_due_ms()
+
+    async def _until_index_keeps_up(self, plan: CopyPlan) -> None:
+        """Raises `ApiError` if that takes long, so that operators see the cause."""
+        deadline = self._runtime.clock.monotonic() + _SLOW_DISK_SECONDS
+        while plan.waiting.is_behind:
+            if self._runtime.clock.monotonic() >= deadline:
+                raise ApiError(ErrorCode.KAFKA_STORAGE_ERROR, "the leader's disk is too slow for the index: check it")
+            await sleep(_PACE)
+
+    async def _piece(self, partition: Partition, first: int, until: int) -> tuple[int, LogRead]:
+        """Returns the first offset from `first` on that the log has, and batches from there. Raises `ApiError`."""
+        offset = max(first, partition.log.log_start_offset)
+        read = await partition.read(offset, _READ_BYTES, until, minimum_one=True, with_aborted=True)
+        if is_compressed(read):
+            read = await self._runtime.in_thread(partial(first_batches, read, offset))
+        return offset, read
+
+    def _free_space(self, partition: Partition, plan: CopyPlan) -> None:
+        """Deletes copied records, now and then. Raises `ApiError`.
+
+        Has old waiting records appended again at the end of the log if most others of their segments are copied. In a
+        compacted topic that could replace newer records.
+        """
+        clock = self._runtime.clock
+        log = partition.log
+        if clock.monotonic() < self._freed + _FREE_SECONDS:
+            return
+        self._freed = clock.monotonic()
+        if not partition.config.compacts:
+            old_ms = clock.wall_ms() - _MOVED_AFTER_MS
+            closed = [segment.next_offset for segment in log.segments.all[:-1] if segment.modified_ms < old_ms]
+            self._move_until = max(filter(plan.is_sparse, (log.local_start_offset, *closed)), default=0)
+        if plan.start() > log.log_start_offset:
+            self._log_start = partition.delete_records(plan.start())
+
+
+def _most_bytes(*topics: TopicConfig) -> int:
+    """Returns a size of batches that all these topics take."""
+    return min(_BATCH_BYTES, *(topic.max_batch_bytes // 2 for topic in topics))
+
+
+def _longest_lateness_ms(target: TopicConfig) -> int:
+    """Returns how late a copy may be and still have its due time as timestamp."""
+    limits = [target.message_timestamp_before_max_ms]
+    if target.deletes and target.retention_ms >= 0:
+        limits.append(target.retention_ms)
+    return min(limits) // _LATE_PART
+
+
+def present_ms(clock: Clock) -> int | None:
+    """Returns the time by which records are due; None while the nodes do not know it, so that none is early."""
+    if clock.in_doubt and clock.ahead_ms is None and not clock.jumped_likely:
+        return None
+    return clock.agreed_ms()

@@ -1,0 +1,210 @@
+"""Runs a copier for each partition of a delay topic that this node leads."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import posixpath
+from collections.abc import Awaitable, Callable, Iterator
+from heapq import nsmallest
+from typing import Final, NamedTuple
+from uuid import UUID
+
+from sprawl.base.config.delays import DELIVER_TO
+from sprawl.base.config.topics import TopicConfig
+from sprawl.base.contract.deliveries import DuePartition
+from sprawl.base.runtime import KeyValueStore, Runtime
+from sprawl.base.runtime.durations import duration_text
+from sprawl.base.runtime.turns import in_turns
+from sprawl.broker.internal_topics.common_topic import TopicDependencies
+from sprawl.broker.partitions.manager import PartitionManager
+from sprawl.broker.partitions.partition import Partition
+from sprawl.cluster.metadata.image import MetadataImage, TopicImage
+from sprawl.cluster.metadata.own_settings import topic_settings, topics_that_set
+from sprawl.features.delays.copier import DelayCopier
+from sprawl.features.delays.copy_producer import CoordinatorLocator, CopyProducer
+from sprawl.features.delays.delay_index import DelayIndex
+from sprawl_protocol.errors import ApiError, ErrorCode
+
+log: Final = logging.getLogger("sprawl.delays.service")
+
+_LATE_SECONDS: Final = 10.0
+_ORDER_SECONDS: Final = 4.0
+"""Time for storing that records are to be delivered at once. The asking node waits a little longer."""
+
+
+class LedDelayPartition(NamedTuple):
+    topic_id: UUID
+    topic: str
+    partition: int
+    leader_epoch: int
+
+
+class DelayService:
+    def __init__(
+        self,
+        runtime: Runtime,
+        path: str,
+        remove_store: Callable[[], Awaitable[None]],
+        partitions: PartitionManager,
+        dependencies: TopicDependencies,
+        transactions: CoordinatorLocator,
+        groups: CoordinatorLocator,
+        topic_config: Callable[[MetadataImage, str], TopicConfig],
+    ) -> None:
+        """`path` is the place of the key-value store, whose files `remove_store` removes."""
+        self._runtime = runtime
+        self._path = path
+        self._remove_store = remove_store
+        self._partitions = partitions
+        self._dependencies = dependencies
+        self._transactions = transactions
+        self._groups = groups
+        self._topic_config = topic_config
+        self._store: KeyValueStore | None = None
+        self._opening: asyncio.Task[None] | None = None
+        self._tasks: dict[LedDelayPartition, asyncio.Task[None]] = {}
+        self.copiers: dict[LedDelayPartition, DelayCopier] = {}
+
+    async def run(self, changed: asyncio.Event) -> None:
+        """Starts and stops copiers as topics and leaders change. Metadata that changes sets `changed`."""
+        try:
+            while True:
+                changed.clear()
+                await self._follow(frozenset(self._led(self._image)))
+                if not self.copiers and self._store is not None:
+                    await self._close_store()
+                    await self._remove_store()
+                await changed.wait()
+        finally:
+            await self._follow(frozenset())
+            await self._close_store()
+
+    async def due(self, topic: str, most: int, *, now: bool) -> list[DuePartition]:
+        """Describes the partitions of a topic that this node leads, each with its first `most` hours. With `now`, it
+        then has their records delivered at once."""
+        copiers = {led.partition: copier for led, copier in self.copiers.items() if led.topic == topic}
+        partitions = [
+            DuePartition(
+                id=index,
+                records=copier.records,
+                hours=nsmallest(most, copier.hours().items()),
+                late_seconds=copier.late_seconds,
+                problem=copier.problem,
+                refused=copier.refused,
+            )
+            async for index, copier in in_turns(copiers.items(), 1)
+        ]
+        if now:
+            await asyncio.gather(*(_deliver_now(copiers[row.id], row) for row in partitions if not row.problem))
+        return partitions
+
+    def late(self) -> dict[str, str]:
+        """Returns the topics whose records are not delivered in time, each with the cause and the next step."""
+        causes: dict[str, str] = {}
+        for led, copier in self.copiers.items():
+            if copier.problem:
+                causes[led.topic] = f"partition {led.partition} delivers no records, and keeps them: {copier.problem}"
+            elif copier.refused:
+                causes.setdefault(led.topic, f"partition {led.partition}: {copier.refused}")
+            elif (seconds := copier.late_seconds or 0.0) >= _LATE_SECONDS:
+                cause = "more records are due than it can copy: add partitions to the target, or spread the due times"
+                late = duration_text(seconds)
+                causes.setdefault(led.topic, f"partition {led.partition} is {late} late, because {cause}")
+        return causes
+
+    @property
+    def _image(self) -> MetadataImage:
+        return self._dependencies.quorum.image
+
+    def _led(self, image: MetadataImage) -> Iterator[LedDelayPartition]:
+        me = self._dependencies.quorum.node_id
+        for topic, own in topics_that_set(image, DELIVER_TO):
+            if own.delivers_to:
+                for partition in topic.partitions:
+                    if partition.leader == me:
+                        yield LedDelayPartition(topic.id, topic.name, partition.index, partition.leader_epoch)
+
+    async def _follow(self, wanted: frozenset[LedDelayPartition]) -> None:
+        gone = [self._tasks.pop(led) for led in sorted(self._tasks.keys() - wanted)]
+        for task in gone:
+            task.cancel()
+        if gone:
+            await asyncio.wait(gone)
+        for led in self.copiers.keys() - wanted:
+            try:
+                self.copiers.pop(led).forget()
+            except OSError as problem:
+                log.warning("%s: index of delayed records not deleted until the next start: %s", led.topic, problem)
+        for led in sorted(wanted - self._tasks.keys()):
+            copier, name = self._copier(led), f"{led.topic}-{led.partition}"
+            self.copiers[led] = copier
+            self._tasks[led] = asyncio.create_task(copier.run(name), name=f"delays of {name}")
+
+    def _copier(self, led: LedDelayPartition) -> DelayCopier:
+        def find() -> Partition:
+            partition = self._partitions.find_by_id(led.topic_id, led.partition)
+            if partition is None or partition.leader_epoch != led.leader_epoch:
+                raise ApiError(ErrorCode.NOT_LEADER_OR_FOLLOWER, "this node does not lead the partition yet")
+            partition.replica.refuse_unless_leading()
+            return partition
+
+        def target() -> tuple[TopicImage, TopicConfig]:
+            image = self._image
+            name = topic_settings(image, led.topic).delivers_to
+            topic = image.topics.get(name)
+            if topic is None:
+                raise ApiError(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, f"topic {name!r} was deleted: create it again")
+            return topic, self._topic_config(image, name)
+
+        async def open_index(compacted: bool) -> DelayIndex:
+            return DelayIndex(await self._opened(), led.topic_id, led.partition, compacted=compacted)
+
+        producer = CopyProducer(
+            self._image.topics_by_id[led.topic_id],
+            led.partition,
+            self._dependencies,
+            self._transactions,
+            self._groups,
+            self._runtime.in_thread,
+        )
+        return DelayCopier(
+            find,
+            target,
+            producer,
+            lambda: self._image.topics_by_id[led.topic_id],
+            open_index,
+            self._runtime,
+        )
+
+    async def _opened(self) -> KeyValueStore:
+        """Returns an empty store when it is called first. A thread removes the old one.
+
+        Raises `OSError`."""
+        while self._store is None:
+            if self._opening is None or self._opening.done():
+                self._opening = asyncio.create_task(self._runtime.in_disk_thread(self._open), name="index of delays")
+            await asyncio.shield(self._opening)
+        return self._store
+
+    async def _close_store(self) -> None:
+        if self._opening is not None:
+            await asyncio.gather(self._opening, return_exceptions=True)  # a store that failed needs no closing
+        store, self._store = self._store, None
+        if store is not None:
+            await self._runtime.in_disk_thread(store.close)
+
+    def _open(self) -> None:
+        if self._runtime.files.exists(self._path):
+            self._runtime.files.remove_tree(self._path)
+        # Hanging syncs must stop this thread here, because they would stop all threads while the store opens.
+        self._runtime.files.sync_dir(posixpath.dirname(self._path))
+        self._store = self._runtime.open_kv(self._path)
+
+
+async def _deliver_now(copier: DelayCopier, described: DuePartition) -> None:
+    """Adds a failure to the description of the copier's partition, because others may succeed."""
+    try:
+        await asyncio.wait_for(copier.deliver_now(), _ORDER_SECONDS)
+    except (ApiError, TimeoutError) as problem:
+        described.problem = str(problem) or copier.problem or "its leader has not confirmed in time"

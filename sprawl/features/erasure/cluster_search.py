@@ -1,0 +1,107 @@
+"""Lets all nodes search for a key, step by step.
+
+Records are copied during the search. So the steps follow the way of a record, and each source is searched before its
+copies: a value that has left its source by then is in the copy already.
+
+    journal -> the leader's disk -> tier, trash, second region -> table -> all other disks
+
+The write-ahead log and the tier's cache have parts of batches, in which a value may lack its key. So the nodes empty
+them instead, once no other place has a value.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Iterator, Mapping
+from typing import Final
+
+from sprawl.base.contract.fields import with_fields
+from sprawl.base.contract.stored_keys import SEARCH_KEY, KeyInFiles, KeySearchOrder, KeySearchStep, StoredKeyQuery
+from sprawl.base.runtime import Clock
+from sprawl.base.runtime.tasks import cancel_all
+from sprawl.base.security.access import Requester
+from sprawl.base.wire.client import ClientError
+from sprawl.cluster.calls.node_calls import NodeCalls
+from sprawl.cluster.metadata.image import MetadataImage, TopicImage
+from sprawl_protocol.errors import ApiError, ErrorCode
+
+_ANSWER_SECONDS: Final = 2.0
+"""Time for the answer of a node whose search has run out of time."""
+
+
+def search_steps(topic: TopicImage, nodes: list[int]) -> Iterator[tuple[KeySearchStep, Mapping[int, list[int]]]]:
+    """Yields each step with the partitions of each node. Any node may have the files of a former replica. Pure."""
+    numbers = [partition.index for partition in topic.partitions]
+    led: dict[int, list[int]] = {}
+    for partition in topic.partitions:
+        led.setdefault(partition.leader, []).append(partition.index)
+    first_leader = {topic.partitions[0].leader: numbers}
+    yield KeySearchStep.JOURNAL, first_leader
+    yield KeySearchStep.DISK, led
+    yield KeySearchStep.BUCKETS, led
+    yield KeySearchStep.TABLE, first_leader
+    yield KeySearchStep.DISK, {node: sorted(set(numbers).difference(led.get(node, ()))) for node in nodes}
+    yield KeySearchStep.BUFFERS, dict.fromkeys(nodes, numbers)
+
+
+class ClusterKeySearch:
+    def __init__(
+        self, calls: NodeCalls, image: Callable[[], MetadataImage], clock: Clock, user: Requester, query: StoredKeyQuery
+    ) -> None:
+        self._calls = calls
+        self._image = image
+        self._clock = clock
+        self._user = user
+        self._query = query
+        self._deadline = clock.monotonic() + query.seconds
+        self._result = KeyInFiles([], [])
+        self._silent: set[int] = set()
+
+    async def run(self, topic: TopicImage) -> KeyInFiles:
+        result, before = self._result, self._layout(topic)
+        for step, by_node in search_steps(topic, sorted(self._image().brokers)):
+            if self._query.only_table and step is not KeySearchStep.TABLE:
+                continue
+            if step is KeySearchStep.BUFFERS and (result.values or result.unsearched):
+                continue
+            query = with_fields(self._query, seconds=max(self._deadline - self._clock.monotonic(), 0))
+            async with asyncio.TaskGroup() as tasks:
+                for node, partitions in by_node.items():
+                    if partitions and node not in self._silent:
+                        tasks.create_task(self._ask(node, KeySearchOrder(query, topic.id, step, partitions)))
+        if self._layout(topic) != before and not self._query.only_table:
+            result.unsearched.append("nodes or leaders have changed during the search: repeat it")
+        result.values.sort(key=lambda values: (values.place, values.partition, values.node or 0, values.key))
+        return KeyInFiles(result.values, list(dict.fromkeys(result.unsearched)))
+
+    def _layout(self, topic: TopicImage) -> tuple[set[int], list[int]]:
+        image = self._image()
+        partitions = image.topics_by_id[topic.id].partitions if topic.id in image.topics_by_id else ()
+        return set(image.brokers), [partition.leader_epoch for partition in partitions]
+
+    async def _ask(self, node: int, order: KeySearchOrder) -> None:
+        if node < 0:
+            self._result.unsearched.append("the copies of a partition without a leader were not searched")
+            return
+        try:
+            answer = await self._answer(node, order)
+        except (ApiError, ClientError) as problem:
+            self._silent.add(node)
+            reason = (problem.message if isinstance(problem, ApiError) else str(problem)).rstrip(".")
+            self._result.unsearched.append(f"node {node} has not searched its copies: {reason}")
+        else:
+            self._result.values += answer.values
+            self._result.unsearched += answer.unsearched
+
+    async def _answer(self, node: int, order: KeySearchOrder) -> KeyInFiles:
+        """A search may take an hour, so the metadata tells a dead node. Raises `ApiError`, `ClientError`."""
+        deadline = self._clock.monotonic() + order.query.seconds + _ANSWER_SECONDS
+        asking = asyncio.create_task(self._calls.ask_node(node, SEARCH_KEY, order, self._user))
+        try:
+            while not (await asyncio.wait([asking], timeout=_ANSWER_SECONDS))[0]:
+                broker = self._image().brokers.get(node)
+                if broker is None or broker.fenced or self._clock.monotonic() >= deadline:
+                    raise ApiError(ErrorCode.REQUEST_TIMED_OUT, "the node does not answer")
+            return asking.result()
+        finally:
+            await cancel_all([asking])

@@ -1,0 +1,153 @@
+"""Counts the values of a key in stored batches: also aborted, undecided and trimmed ones."""
+
+from __future__ import annotations
+
+from base64 import b64encode
+from collections import Counter
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Iterator
+from typing import Final, NamedTuple
+
+from sprawl.base.contract.stored_keys import KeyInFiles, StoragePlace, StoredKeyQuery, StoredValues
+from sprawl.base.objects.errors import Corrupt, NotFound
+from sprawl.base.runtime import Buffer
+from sprawl.base.schemas.framing import RecordPart
+from sprawl.broker.diskless.objects import BadJournalObject
+from sprawl.broker.reading.batches import BatchPiece, pieces_of
+from sprawl.broker.reading.budget import LARGEST_RECORD
+from sprawl.broker.reading.left_out import LeftOut
+from sprawl.broker.reading.reader import RecordReader, resting
+from sprawl.broker.reading.wanted_key import WantedKey
+from sprawl.storage.cleanup.walking import whole_batches
+from sprawl_protocol.errors import ProtocolError
+from sprawl_protocol.records import Record, check_crc, headers
+
+_MOST_LISTINGS: Final = 6
+_MOST_GAPS: Final = 20
+_MASKED_KEYS: Final = (
+    "records with masked keys were not searched: run the check as a user who may alter the topics that the dead "
+    "letters came from"
+)
+_STEP_BYTES: Final = 256 * 1024
+
+
+class SearchedFile(NamedTuple):
+    place: StoragePlace
+    partition: int
+    name: str
+
+
+class _KeyForm(NamedTuple):
+    key: str
+    schema_header: str | None
+
+    @classmethod
+    def of(cls, record: Record) -> _KeyForm:
+        header = dict(record.headers).get(RecordPart.KEY.header)
+        return cls(b64encode(record.key or b"").decode(), None if header is None else b64encode(header).decode())
+
+
+class KeyFindings:
+    def __init__(self, node_id: int, reader: RecordReader, query: StoredKeyQuery) -> None:
+        self._node_id = node_id
+        self._reader = reader
+        self.run = reader.run
+        """Runs one step of the search in a thread."""
+        self._key = WantedKey(query.key, reader.codecs, query.forms)
+        self._values: dict[tuple[StoragePlace, int, _KeyForm], StoredValues] = {}
+        self._gaps: list[str] = []
+        self._skipped_masked_keys = False
+
+    def result(self) -> KeyInFiles:
+        masked = [_MASKED_KEYS] if self._skipped_masked_keys else []
+        return KeyInFiles(list(self._values.values()), [*self._gaps, *masked, *self._key.doubts()])
+
+    def note_gap(self, reason: str) -> None:
+        if len(self._gaps) < _MOST_GAPS:
+            self._gaps.append(f"node {self._node_id}: {reason}")
+
+    async def search_each(
+        self, listing: Callable[[], Awaitable[Iterable[str]]], search: Callable[[str], Awaitable[None]]
+    ) -> None:
+        """Lists again after a search, because a file may have got a successor or another name meanwhile.
+
+        Goes backwards, because compaction moves the records of segments into the first one."""
+        seen: set[str] = set()
+        for attempt in range(_MOST_LISTINGS):
+            vanished = ""
+            for name in sorted(set(await listing()) - seen, reverse=True):
+                seen.add(name)
+                try:
+                    await search(name)
+                except (NotFound, FileNotFoundError):
+                    vanished = name
+                except (Corrupt, ProtocolError, BadJournalObject) as problem:
+                    self.note_gap(f"{name} cannot be read: {problem}")
+            if attempt and not vanished:
+                return
+        self.note_gap(f"files such as {vanished} are replaced faster than they are searched: try again")
+
+    async def search_pieces(self, file: SearchedFile, pieces: AsyncIterator[Buffer]) -> None:
+        """Takes a file whose batches may span its pieces. Raises `ProtocolError`."""
+        async for batches in whole_batches(pieces, self.run):
+            await self.search_batches(file, batches)
+
+    async def search_batches(self, file: SearchedFile, batches: Buffer) -> None:
+        """Raises `ProtocolError`."""
+        node = self._node_id if file.place == "disk" else None
+        scan = _BatchScan(memoryview(batches), self._values_in)
+        while await self.run(scan.step):
+            pass
+        for form, count in scan.counts.items():
+            first = StoredValues(file.place, file.partition, node, form.key, form.schema_header, file.name)
+            self._values.setdefault((file.place, file.partition, form), first).records += count
+
+    def _values_in(self, piece: BatchPiece | LeftOut) -> Iterator[Record]:
+        records: Iterable[Record]
+        if not isinstance(piece, LeftOut):
+            records = resting(piece.records()) if self._must_read(piece) else ()
+        elif piece.beginning is not None:
+            records = [piece.beginning]
+        else:
+            raise ProtocolError(f"offset {piece.offset}: {piece.problem}")
+        return (record for record in records if record.value is not None and self._matches(record))
+
+    def _must_read(self, piece: BatchPiece) -> bool:
+        """Dead letters are read whether or not they contain the key. Otherwise the warning would confirm it."""
+        return (self._reader.mask is not None and piece.may_have_dead_letters()) or self._key.may_be_in(piece)
+
+    def _matches(self, record: Record) -> bool:
+        if self._reader.hides_key_of(record):
+            self._skipped_masked_keys = True
+            return False
+        return self._key.is_key_of(record)
+
+
+class _BatchScan:
+    """Counts the values of a key in steps of bounded decompressed size, because batches may expand a thousandfold."""
+
+    def __init__(self, batches: memoryview, values_in: Callable[[BatchPiece | LeftOut], Iterable[Record]]) -> None:
+        self.counts = Counter[_KeyForm]()
+        self._values_in = values_in
+        self._pieces = _checked_pieces(batches)
+        self._current: BatchPiece | LeftOut | None = None
+        """Stays set if a step needs a schema or a permission, so that the repeated step resumes here."""
+
+    def step(self) -> bool:
+        """Returns False after the last record. Runs in `RecordReader.run`. Raises `ProtocolError`."""
+        scanned_bytes = 0
+        while scanned_bytes < _STEP_BYTES:
+            piece = self._current = self._current or next(self._pieces, None)
+            if piece is None:
+                return False
+            self.counts += Counter(map(_KeyForm.of, self._values_in(piece)))
+            scanned_bytes += _STEP_BYTES if isinstance(piece, LeftOut) else len(piece.content)
+            self._current = None
+        return True
+
+
+def _checked_pieces(batches: memoryview) -> Iterator[BatchPiece | LeftOut]:
+    for position, header in resting(headers(batches)):
+        if not check_crc(batches, position, header):
+            raise ProtocolError(f"the batch at offset {header.base_offset} has a wrong checksum")
+        if header.record_count and not header.is_control:
+            yield from pieces_of(batches[position : position + header.size], header, LARGEST_RECORD)

@@ -1,0 +1,117 @@
+"""Finds the files and objects of a topic by listing them, because no index or catalog knows forgotten ones.
+
+All functions raise `StoreError` or `OSError`.
+"""
+
+from __future__ import annotations
+
+import re
+from asyncio.tasks import sleep
+from collections.abc import AsyncIterator, Callable, Iterable, Set
+from contextlib import closing, suppress
+from functools import partial
+from typing import Final
+from uuid import UUID
+
+from sprawl.base.contract.stored_keys import StoragePlace
+from sprawl.base.objects.store import ObjectStore
+from sprawl.base.objects.streaming import list_all, stream
+from sprawl.base.runtime import Buffer, FileSystem, Runtime
+from sprawl.broker.diskless.objects import ROOT as JOURNALS
+from sprawl.broker.diskless.objects import JournalHeader, number_in
+from sprawl.broker.tiers.bucket.trash import trashed_names
+from sprawl.broker.tiers.catalog.segments import LOG, partition_prefix
+from sprawl.cluster.metadata.image import TopicIdPartition, TopicImage
+from sprawl.features.erasure.findings import KeyFindings, SearchedFile
+from sprawl_protocol.identifiers import text_of
+
+_PIECE_BYTES: Final = 1024 * 1024
+_UPLOAD_SECONDS: Final = 10
+_SEGMENT: Final = re.compile(r"[0-9]{20}.*\.log")
+"""Also begins the names of deleted segments, and of those that compaction writes."""
+
+
+async def search_disk(
+    findings: KeyFindings, runtime: Runtime, root: str, topic: TopicImage, partitions: Set[int]
+) -> None:
+    partition_of: dict[str, int] = {}
+
+    async def listing() -> Iterable[str]:
+        partition_of.update(await findings.run(partial(_segment_files, runtime.files, root, topic, partitions)))
+        return partition_of
+
+    async def pieces(name: str) -> AsyncIterator[Buffer]:
+        with closing(runtime.files.open(f"{root}/{name}")) as file:
+            size = file.size
+            for start in range(0, size, _PIECE_BYTES):
+                yield await file.read(start, min(_PIECE_BYTES, size - start))
+
+    await findings.search_each(
+        listing, lambda name: findings.search_pieces(SearchedFile("disk", partition_of[name], name), pieces(name))
+    )
+
+
+def _segment_files(files: FileSystem, root: str, topic: TopicImage, partitions: Set[int]) -> dict[str, int]:
+    """Returns the partition of each file: in replicas, in directories that were set aside, and of cut records."""
+    replica = rf"{re.escape(topic.name)}-([0-9]+)"
+    aside = rf".*-([0-9]+)\.{re.escape(text_of(topic.id))}.*"
+    cut = rf"cut\.{topic.id.hex}\.([0-9]+)\..*"
+    pattern = re.compile(f"{replica}|{aside}|{cut}")
+    segments: dict[str, int] = {}
+    for name in files.list(root):
+        match = pattern.fullmatch(name)
+        if match is not None and (partition := int(match[1] or match[2] or match[3])) in partitions:
+            with suppress(FileNotFoundError):  # the next listing has its new name
+                for directory in [f"{name}/{inner}" for inner in files.list(f"{root}/{name}")] if match[3] else [name]:
+                    names = filter(_SEGMENT.search, files.list(f"{root}/{directory}"))
+                    segments.update((f"{directory}/{segment}", partition) for segment in names)
+    return segments
+
+
+async def search_bucket(
+    findings: KeyFindings,
+    store: ObjectStore,
+    place: StoragePlace,
+    key: TopicIdPartition,
+    uploading: Callable[[], Set[str]],
+) -> None:
+    """`uploading` returns the objects on their way. They may have values that the disk has lost since."""
+    prefix = partition_prefix(*key)
+
+    async def unfinished() -> set[str]:
+        return {*uploading(), *(upload.key for upload in await store.uploads(prefix))}
+
+    awaited = await unfinished()
+    for _ in range(_UPLOAD_SECONDS):
+        if awaited:
+            await sleep(1)
+            awaited &= await unfinished()
+    if awaited:
+        findings.note_gap(f"the upload of {min(awaited)} to the {place} is unfinished, and cannot be searched")
+    trashed = {name + LOG for name in await trashed_names(store, prefix)}
+
+    async def listing() -> list[str]:
+        return [listed.key async for listed in list_all(store, prefix) if listed.key.endswith(LOG)]
+
+    async def search(name: str) -> None:
+        file = SearchedFile("trash" if name in trashed else place, key[1], name)
+        await findings.search_pieces(file, stream(store, name, piece_bytes=4 * _PIECE_BYTES))
+
+    await findings.search_each(listing, search)
+
+
+async def search_journals(findings: KeyFindings, store: ObjectStore, topic_id: UUID) -> None:
+    names = [listed.key async for listed in list_all(store, JOURNALS) if number_in(listed.key) is not None]
+
+    async def listing() -> list[str]:
+        return names  # later objects have only later records
+
+    async def search(name: str) -> None:
+        content = memoryview(await store.get(name))
+        header, positions = await findings.run(partial(JournalHeader.parse, content))
+        for part, start in zip(header.parts, positions, strict=True):
+            if part.topic_id == topic_id:
+                file = SearchedFile("journal", part.partition, name)
+                await findings.search_batches(file, content[start : start + part.size])
+
+    await findings.search_each(listing, search)

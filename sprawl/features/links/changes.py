@@ -1,0 +1,349 @@
+"""Decisions on links and mirrors: the effect of a request, or of the source's topics, on the metadata.
+
+Pure: an image and facts in, records out, or an `ApiError`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import dataclass, replace
+from typing import Final
+from uuid import UUID
+
+from sprawl.base.config.definitions import canonical
+from sprawl.base.config.delays import target_of
+from sprawl.base.config.topics import TOPIC_DEFINITIONS, TopicConfig
+from sprawl.cluster.controller.topic_changes import Ground, NewPartitions, WantedTopic, create_partitions, create_topic
+from sprawl.cluster.controller.topic_rules.gate import TopicAdmission, admit
+from sprawl.cluster.controller.topic_rules.outcome import Actor
+from sprawl.cluster.metadata.capabilities import Capability, require
+from sprawl.cluster.metadata.deleted_topics import find_kept
+from sprawl.cluster.metadata.features import LINKS, UNIQUE_PRODUCERS_SINCE
+from sprawl.cluster.metadata.image import ConfigKind, MetadataImage, TopicIdPartition
+from sprawl.cluster.metadata.link_settings import (
+    LINK_DEFINITIONS,
+    LinkSettings,
+    check_link_name,
+    has_link,
+    is_followed,
+    stored_link,
+)
+from sprawl.cluster.metadata.mirrors import (
+    BEGUN,
+    EPOCHS,
+    FOLLOWED,
+    LINK,
+    PROMOTED,
+    RETENTION,
+    STOP_REASONS,
+    LinkedTopic,
+    MirrorState,
+)
+from sprawl.cluster.metadata.own_settings import (
+    changes_between,
+    setting_records,
+    topic_settings,
+    topics_that_set,
+    with_changes,
+)
+from sprawl.cluster.metadata.records import (
+    FeatureLevelRecord,
+    MetadataRecord,
+    PartitionChangeRecord,
+    PartitionRecord,
+    ProducerIdsRecord,
+    RemoveTopicRecord,
+)
+from sprawl.features.links.epoch_shift import EpochShift
+from sprawl.features.links.facts import remember_earlier_topics, remember_retention, taken_retention
+from sprawl.features.links.producer_ids import RANGE, first_producer_id, has_older_ids
+from sprawl_protocol.errors import ApiError, ErrorCode
+from sprawl_protocol.primitives import NO_ID
+
+PAUSED: Final = "paused"
+EPOCHS_AHEAD: Final = 10
+"""Distance by which a mirror's leader epoch is raised above its source's, so that few elections there need a change
+here."""
+_LARGEST_EPOCH: Final = 2**31 - 1
+
+
+@dataclass(frozen=True, slots=True)
+class SourceTopic:
+    """A topic as its source tells it."""
+
+    name: str
+    id: UUID
+    epochs: tuple[int, ...]
+    """The leader epoch of each partition."""
+    settings: Mapping[str, str] | None = None
+    """Settings that differ from Kafka's defaults; None: not known now."""
+
+
+def linked_topic(image: MetadataImage, topic: str) -> LinkedTopic:
+    return topic_settings(image, topic).linked
+
+
+def create_link(image: MetadataImage, name: str, settings: Mapping[str, str]) -> list[MetadataRecord]:
+    """Raises `ApiError`."""
+    check_link_name(name)
+    LinkSettings.of(settings)
+    if has_link(image, name):
+        raise ApiError(ErrorCode.DUPLICATE_RESOURCE, f"The link {name!r} already exists.")
+    require(image, Capability.LINKS)
+    records: list[MetadataRecord] = []
+    if not image.features.get(LINKS):
+        records.append(
+            FeatureLevelRecord(name=LINKS, feature_level=1 if has_older_ids(image) else UNIQUE_PRODUCERS_SINCE)
+        )
+    if image.next_producer_id < RANGE:  # a restored cluster has kept its range
+        records.append(ProducerIdsRecord(next_producer_id=first_producer_id(image.cluster_id)))
+    return records + setting_records(ConfigKind.LINK, name, canonical(LINK_DEFINITIONS, settings))
+
+
+def promote_topic(
+    ground: Ground, topic: str, ends: Sequence[int], retention: Mapping[str, str], *, lost: bool = False
+) -> TopicAdmission:
+    """Makes a mirror an ordinary topic. Producers may write from the next leader epoch of its partitions on.
+
+    `ends`: the end of each partition. `retention`: the source's settings, which the topic gets unless it has its own.
+    `lost`: a failover. Raises `ApiError` if the topic has changed meanwhile, or a promotion would break a rule."""
+    image = ground.image
+    mirror = linked_topic(image, topic)
+    state = MirrorState.FAILED_OVER if lost else MirrorState.PROMOTED
+    if not mirror.may_become(state) or len(image.topics[topic].partitions) != len(ends):
+        raise _changed_meanwhile(topic)
+    before = ground.topic(topic)
+    follows = before.own.follows_retention
+    taken = (
+        retention if follows else {name: "-1" for name in RETENTION if name not in before.own}
+    )  # an archive keeps all
+    promoted = LinkedTopic(state, mirror.link, ends=tuple(ends))
+    after = before.changed({**promoted.settings(), BEGUN: None, **taken})
+    admission = admit(before, after, Actor.FAILOVER if lost else Actor.LINK)
+    records = list(admission.records)
+    if not lost and not _has_promoted(image, mirror.link):
+        unlinked = [local.id for name, local in image.topics.items() if not linked_topic(image, name).link]
+        records += remember_earlier_topics(image, mirror.link, unlinked)
+    if follows and not lost:
+        records.append(remember_retention(mirror.link, image.topics[topic].id, canonical(TOPIC_DEFINITIONS, taken)))
+    present = image.topics[topic]
+    least = {(present.id, partition.index): partition.leader_epoch + 1 for partition in present.partitions}
+    return replace(admission, records=records + raise_epochs(image, least))
+
+
+def _has_promoted(image: MetadataImage, link: str) -> bool:
+    """Returns True if a topic of the link is promoted. Failovers do not count."""
+    topics = (own.linked for _, own in topics_that_set(image, PROMOTED))
+    return any(topic.link == link and topic.state is MirrorState.PROMOTED for topic in topics)
+
+
+def return_topic(ground: Ground, topic: str, link: str, source_epochs: Sequence[int]) -> list[MetadataRecord]:
+    """Makes a promoted topic a mirror of its former source again, which has all of its records.
+
+    `source_epochs`: the leader epochs there. Raises `ApiError` if the topic has changed meanwhile."""
+    image = ground.image
+    promoted = linked_topic(image, topic)
+    present = image.topics[topic]
+    if (promoted.state, promoted.link) != (MirrorState.PROMOTED, link) or len(present.partitions) != len(source_epochs):
+        raise _changed_meanwhile(topic)
+    shifts = [
+        EpochShift(max(partition.leader_epoch + 1, there), there)
+        for partition, there in zip(present.partitions, source_epochs, strict=True)
+    ]
+    changes = {**LinkedTopic(MirrorState.FOLLOWING, link).settings(), EPOCHS: EpochShift.written(shifts)}
+    before = ground.topic(topic)
+    taken = taken_retention(image, link, present.id)
+    if before.changed(taken).own.values == before.own.values:  # no operator has changed it since the promotion
+        changes |= dict.fromkeys(taken)
+    return [
+        *admit(before, before.changed(changes), Actor.LINK).records,
+        *([remember_retention(link, present.id, None)] if taken else []),
+        *(
+            PartitionChangeRecord(topic_id=present.id, partition_id=partition.index, leader_epoch=shift.here)
+            for partition, shift in zip(present.partitions, shifts, strict=True)
+        ),
+    ]
+
+
+def delete_link(image: MetadataImage, name: str) -> list[MetadataRecord]:
+    """Its mirrors stay, as read-only copies. Raises `ApiError`."""
+    return [
+        *setting_records(ConfigKind.LINK, name, dict.fromkeys(stored_link(image, name))),
+        *(record for topic in promoted_topics(image, name) for record in _store(image, topic, LinkedTopic())),
+    ]
+
+
+def alter_link(image: MetadataImage, name: str, changes: Mapping[str, str | None]) -> list[MetadataRecord]:
+    """None restores a default. Raises `ApiError`."""
+    present = stored_link(image, name)
+    wanted = canonical(LINK_DEFINITIONS, with_changes(present, changes))
+    LinkSettings.of(wanted)
+    return setting_records(ConfigKind.LINK, name, changes_between(present, wanted))
+
+
+def refresh_topics(ground: Ground, checked: MetadataImage, topics: Sequence[str]) -> list[MetadataRecord]:
+    """Deletes topics. The next look at the source creates them anew. Raises `ApiError` if they are not as `checked`."""
+    image = ground.image
+    for topic in topics:
+        links = {topic_settings(version, topic).values.get(LINK) for version in (image, checked)}
+        if checked.topics[topic].id not in image.topics_by_id or len(links) > 1:
+            raise _changed_meanwhile(topic)
+        admit(ground.topic(topic), None, Actor.LINK)
+    return [RemoveTopicRecord(topic_id=image.topics[topic].id) for topic in topics]
+
+
+def mirrors_of(image: MetadataImage, link: str) -> dict[str, str]:
+    """Returns the topics that belong to a link, each with the reason why it no longer follows, if there is one."""
+    return {
+        topic.name: own.linked.stop_reason for topic, own in topics_that_set(image, LINK) if own.linked.link == link
+    }
+
+
+def promoted_topics(image: MetadataImage, link: str) -> list[str]:
+    """Returns the topics that followed through a link until they were promoted."""
+    return [topic.name for topic, own in topics_that_set(image, PROMOTED) if own.linked.link == link]
+
+
+def why_not_followed(image: MetadataImage, link: str, topic: SourceTopic) -> str:
+    """Returns the reason why a link cannot follow a topic; empty if it can."""
+    if topic.id == NO_ID:
+        return "the source has no id for this topic: it must run Apache Kafka 2.8 or newer, with its protocol"
+    if topic.name not in image.topics:
+        if find_kept(image, topic.id) is not None:  # a mirror has the id of its source, and would take the kept logs
+            return "it was deleted here: `topic undelete` brings it back, and after `topic delete --purge` it is copied"
+        if (renamed := image.topics_by_id.get(topic.id)) is not None:
+            return f"it was undeleted here as {renamed.name}"
+        target = target_of(topic.settings or {})
+        return target and f"it is a delay topic, whose records come here when the source delivers them to {target}"
+    here = linked_topic(image, topic.name)
+    if here.is_promoted and here.link == link:
+        return "it was promoted"
+    if not here.is_mirror:
+        return "a topic with this name exists here"
+    if here.link != link and has_link(image, here.link):
+        return f"the link {here.link!r} follows a topic with this name"
+    return ""
+
+
+def follow_topic(ground: Ground, link: str, topic: SourceTopic, now_ms: int = 0) -> list[MetadataRecord]:
+    """Creates the mirror of a topic, or brings it in line with the source. Raises `ApiError`."""
+    image = ground.image
+    if problem := why_not_followed(image, link, topic):
+        raise ApiError(ErrorCode.TOPIC_ALREADY_EXISTS, problem)
+    present = image.topics.get(topic.name)
+    if present is None:
+        return _create_mirror(ground, link, topic, now_ms)
+    if present.id != topic.id:
+        return stop_mirror(image, topic.name, MirrorState.RECREATED)
+    mirror = linked_topic(image, topic.name)
+    if mirror.state is not MirrorState.FOLLOWING and not mirror.may_become(MirrorState.FOLLOWING):
+        return []
+    records = _store(image, topic.name, LinkedTopic(MirrorState.FOLLOWING, link, stale=mirror.stale))
+    if len(topic.epochs) > len(present.partitions):
+        added = create_partitions(ground, NewPartitions(topic.name, len(topic.epochs)), Actor.LINK)
+        records += _with_epochs(added, topic)
+    if topic.settings is not None:
+        before = ground.topic(topic.name)
+        after = before.changed(dict.fromkeys(FOLLOWED) | _settings_to_follow(topic))
+        try:
+            records += admit(before, after, Actor.LINK).records
+        except ApiError:
+            if not records:  # new partitions do not wait for a setting: the next look reports the refusal
+                raise
+    return records
+
+
+def _create_mirror(ground: Ground, link: str, topic: SourceTopic, now_ms: int) -> list[MetadataRecord]:
+    settings: dict[str, str | None] = {**_settings_to_follow(topic), LINK: link}
+    if now_ms and TopicConfig.of(_settings_to_follow(topic)).compacts:
+        settings[BEGUN] = str(now_ms)
+    wanted = WantedTopic(topic.name, partitions=len(topic.epochs), configs=settings)
+    records = _with_epochs(create_topic(ground, wanted, topic.id, Actor.LINK), topic)
+    if ground.broker.log_diskless_enable:  # no other mirror begins in the cloud tier
+        _raise_above_former(records, ground.image.offset)
+    return records
+
+
+def _raise_above_former(records: Iterable[MetadataRecord], offset: int) -> None:
+    """Adds the metadata's offset to the leader epochs, which puts them above those of any earlier topic.
+
+    A deleted mirror may have had the same id, and `__sprawl_tier` refuses leaders with lower epochs than that had."""
+    for record in records:
+        if isinstance(record, PartitionRecord):
+            record.leader_epoch = min(record.leader_epoch + max(offset, 0), _LARGEST_EPOCH)
+
+
+def _with_epochs(records: list[MetadataRecord], topic: SourceTopic) -> list[MetadataRecord]:
+    """Consumers that know the source's leader epochs ignore metadata with lower ones."""
+    for record in records:
+        if isinstance(record, PartitionRecord):
+            record.leader_epoch = _ahead_of(topic.epochs[record.partition_id])
+    return records
+
+
+def _ahead_of(epoch: int) -> int:
+    return min(max(epoch, 0) + EPOCHS_AHEAD, _LARGEST_EPOCH)
+
+
+def _settings_to_follow(topic: SourceTopic) -> dict[str, str]:
+    return {name: value for name, value in (topic.settings or {}).items() if _fits(name, value)}
+
+
+def _fits(name: str, value: str) -> bool:
+    """Returns True if a mirror takes the setting over, and this version allows the value."""
+    try:
+        return name in FOLLOWED and TOPIC_DEFINITIONS[name].parse(value) is not None
+    except ValueError:
+        return False
+
+
+def stop_mirror(image: MetadataImage, topic: str, state: MirrorState, reason: str = "") -> list[MetadataRecord]:
+    """Notes that a mirror no longer follows, unless it has stopped for good before. It stays readable."""
+    mirror = linked_topic(image, topic)
+    if not mirror.may_become(state):
+        return []
+    return _store(image, topic, replace(mirror, state=state, stop_reason=reason or STOP_REASONS[state]))
+
+
+def mark_stale(image: MetadataImage, topic: str, reason: str) -> list[MetadataRecord]:
+    """Notes that a mirror may have missed deletions. It still follows."""
+    mirror = linked_topic(image, topic)
+    return _store(image, topic, replace(mirror, stale=reason)) if mirror.is_mirror and not mirror.stale else []
+
+
+def raise_epochs(image: MetadataImage, least: Mapping[TopicIdPartition, int]) -> list[MetadataRecord]:
+    """Begins a new leader epoch of the same leader, where the present one is below `least`."""
+    records: list[MetadataRecord] = []
+    for (topic_id, index), epoch in least.items():
+        partition = image.partition(topic_id, index)
+        if partition is not None and partition.leader_epoch < epoch:
+            raised = _ahead_of(epoch)
+            records.append(PartitionChangeRecord(topic_id=topic_id, partition_id=index, leader_epoch=raised))
+    return records
+
+
+def leave_topics(
+    image: MetadataImage, link: str, settings: LinkSettings, present: Iterable[str]
+) -> list[MetadataRecord]:
+    """Stops mirrors that the link no longer includes, or whose source is gone. `present`: topics at the source."""
+    known = set(present)
+    records: list[MetadataRecord] = []
+    for name in mirrors_of(image, link):
+        if not is_followed(settings, name):
+            records += stop_mirror(image, name, MirrorState.EXCLUDED)
+        elif name not in known:
+            records += stop_mirror(image, name, MirrorState.SOURCE_GONE)
+    return records
+
+
+def _store(image: MetadataImage, topic: str, after: LinkedTopic) -> list[MetadataRecord]:
+    """Returns the records that note a stop, a resumption or a deleted link. No rule of topics reads these notes."""
+    before = linked_topic(image, topic)
+    assert before.state is after.state or before.may_become(after.state), f"{before.state} to {after.state}"
+    stored = before.settings()
+    changed = {name: value for name, value in after.settings().items() if value != stored[name]}
+    return setting_records(ConfigKind.TOPIC, topic, changed)
+
+
+def _changed_meanwhile(topic: str) -> ApiError:
+    return ApiError(ErrorCode.POLICY_VIOLATION, f"The topic {topic!r} has changed meanwhile: try again.")

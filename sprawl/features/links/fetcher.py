@@ -1,0 +1,412 @@
+"""Fetches the records of mirrors from one broker of the source, over one fetch session.
+
+In: partitions that this node leads here, and that the broker leads at the source. Out: their logs grown, batch by batch
+as the source has them. High watermark, followers and consumers work as for records of producers.
+"""
+
+from __future__ import annotations
+
+import logging
+from asyncio.tasks import sleep
+from collections.abc import Awaitable, Callable
+from dataclasses import dataclass, field
+from functools import partial
+from typing import Final
+from uuid import UUID
+
+from sprawl.base.client.topic_client import EARLIEST, LATEST, Leader, check, error_code, fetch_of, offsets_of
+from sprawl.base.contract.link_calls import MirrorGap
+from sprawl.base.runtime import Clock
+from sprawl.base.wire.client import ClientError
+from sprawl.broker.partitions.fetch_requests import FetchKey, FetchPace, FetchRequests, fetch_key, topic_id_of
+from sprawl.broker.partitions.fetcher import append_fetched, begin_with_batch, fill_gap
+from sprawl.broker.partitions.followed import SESSION_LOST, FollowedPartitions
+from sprawl.broker.partitions.partition import Partition
+from sprawl.cluster.metadata.image import TopicIdPartition
+from sprawl.features.links.arrivals import Arrivals
+from sprawl.features.links.epoch_shift import EpochShift
+from sprawl.features.links.mirror_steps import (
+    Append,
+    AskBounds,
+    BeginAt,
+    FillGap,
+    GiveUp,
+    KnowEpoch,
+    LocateAgain,
+    MirrorEnd,
+    SkipTo,
+    Step,
+    Truncate,
+    TryLater,
+    next_step,
+    within_bounds,
+)
+from sprawl.features.links.old_formats import converted, has_old_format
+from sprawl.features.links.rate import LinkRate
+from sprawl.features.links.source import SourceCluster
+from sprawl.features.links.staleness import LOST_SUCCESSORS, why_stale
+from sprawl_protocol.batches import LOG_OVERHEAD, end_of_whole, headers, stamp
+from sprawl_protocol.errors import ApiError, ProtocolError
+from sprawl_protocol.messages import (
+    FetchRequest,
+    FetchResponse,
+    PartitionData,
+)
+from sprawl_protocol.records import read_header
+
+log = logging.getLogger("sprawl.links.fetcher")
+
+_LANE: Final = "fetch"
+_WAIT_MS: Final = 500
+_TIMEOUT: Final = 30.0
+_BACKOFF: Final = 0.5
+"""Seconds until a partition is fetched again after an error."""
+_MAX_BYTES: Final = 16 * 1024 * 1024
+_PARTITION_MAX_BYTES: Final = 1024 * 1024
+_TURN_BYTES: Final = 64 * 1024
+"""Bytes of records after which other tasks get a turn. In the smallest batches, they take about 5 ms."""
+_PARTITION_BYTES: Final = 512
+"""Bytes that each partition counts beside its records, because an empty answer takes time, too."""
+
+
+@dataclass(frozen=True, slots=True)
+class MirrorEvents:
+    """The calls that a fetcher makes to its owner."""
+
+    moved: Callable[[TopicIdPartition], None]
+    """The broker no longer leads the partition at the source, or does not answer."""
+    new_epoch: Callable[[Partition], Awaitable[None]]
+    """Asks the controller for a new leader epoch of this node. Raises `ApiError`, `ClientError`."""
+    stop: Callable[[Partition, str], Awaitable[None]]
+    """Stops the mirror, which cannot go on by itself. Raises `ApiError`, `ClientError`."""
+    note: Callable[[str, str, str], None]
+    """Writes an event: its kind, its subject, the reason."""
+    follows_start: Callable[[str], bool]
+    """Returns True if the source decides which old records the topic keeps."""
+    stale: Callable[[Partition, str], Awaitable[None]]
+    """Marks a mirror that may have missed deletions. Raises `ApiError`, `ClientError`."""
+    gap: Callable[[MirrorGap], Awaitable[None]]
+    """Lets the controller remember a gap. Raises `ApiError`, `ClientError`."""
+
+
+@dataclass(slots=True)
+class MirrorPartition:
+    """A partition that this node leads, as its source has it."""
+
+    partition: Partition
+    shift: EpochShift = field(default_factory=EpochShift)
+    """Relates leader epochs here to those of the source."""
+    last_epoch: int | None = None
+    """The source's epoch of the last record here, if the source has told it; None: it follows from the log."""
+    epoch: int = -1
+    """Leader epoch here."""
+    source_epoch: int = -1
+    """Leader epoch at the source."""
+    skip_to: int = 0
+    """Offset from which the source is asked next, if the log ends before it. Its batch may begin earlier."""
+    source_end: int = -1
+    """High watermark at the source, as of the latest answer; -1: unknown."""
+    problem: str = ""
+    """Reason why the latest records could not be taken."""
+    arrivals: Arrivals = field(default_factory=Arrivals)
+    """Records that came at the source while this node has followed."""
+    current_ms: int = 0
+    """Latest time at which nothing was missing here; 0: never, as far as this node knows."""
+    behind_since: float | None = None
+    """Time since which records have been missing here, as of the latest look."""
+
+    @property
+    def last_fetched_epoch(self) -> int:
+        """Returns the source's leader epoch of the last record here; -1 if there is none."""
+        if self.last_epoch is not None:
+            return self.last_epoch
+        epoch = self.partition.log.last_epoch
+        return epoch if epoch < 0 else self.shift.to_there(epoch)
+
+    @property
+    def next_offset(self) -> int:
+        return max(self.partition.log.log_end_offset, self.skip_to)
+
+    def seconds_behind(self, now: float) -> float:
+        """Returns the time for which records of the source have been missing here."""
+        if not self.problem and self.partition.log.log_end_offset >= self.source_end >= 0:
+            self.behind_since = None
+        elif self.behind_since is None:
+            self.behind_since = now
+        return 0.0 if self.behind_since is None else now - self.behind_since
+
+
+class MirrorFetcher:
+    def __init__(self, source: SourceCluster, broker: int, events: MirrorEvents, clock: Clock, rate: LinkRate) -> None:
+        self._rate = rate
+        self._source = source
+        self._broker = broker
+        self._events = events
+        self._clock = clock
+        pace = FetchPace(
+            _WAIT_MS, max_bytes=rate.most_bytes(_MAX_BYTES), partition_max_bytes=rate.most_bytes(_PARTITION_MAX_BYTES)
+        )
+        self._requests = FetchRequests(-1, pace)
+        self._followed = FollowedPartitions[MirrorPartition](self._requests, clock, _BACKOFF)
+        self._names: dict[UUID, str] = {}
+        self._ids: dict[str, UUID] = {}
+        self._starts: dict[FetchKey, int] = {}
+        """Beginnings of logs at the source that are not taken over yet."""
+        self._left: set[FetchKey] = set()
+        """Partitions that were left since the last request, so that the source still has them in the session."""
+
+    def follow(self, key: TopicIdPartition, mirror: MirrorPartition) -> None:
+        self._followed.add(fetch_key(*key), mirror)
+        self._names[key[0]] = mirror.partition.topic
+        self._ids[mirror.partition.topic] = key[0]
+
+    def leave(self, key: TopicIdPartition) -> None:
+        self._followed.remove(fetch_key(*key))
+        self._left.add(fetch_key(*key))
+
+    async def run(self) -> None:
+        """Fetches until it is cancelled."""
+        requests = self._requests
+        while True:
+            self._look_at_changes()
+            if not requests.places:
+                await self._followed.back_off()
+                continue
+            if not requests.places.keys().isdisjoint(self._left):
+                requests.forget()  # in the old session, the source would not tell the end of an idle partition again
+            self._left.clear()
+            request = self._with_names(requests.request(-1))
+            try:
+                answer = await self._source.ask(request, FetchResponse, self._broker, lane=_LANE, timeout=_TIMEOUT)
+            except ClientError as problem:
+                await self._fail_all(str(problem))
+                continue
+            if answer.error_code in SESSION_LOST:
+                requests.forget()
+                await sleep(0)
+                continue
+            if answer.error_code:
+                await self._fail_all(f"the source answers {error_code(answer.error_code).name}")
+                continue
+            await self._take(answer)
+            self._follow_starts()
+            requests.answered(answer.session_id)
+            copied = sum(len(data.records or b"") for topic in answer.responses for data in topic.partitions)
+            pause = max(self._rate.spend(copied, self._clock.monotonic()), answer.throttle_time_ms / 1000)
+            if pause:
+                await sleep(pause)
+
+    async def _fail_all(self, reason: str) -> None:
+        """Ends the session after a fetch that failed as a whole. The lag of its partitions is unknown now."""
+        log.debug("broker %d of the source gives no records, retrying: %s", self._broker, reason)
+        self._requests.forget()
+        for key, mirror in list(self._followed.all.items()):
+            mirror.problem = reason
+            self._events.moved((topic_id_of(key), key[1]))
+        await sleep(_BACKOFF)
+
+    def _with_names(self, request: FetchRequest) -> FetchRequest:
+        """Adds the names of topics, which Kafka before 3.1 needs."""
+        for topic in request.topics:
+            topic.topic = self._names[topic.topic_id]
+        for forgotten in request.forgotten_topics_data:
+            forgotten.topic = self._names[forgotten.topic_id]
+        return request
+
+    def _look_at_changes(self) -> None:
+        for key, mirror in self._followed.take_changes().items():
+            if key in self._followed.paused or not mirror.partition.leading:
+                self._requests.leave_out(key)
+                continue
+            self._requests.fetch_from(key, mirror.next_offset, mirror.source_epoch, mirror.last_fetched_epoch, -1)
+
+    # -- taking answers ---------------------------------------------------------------------------------------------
+
+    async def _take(self, answer: FetchResponse) -> None:
+        for topic in answer.responses:
+            if topic.topic:  # Kafka before 3.1 answers with names
+                topic.topic_id = self._ids[topic.topic]
+        size = 0
+        for key, mirror, place, data in self._followed.answered(answer):
+            self._followed.changed(key)
+            size += _PARTITION_BYTES + len(data.records or b"")
+            if size > _TURN_BYTES:
+                size = 0
+                await sleep(0)
+            partition = mirror.partition
+            try:
+                is_old = has_old_format(data.records)
+                if is_old:
+                    epoch = mirror.shift.to_there(max(partition.log.last_epoch, 0))  # these records have none
+                    data.records = await self._source.in_thread(
+                        partial(converted, data.records or b"", place.fetch_offset, epoch)
+                    )
+                step = next_step(_end_of(mirror), data)
+                bounds = None
+                if isinstance(step, AskBounds):  # without the lock, for which all changes of the metadata here wait
+                    bounds = await self._bounds(partition, mirror.source_epoch)
+                    if await self._ends_in_old_format(mirror, *bounds):
+                        mirror.last_epoch = -1
+                        continue
+                async with partition.replica.lock:
+                    follows = partition.leading and partition.config.sprawl_link  # it may have been promoted
+                    if follows and mirror.next_offset == place.fetch_offset:
+                        end = _end_of(mirror)
+                        step = next_step(end, data) if bounds is None else within_bounds(end, *bounds)
+                        if bounds is not None and isinstance(step, Append):
+                            self._followed.pause(key)  # the source's log has changed meanwhile
+                        else:
+                            await self._carry_out(key, mirror, step, data)
+                        if is_old:
+                            mirror.last_epoch = -1
+            except (ApiError, ClientError, ProtocolError, OSError, ValueError) as problem:
+                reason = problem.message if isinstance(problem, ApiError) else str(problem)
+                if mirror.problem != reason:
+                    log.warning("%s: not taken from the source, retrying: %s", partition, reason)
+                mirror.problem = reason
+                self._followed.pause(key)
+
+    async def _carry_out(self, key: FetchKey, mirror: MirrorPartition, step: Step, data: PartitionData) -> None:
+        """Raises `ApiError`, `ClientError`, `ProtocolError`, `OSError`, `ValueError`."""
+        partition = mirror.partition
+        match step:
+            case Append():
+                records = whole_batches(memoryview(data.records or b""))
+                if not records:
+                    _refuse_unreadable(memoryview(data.records or b""))
+                else:
+                    records = _with_epochs_here(records, mirror.shift)
+                    mirror.last_epoch = None
+                    if reason := await why_stale(partition, records, mirror.current_ms, self._clock.wall_ms()):
+                        await self._events.stale(partition, reason)
+                    await begin_with_batch(partition, records)
+                    if mirror.skip_to > partition.log.log_end_offset:
+                        await self._fill_gap(partition, read_header(records).base_offset)
+                    await append_fetched(partition, records, fills_gaps=True)
+                mirror.source_end = max(data.high_watermark, -1)
+                mirror.arrivals.note_end(mirror.source_end, self._clock.monotonic())
+                if partition.log.log_end_offset >= mirror.source_end:
+                    mirror.current_ms = self._clock.wall_ms()
+                mirror.problem = ""
+                self._starts[key] = data.log_start_offset
+            case KnowEpoch(epoch):
+                mirror.last_epoch = epoch
+            case Truncate(offset):
+                await self._truncate(partition, offset)
+            case BeginAt(offset):
+                if offset < partition.log.log_end_offset:
+                    await self._events.new_epoch(partition)
+                await self._note_gap(partition, partition.log.log_end_offset, offset)
+                await partition.replica.reset_to(offset)
+            case SkipTo(offset):
+                mirror.skip_to = offset
+            case FillGap(offset):
+                await self._fill_gap(partition, offset)
+            case LocateAgain(error):
+                self._followed.pause(key)
+                self._events.moved((topic_id_of(key), key[1]))
+                mirror.problem = f"the source answers {error.name}"
+            case TryLater(error):
+                raise ApiError(error, f"the source answers {error.name}")
+            case GiveUp(reason):
+                self._followed.pause(key)
+                await self._events.stop(partition, reason)
+
+    def _follow_starts(self) -> None:
+        """Deletes what the source has deleted, once the high watermark has passed it."""
+        for key, start in list(self._starts.items()):
+            mirror = self._followed.all.get(key)
+            if mirror is not None and mirror.partition.leading:
+                partition = mirror.partition
+                reached = min(start, partition.high_watermark)
+                if reached > partition.log.log_start_offset and self._events.follows_start(partition.topic):
+                    try:
+                        partition.log.start.advance(reached)
+                    except ApiError as problem:
+                        log.warning("%s: old records not deleted yet, retrying: %s", partition, problem)
+                        continue
+                    partition.watchers.changed()
+                if reached > partition.trimmed_until and self._events.follows_start(partition.topic):
+                    partition.trimmed_until = reached  # the source may have erased these records
+                if reached < start:
+                    continue
+            del self._starts[key]
+
+    async def _truncate(self, partition: Partition, offset: int) -> None:
+        """Removes lost records in a new leader epoch. Otherwise followers and consumers would keep them.
+
+        The partition takes its new role only after this, because its lock is held.
+        """
+        log_ = partition.log
+        offset = max(min(offset, log_.log_end_offset), log_.log_start_offset)
+        lost = f"records from offset {offset} to {log_.log_end_offset - 1} are removed"
+        if partition.config.compacts and not partition.config.sprawl_link_stale and offset < log_.log_end_offset:
+            await self._events.stale(partition, LOST_SUCCESSORS)
+        await self._events.new_epoch(partition)
+        await partition.replica.truncate_to(offset)
+        self._events.note("mirror-truncated", str(partition), f"{lost}, because the source has lost them")
+
+    async def _fill_gap(self, partition: Partition, offset: int) -> None:
+        """Raises `ApiError`, `ClientError`."""
+        await self._note_gap(partition, partition.log.log_end_offset, offset)
+        fill_gap(partition, offset)
+
+    async def _note_gap(self, partition: Partition, begin: int, offset: int) -> None:
+        """Comes before the log changes, which hides the gap from a later leader. Raises `ApiError`, `ClientError`."""
+        if not 0 < begin < offset:
+            return  # records before the first copied one are no gap
+        await self._events.gap(MirrorGap(partition.topic_id, partition.index, begin, offset - 1))
+        reason = (
+            f"offsets {begin} to {offset - 1} are missing: the source deleted these records before they were copied"
+        )
+        self._events.note("mirror-gap", str(partition), reason)
+
+    async def _bounds(self, partition: Partition, epoch: int) -> tuple[int, int]:
+        """Returns where the source's log begins and ends. Raises `ApiError`, `ClientError`."""
+        place = partition.topic, partition.index
+        leaders = {place: Leader(self._broker, epoch)}
+        start, end = [(await offsets_of(self._source, leaders, which))[place] for which in (EARLIEST, LATEST)]
+        check(start.error_code or end.error_code, "the source does not tell its offsets")
+        return start.offset, end.offset
+
+    async def _ends_in_old_format(self, mirror: MirrorPartition, first: int, last: int) -> bool:
+        """Returns True if the source refuses a fetch only because its records have no leader epochs.
+
+        Raises `ApiError`, `ClientError`."""
+        if mirror.last_fetched_epoch < 0 or not first <= mirror.next_offset <= last:
+            return False
+        place = mirror.partition.topic, mirror.partition.index
+        offsets = {place: max(mirror.next_offset - 1, first)}
+        answer = await fetch_of(
+            self._source, {place: Leader(self._broker)}, offsets, committed=False, partition_bytes=1
+        )
+        return has_old_format(answer[place].records)
+
+
+def _refuse_unreadable(records: memoryview) -> None:
+    """Raises `ProtocolError` if records begin with a whole batch, which `whole_batches` has not accepted."""
+    if len(records) >= LOG_OVERHEAD + max(int.from_bytes(records[8:LOG_OVERHEAD], signed=True), 1):
+        header = read_header(records)
+        raise ProtocolError(f"the batch at offset {header.base_offset} is damaged")
+
+
+def whole_batches(records: memoryview) -> memoryview:
+    """Returns the records without the last batch if it is incomplete: Kafka cuts its answers at `max_bytes`."""
+    return records[: end_of_whole(records, 0)]
+
+
+def _with_epochs_here(records: memoryview, shift: EpochShift) -> memoryview:
+    """Returns batches with the leader epochs that they have here."""
+    if not shift:
+        return records
+    records = memoryview(bytearray(records))
+    for position, header in headers(records):
+        stamp(records, position, header.base_offset, shift.to_here(header.partition_leader_epoch))
+    return records
+
+
+def _end_of(mirror: MirrorPartition) -> MirrorEnd:
+    log_ = mirror.partition.log
+    is_empty = log_.log_start_offset == log_.log_end_offset
+    epoch_end = mirror.partition.whole_log.epoch_end
+    return MirrorEnd(log_.log_end_offset, is_empty, epoch_end, log_.config.diskless_enable, mirror.shift)

@@ -1,0 +1,236 @@
+"""Follows one link on this node: the mirror partitions that the node leads.
+
+In: these partitions. Out: a fetcher for each broker of the source that leads some of them there. It asks the source for
+their leaders, again whenever a fetcher finds that one has moved.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections import defaultdict
+from collections.abc import Awaitable, Callable, Mapping, Sequence
+from dataclasses import dataclass
+from functools import partial
+from typing import Final
+from uuid import UUID
+
+from sprawl.base.client.topic_client import LATEST, Leader, check, error_code, offsets_of
+from sprawl.base.contract.link_calls import MirrorGap
+from sprawl.base.runtime import Clock
+from sprawl.base.runtime.pauses import set_within
+from sprawl.base.runtime.tasks import cancel_all
+from sprawl.base.wire.client import ClientError
+from sprawl.broker.partitions.fetcher import fill_gap
+from sprawl.broker.partitions.partition import Partition
+from sprawl.cluster.metadata.image import TopicIdPartition
+from sprawl.features.links.epoch_shift import EpochShift
+from sprawl.features.links.fetcher import MirrorEvents, MirrorFetcher, MirrorPartition
+from sprawl.features.links.rate import LinkRate
+from sprawl.features.links.source import SourceCluster
+from sprawl_protocol.errors import ApiError
+
+log = logging.getLogger("sprawl.links.follower")
+
+_PAUSE: Final = 0.5
+"""Seconds between two questions for the leaders at the source."""
+
+_LOCATED_AT_ONCE: Final = 200
+"""Topics in one question. Its answer must not hold up the event loop for long."""
+
+_SAME_EPOCHS: Final = EpochShift()
+
+RaiseEpochs = Callable[[Mapping[TopicIdPartition, int]], Awaitable[None]]
+"""Asks the controller for leader epochs of at least these numbers. Raises `ApiError`, `ClientError`."""
+
+
+@dataclass(frozen=True, slots=True)
+class FollowerServices:
+    """The services of a node that a follower uses."""
+
+    clock: Clock
+    raise_epochs: RaiseEpochs
+    stop: Callable[[Partition, str], Awaitable[None]]
+    """Tells the controller that a mirror cannot go on. Raises `ApiError`, `ClientError`."""
+    note: Callable[[str, str, str], None]
+    follows_start: Callable[[str], bool]
+    stale: Callable[[Partition, str], Awaitable[None]]
+    gap: Callable[[MirrorGap], Awaitable[None]]
+
+
+class LinkFollower:
+    def __init__(self, source: SourceCluster, services: FollowerServices) -> None:
+        self._source = source
+        self._services = services
+        self._events = MirrorEvents(
+            self.locate_again,
+            self._new_epoch,
+            services.stop,
+            services.note,
+            services.follows_start,
+            services.stale,
+            services.gap,
+        )
+        self.mirrors: dict[TopicIdPartition, MirrorPartition] = {}
+        """All partitions to follow."""
+        self.rate = LinkRate(source.settings.bytes_per_second)
+        self._at: dict[TopicIdPartition, int] = {}
+        """Brokers of the source from which they are fetched."""
+        self._lost: set[TopicIdPartition] = set()
+        """Partitions whose leader at the source is unknown, or whose epoch here is too low."""
+        self._due = asyncio.Event()
+        self._new_epochs = asyncio.Event()
+        """Ends the pause between two questions, because producers wait for the answer."""
+        self._fetchers: dict[int, tuple[MirrorFetcher, asyncio.Task[None]]] = {}
+
+    def follow(self, key: TopicIdPartition, partition: Partition, shift: EpochShift = _SAME_EPOCHS) -> None:
+        """Follows a partition, or goes on in another leader epoch."""
+        known = self.mirrors.get(key)
+        if known is None or known.partition is not partition or known.shift != shift:
+            self.leave(key)
+            known = self.mirrors[key] = MirrorPartition(partition, shift)
+        if known.epoch != partition.leader_epoch:
+            known.epoch = partition.leader_epoch
+            self._new_epochs.set()
+            self.locate_again(key)
+
+    def leave(self, key: TopicIdPartition) -> None:
+        self.mirrors.pop(key, None)
+        self._lost.discard(key)
+        broker = self._at.pop(key, None)
+        if broker is not None:
+            self._fetchers[broker][0].leave(key)
+
+    def broker_of(self, key: TopicIdPartition) -> int | None:
+        """Returns the broker that leads a partition at the source; None while that is not known."""
+        return None if key in self._lost else self._at.get(key)
+
+    async def run(self) -> None:
+        """Follows until it is cancelled."""
+        for key in self.mirrors:
+            self.locate_again(key)
+        try:
+            while True:
+                await self._due.wait()
+                self._due.clear()
+                self._new_epochs.clear()
+                try:
+                    await self._locate()
+                except (ApiError, ClientError) as problem:
+                    log.debug("the source does not tell its leaders, retrying: %s", problem)
+                    for key in self._lost:
+                        self.mirrors[key].problem = str(problem)
+                if self._lost:
+                    self._due.set()
+                await set_within(self._new_epochs, _PAUSE)
+        finally:
+            tasks = [task for _, task in self._fetchers.values()]
+            self._fetchers.clear()
+            self._at.clear()
+            await cancel_all(tasks)
+
+    def locate_again(self, key: TopicIdPartition) -> None:
+        """Asks the source for the leader of a partition."""
+        if key in self.mirrors:
+            self._lost.add(key)
+            self._due.set()
+
+    async def _locate(self) -> None:
+        """Raises `ApiError`, `ClientError`."""
+        by_topic = defaultdict[str, list[TopicIdPartition]](list)
+        for key in self._lost:
+            by_topic[self.mirrors[key].partition.topic].append(key)
+        names = list(by_topic)
+        for start in range(0, len(names), _LOCATED_AT_ONCE):
+            some = names[start : start + _LOCATED_AT_ONCE]
+            await self._locate_some(some, [key for name in some for key in by_topic[name]])
+
+    async def _locate_some(self, topics: Sequence[str], keys: Sequence[TopicIdPartition]) -> None:
+        """Raises `ApiError`, `ClientError`."""
+        answer = await self._source.metadata(topics)
+        leaders: dict[tuple[UUID, int], tuple[int, int]] = {
+            (topic.topic_id, partition.partition_index): (partition.leader_id, partition.leader_epoch)
+            for topic in answer.topics
+            for partition in topic.partitions
+        }
+        refusals = {
+            topic.name: f"the source answers {error_code(topic.error_code).name}"
+            for topic in answer.topics
+            if topic.error_code
+        }
+        await self._leave_out_old({key: leaders[key][0] for key in keys if leaders.get(key, (-1,))[0] >= 0})
+        too_low: dict[TopicIdPartition, int] = {}
+        for key in self._lost.intersection(keys):
+            leader, epoch = leaders.get(key, (-1, -1))
+            if leader < 0:
+                mirror = self.mirrors[key]
+                mirror.problem = refusals.get(mirror.partition.topic, "the partition has no leader at the source")
+            elif (wanted := self.mirrors[key].shift.to_here(epoch)) > self.mirrors[key].partition.leader_epoch:
+                too_low[key] = wanted
+            else:
+                self._lost.discard(key)
+                self._fetch_from(key, leader, epoch)
+        if too_low:
+            await self._services.raise_epochs(too_low)
+
+    async def _leave_out_old(self, brokers: Mapping[TopicIdPartition, int]) -> None:
+        """Lets new mirrors begin at the link's `start`. Raises `ApiError`, `ClientError`."""
+        start_ms = self._source.settings.start_ms
+        known = {key: self.mirrors[key] for key in brokers if key in self.mirrors}
+        new = {
+            key: mirror for key, mirror in known.items() if not (mirror.next_offset or mirror.partition.config.compacts)
+        }
+        if start_ms is None or not new:
+            return
+        leaders = {(mirror.partition.topic, key[1]): Leader(brokers[key]) for key, mirror in new.items()}
+        ends = await offsets_of(self._source, leaders, LATEST)
+        starts = await offsets_of(self._source, leaders, start_ms)
+        for place, mirror in zip(leaders, new.values(), strict=True):
+            check(ends[place].error_code or starts[place].error_code, "the source does not tell where to start")
+            partition = mirror.partition
+            first = starts[place].offset
+            async with partition.replica.lock:
+                if mirror.next_offset or not partition.leading or not partition.config.sprawl_link:
+                    continue
+                if not partition.config.diskless_enable:
+                    await partition.replica.reset_to(ends[place].offset if first < 0 else first)
+                elif first < 0:
+                    fill_gap(partition, ends[place].offset)
+                else:
+                    mirror.skip_to = first
+
+    def _fetch_from(self, key: TopicIdPartition, broker: int, epoch: int) -> None:
+        before = self._at.get(key)
+        mirror = self.mirrors[key]
+        if before is not None and before != broker:
+            self._fetchers[before][0].leave(key)
+        mirror.source_epoch = epoch
+        self._at[key] = broker
+        self._fetcher(broker).follow(key, mirror)
+
+    def _fetcher(self, broker: int) -> MirrorFetcher:
+        running = self._fetchers.get(broker)
+        if running is None:
+            fetcher = MirrorFetcher(self._source, broker, self._events, self._services.clock, self.rate)
+            task = asyncio.create_task(fetcher.run(), name=f"follow broker {broker} of a link")
+            task.add_done_callback(partial(self._fetcher_ended, broker))
+            running = self._fetchers[broker] = (fetcher, task)
+        return running[0]
+
+    def _fetcher_ended(self, broker: int, task: asyncio.Task[None]) -> None:
+        """Lets another fetcher take the place of one that broke."""
+        report_bug(task)
+        running = self._fetchers.get(broker)
+        if running is not None and running[1] is task:
+            del self._fetchers[broker]
+            for key in [key for key, at in self._at.items() if at == broker]:
+                del self._at[key]
+                self.locate_again(key)
+
+    async def _new_epoch(self, partition: Partition) -> None:
+        await self._services.raise_epochs({(partition.topic_id, partition.index): partition.leader_epoch + 1})
+
+
+def report_bug(task: asyncio.Task[None]) -> None:
+    if not task.cancelled() and task.exception() is not None:
+        log.critical("%s broke; this is a bug", task.get_name(), exc_info=task.exception())

@@ -1,0 +1,195 @@
+"""Decides which positions of a group are taken over from the source, and which go back to it.
+
+Pure. A position that the link has copied follows the source. A position that a consumer or an operator has committed
+here is the group's own: only what the group commits at the source after that is taken over, while it has no members
+here. So a group may change sides in both directions, and offsets that were set on purpose stay.
+
+Only the group's own positions go back, and each of them only once: as soon as the source has it, it is marked as sent,
+and follows the source like a copy. So no restart undoes a reset at the source, or creates a deleted group again.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Container, Iterable, Mapping
+from dataclasses import dataclass, replace
+from typing import Final
+
+from sprawl.broker.groups.offsets import CommittedOffset, GroupOffsets, OffsetOrigin, TopicNamePartition
+from sprawl.broker.share.record_states import RecordStateBatch
+
+_RENEWED_MS: Final = 86_400_000
+"""Age at which an unchanged offset is written again. It would expire here otherwise, also if the group is active at the
+source."""
+SourceOffsets = Mapping[TopicNamePartition, CommittedOffset]
+Ends = Mapping[tuple[str, int], int]
+"""Offsets below which both clusters have the same records. An offset above would make consumers skip records."""
+_KNOWN_AT_SOURCE: Final = (OffsetOrigin.LINK, OffsetOrigin.SENT)
+
+
+@dataclass(frozen=True, slots=True)
+class GroupHere:
+    members: int
+    had_members: bool
+    offsets: GroupOffsets
+
+
+def offsets_to_copy(
+    at_source: SourceOffsets, before: SourceOffsets | None, here: GroupHere, ends: Ends
+) -> dict[TopicNamePartition, CommittedOffset]:
+    """`before`: the offsets at the source at the last look; None: there was no look."""
+    if here.members:
+        return {}
+    copied: dict[TopicNamePartition, CommittedOffset] = {}
+    for at, committed in at_source.items():
+        end = ends.get((at.topic, at.partition))
+        if end is None:
+            continue
+        present = here.offsets.get(at.topic, at.partition, committed.topic_id)
+        if present is not None and not _replaces(at, at_source, before, present):
+            reads_here = _is_own(present, committed, end)  # as Flink and Spark do, which join no group
+            if here.had_members or reads_here:
+                continue
+        if present is not None and here.had_members and end < min(present.offset, committed.offset):
+            continue  # both sides have read on after their logs had parted
+        wanted = committed if committed.offset <= end else replace(committed, offset=end, leader_epoch=-1)
+        if present is None or not _is_same(present, wanted):
+            copied[at] = wanted
+    return copied
+
+
+def _replaces(
+    at: TopicNamePartition, at_source: SourceOffsets, before: SourceOffsets | None, present: CommittedOffset
+) -> bool:
+    """An offset that the link sees for the first time may be old, such as that of a topic that was hidden."""
+    if present.origin in _KNOWN_AT_SOURCE and present.offset != at_source[at].offset:
+        return True
+    if before is not None and at not in before:
+        return at_source[at].offset >= present.offset
+    return _is_new(at, at_source, before)
+
+
+def _is_own(present: CommittedOffset, at_source: CommittedOffset, end: int) -> bool:
+    """An offset above the end is not kept, because the source has lost its records, unless a transaction wrote it."""
+    if present.origin is OffsetOrigin.CLIENT:
+        return present.offset != at_source.offset and present.offset <= end
+    return present.origin is OffsetOrigin.TRANSACTION or (present.origin is OffsetOrigin.SENT and present.offset <= end)
+
+
+def offsets_to_mark(at_source: SourceOffsets, here: SourceOffsets) -> dict[TopicNamePartition, CommittedOffset]:
+    """Returns the group's own offsets that the source has, too, with the mark that keeps them from going back again."""
+    return {
+        at: replace(own, origin=OffsetOrigin.SENT)
+        for at, own in here.items()
+        if own.origin is OffsetOrigin.CLIENT and at in at_source and at_source[at].offset == own.offset
+    }
+
+
+def deleted_at_source(at_source: SourceOffsets, here: SourceOffsets) -> list[TopicNamePartition]:
+    """Returns the copied positions that the source no longer has; none if the group has committed here."""
+    if any(own.origin is not OffsetOrigin.LINK for own in here.values()):
+        return []
+    return [at for at in here if at not in at_source]
+
+
+def setbacks(
+    earlier: Mapping[TopicNamePartition, int], here: SourceOffsets, copied: SourceOffsets, ends: Ends
+) -> dict[TopicNamePartition, int]:
+    """Returns the offsets that a group had committed here, and that lower ones of the source have replaced.
+
+    `earlier`: the result at the last look. A setback ends when the group commits here, or reaches its offset again."""
+    own = {at: position.offset for at, position in here.items() if position.origin is not OffsetOrigin.LINK}
+    reached = {**earlier, **{at: offset for at, offset in own.items() if offset <= _end_at(ends, at)}}
+    return {
+        at: reached[at]
+        for at, position in {**here, **copied}.items()
+        if position.origin is OffsetOrigin.LINK and position.offset < reached.get(at, -1)
+    }
+
+
+def offsets_seen(at_source: SourceOffsets, before: SourceOffsets | None, ends: Ends) -> SourceOffsets:
+    """Returns `before` for the next look. A new offset stays new until its records are here."""
+    seen = {}
+    for at, committed in at_source.items():
+        if not _is_new(at, at_source, before) or committed.offset <= _end_at(ends, at):
+            seen[at] = committed
+        elif before is not None and at in before:
+            seen[at] = before[at]
+    return seen
+
+
+def offsets_to_send(
+    at_source: SourceOffsets, before: SourceOffsets | None, here: SourceOffsets, here_before: SourceOffsets, ends: Ends
+) -> dict[TopicNamePartition, CommittedOffset]:
+    """Returns the offsets that go back to the source. `here_before`: the offsets here at the last look.
+
+    An offset that has just changed there stays. A lower offset goes back only if it has just changed here."""
+    if commits_in_transactions(here):
+        return {}
+    sent = {}
+    for at, own in here.items():
+        end = _end_at(ends, at)
+        if own.origin in _KNOWN_AT_SOURCE or before is None or end < 0 or _is_new(at, at_source, before):
+            continue
+        there = at_source.get(at)
+        offset = min(own.offset, end)
+        moved_back = at in here_before and own.offset < here_before[at].offset
+        if there is None:
+            if at not in here_before or own.offset != here_before[at].offset:  # otherwise it was deleted there
+                sent[at] = replace(own, offset=offset)
+        elif offset > there.offset or (moved_back and offset < there.offset):
+            sent[at] = replace(own, offset=offset)
+    return sent
+
+
+def commits_in_transactions(here: SourceOffsets) -> bool:
+    """The output of a transaction never reaches the source. With its offsets, the group would skip input there."""
+    return any(own.origin is OffsetOrigin.TRANSACTION for own in here.values())
+
+
+def share_start(start: int, lag: int, end: int, earlier: int | None) -> int:
+    """Returns an offset below which a share group has finished all records at the source.
+
+    Kafka stores a start offset only with the next acknowledgement, so `start` is before the last finished records. The
+    `lag` of unfinished records tells more. `end`: the end here before the source answered. `earlier`: the result at the
+    last look, if `start` was the same."""
+    if lag == 0:
+        return max(start, end)
+    still_finished = earlier is not None and 0 < lag <= end - earlier
+    return earlier if earlier is not None and still_finished else start
+
+
+def without_setbacks(
+    copied: SourceOffsets, here: SourceOffsets, moved: Container[TopicNamePartition]
+) -> dict[TopicNamePartition, CommittedOffset]:
+    """Keeps the progress of a share group here, unless its start offset has `moved` at the source.
+
+    The result of `share_start` also changes when the link learns more, or less, about the same start offset."""
+    return {
+        at: wanted
+        for at, wanted in copied.items()
+        if at in moved or at not in here or here[at].origin is OffsetOrigin.LINK or here[at].offset < wanted.offset
+    }
+
+
+def first_unfinished(start: int, batches: Iterable[RecordStateBatch]) -> int:
+    """Returns the offset of the first record that a share group has not finished."""
+    for batch in sorted(batches):
+        if batch.first > start or (batch.end > start and not batch.state.is_final):
+            break
+        start = max(start, batch.end)
+    return start
+
+
+def _end_at(ends: Ends, at: TopicNamePartition) -> int:
+    return ends.get((at.topic, at.partition), -1)
+
+
+def _is_new(at: TopicNamePartition, at_source: SourceOffsets, before: SourceOffsets | None) -> bool:
+    """Returns True if the source has got this offset since the last look."""
+    return before is not None and at in at_source and (at not in before or before[at].offset != at_source[at].offset)
+
+
+def _is_same(present: CommittedOffset, wanted: CommittedOffset) -> bool:
+    """Returns True if the offset need not be written again."""
+    same = (present.offset, present.metadata) == (wanted.offset, wanted.metadata)
+    return same and wanted.committed_ms - present.committed_ms < _RENEWED_MS

@@ -1,0 +1,69 @@
+"""Makes mirrors ordinary topics although their source does not answer. Records that were not copied are lost.
+
+This also works after the link was deleted. So it does not need the nodes that followed the source.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Final
+
+from sprawl.base.client.topic_client import LATEST, BrokerRequests, Leader, offsets_of
+from sprawl.base.wire.client import ClientError
+from sprawl.cluster.controller.controller import Controller
+from sprawl.cluster.controller.topic_changes import Ground
+from sprawl.cluster.metadata.image import MetadataImage
+from sprawl.cluster.metadata.records import MetadataRecord
+from sprawl.features.links.changes import promote_topic
+from sprawl_protocol.errors import ApiError, ErrorCode
+
+_KEEP_ALL: Final = {"retention.ms": "-1", "retention.bytes": "-1"}
+"""Retention after a failover, because the lost source cannot tell its own."""
+
+
+async def plan_failover(ground: Ground, topics: Sequence[str], nodes: BrokerRequests) -> dict[str, str]:
+    """Returns each topic with its open transactions and its adjusted settings. Raises `ApiError`."""
+    image = ground.image
+    ends = await ends_of(image, topics, nodes)
+    stable = await ends_of(image, topics, nodes, committed=True)
+    plan = {}
+    for topic in topics:
+        aborted = [
+            f"partition {index}: the open transaction from offset {stable[topic][index]} on will be aborted"
+            for index, end in enumerate(ends[topic])
+            if stable[topic][index] < end
+        ]
+        plan[topic] = ", ".join(aborted + promote_topic(ground, topic, ends[topic], _KEEP_ALL, lost=True).report)
+    return plan
+
+
+async def fail_over(image: MetadataImage, topics: Sequence[str], controller: Controller, nodes: BrokerRequests) -> None:
+    """Promotes mirrors with the records that are here. Raises `ApiError`."""
+    ends = await ends_of(image, topics, nodes)
+
+    def decide(ground: Ground) -> list[MetadataRecord]:
+        return [
+            record
+            for topic in topics
+            for record in promote_topic(ground, topic, ends[topic], _KEEP_ALL, lost=True).records
+        ]
+
+    await controller.commit(decide)
+
+
+async def ends_of(
+    image: MetadataImage, topics: Sequence[str], nodes: BrokerRequests, *, committed: bool = False
+) -> dict[str, list[int]]:
+    """Returns where the partitions of topics end. Raises `ApiError`."""
+    leaders = {
+        (topic, partition.index): Leader(partition.leader)
+        for topic in topics
+        for partition in image.topics[topic].partitions
+    }
+    answers = await offsets_of(nodes, leaders, LATEST, committed=committed, unless=(ClientError,))
+    ends: dict[str, list[int]] = {topic: [] for topic in topics}
+    for (topic, index), latest in sorted(answers.items()):
+        if latest.error_code:
+            raise ApiError(ErrorCode.LEADER_NOT_AVAILABLE, f"The leader of {topic}-{index} does not answer.")
+        ends[topic].append(latest.offset)
+    return ends

@@ -1,0 +1,140 @@
+"""Promotes mirrors: they become ordinary topics, whose offsets this cluster assigns.
+
+The leaders hold new records of producers, and tell where their partitions end (`promoting_leader.py`). Then one change
+of the metadata makes the topic an ordinary one, with new leader epochs, in which the leaders append the held records
+(`topic_leaders.py`).
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Mapping, Sequence
+from typing import Final
+
+from sprawl.base.client.topic_client import LATEST, Leader, check, offsets_of
+from sprawl.base.contract.link_calls import HomeOrder, NotReady, ReadyToPromote
+from sprawl.base.wire.client import ClientError
+from sprawl.cluster.metadata.image import MetadataImage
+from sprawl.cluster.metadata.link_settings import link_settings
+from sprawl.cluster.metadata.mirrors import RETENTION
+from sprawl.features.links.changes import linked_topic, promote_topic
+from sprawl.features.links.homes.topic_leaders import TopicLeaders
+from sprawl.features.links.source import SourceCluster
+from sprawl_protocol.errors import ApiError, ErrorCode
+from sprawl_protocol.messages import ListTransactionsRequest, ListTransactionsResponse
+
+_NOT_FORWARDED: Final = "no way back: the source gets no new records unless the link has writes=forward"
+_TRANSACTIONS: Final = (
+    "no way back from the next transaction on, and there were some lately: the source gets neither its records nor "
+    "the offsets that it commits, so an application that goes back processes its input again from the promotion on"
+)
+
+
+class Promotion:
+    def __init__(self, order: HomeOrder, source: SourceCluster, leaders: TopicLeaders) -> None:
+        self._order = order
+        self._source = source
+        self._leaders = leaders
+        self.notes: dict[str, str] = {}
+        """Effects that operators should know, by topic. `problems` finds them."""
+
+    async def problems(self, image: MetadataImage, topics: Sequence[str]) -> dict[str, str]:
+        """Returns each topic with the reason why it cannot be promoted now. Raises `ApiError`, `ClientError`."""
+        problems = {topic: reason for topic in topics if (reason := self._problem_of_state(image, topic))}
+        if following := [topic for topic in topics if topic not in problems]:
+            for there in (await self._source.metadata(following)).topics:
+                here = image.topics[there.name or ""]
+                if there.topic_id != here.id or len(there.partitions) != len(here.partitions):
+                    why = "it has another id or more partitions at the source: wait until the link has seen it"
+                    problems[here.name] = why
+        candidates = [topic for topic in following if topic not in problems]
+        answers = await asyncio.gather(*(self._check(image, topic) for topic in candidates))
+        return problems | dict(zip(candidates, answers, strict=True))
+
+    def _problem_of_state(self, image: MetadataImage, topic: str) -> str:
+        mirror = linked_topic(image, topic)
+        if mirror.stop_reason:
+            return f"it no longer follows: {mirror.stop_reason}; `link failover` promotes it"
+        if mirror.stale and not self._order.force:
+            return f"{mirror.stale}: use `link refresh`, or --force"
+        return ""
+
+    async def _check(self, image: MetadataImage, topic: str) -> str:
+        """Returns the leaders' reason against a promotion, and notes its effects."""
+        checked = await self._leaders.prepare(image.topics[topic], ReadyToPromote, hold=False)
+        if isinstance(checked, NotReady):
+            is_transactional = bool(checked.transactions)
+        else:
+            is_transactional = any(partition.transactional for partition in checked.partitions)
+        if not self._forwards(image):
+            self.notes[topic] = _NOT_FORWARDED
+        elif is_transactional:
+            self.notes[topic] = _TRANSACTIONS
+        return await self._explain(checked) if isinstance(checked, NotReady) else ""
+
+    def _forwards(self, image: MetadataImage) -> bool:
+        return link_settings(image, self._order.link_name).forwards
+
+    async def promote(self, image: MetadataImage, topics: Sequence[str]) -> dict[str, str]:
+        """Returns each topic with the reason why it was not promoted, or with the step that is left.
+
+        Raises `ApiError`, `ClientError`."""
+        retention = await self._retention(topics)
+        return await self._leaders.change_all(topics, lambda topic: self._promote(image, topic, retention[topic]))
+
+    async def _promote(self, image: MetadataImage, topic: str, retention: Mapping[str, str]) -> str:
+        prepared = await self._leaders.prepare(image.topics[topic], ReadyToPromote, hold=True)
+        if isinstance(prepared, NotReady):
+            await self._leaders.release(image.topics[topic])
+            return f"not promoted: {await self._explain(prepared)}"
+        ends = [partition.end for partition in prepared.partitions]
+        refusal = await self._leaders.commit(
+            image, prepared, lambda ground: promote_topic(ground, topic, ends, retention).records
+        )
+        if refusal:
+            return f"not promoted: {refusal}"
+        return "" if self._forwards(image) else await self._left_behind(topic, ends)
+
+    async def _explain(self, refusal: NotReady) -> str:
+        """Returns the problem, with the ids of the open transactions as far as the source tells them."""
+        names: set[str] = set()
+        try:
+            for broker in await self._source.brokers() if refusal.transactions else ():
+                request = ListTransactionsRequest(producer_id_filters=list(refusal.transactions))
+                answer = await self._source.ask(request, ListTransactionsResponse, broker)
+                names |= {transaction.transactional_id for transaction in answer.transaction_states}
+        except ClientError:
+            return refusal.problem
+        return f"{refusal.problem} (transactional id {', '.join(sorted(names))})" if names else refusal.problem
+
+    async def _left_behind(self, topic: str, ends: Sequence[int]) -> str:
+        """Asks the source once more, because a forgotten producer may have written meanwhile."""
+        try:
+            (there,) = (await self._source.metadata([topic])).topics
+            leaders = {(topic, part.partition_index): Leader(part.leader_id) for part in there.partitions}
+            answers = await offsets_of(self._source, leaders, LATEST)
+            for code in (there.error_code, *(answer.error_code for answer in answers.values())):
+                check(code, "the source does not tell its ends")
+        except (ApiError, ClientError) as problem:
+            return f"promoted, but the source may have later records ({problem}): use `link verify`"
+        late = [
+            f"partition {index} from offset {ends[index]} on"
+            for (_, index), latest in answers.items()
+            if index < len(ends) and latest.offset > ends[index]
+        ]
+        return f"a producer still writes to the source; missing here: {', '.join(late)}" if late else ""
+
+    async def _retention(self, topics: Sequence[str]) -> dict[str, dict[str, str]]:
+        """Returns the source's retention. Without it, this cluster's default might delete old records at once.
+
+        Raises `ApiError`, `ClientError`."""
+        retention = {}
+        for result in await self._source.topic_settings(topics, RETENTION):
+            values = {setting.name: setting.value for setting in result.configs if setting.value is not None}
+            if result.error_code or values.keys() != set(RETENTION):
+                raise ApiError(
+                    ErrorCode.TOPIC_AUTHORIZATION_FAILED,
+                    f"The source does not tell the retention of {result.resource_name}.",
+                )
+            retention[result.resource_name] = values
+        return retention

@@ -1,0 +1,51 @@
+"""Makes former sources the home of promoted topics again, while producers write to the topics here.
+
+The former sources have all records by then (`writes/back_writer.py`). The leaders hold new records of producers for a
+moment (`returning_leader.py`), and pass them on after the change.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Sequence
+from functools import partial
+
+from sprawl.base.contract.link_calls import NotReady, ReadyToReturn, WayBackOpen
+from sprawl.cluster.metadata.image import MetadataImage
+from sprawl.cluster.metadata.link_settings import link_settings
+from sprawl.cluster.metadata.mirrors import MirrorState
+from sprawl.features.links.changes import linked_topic, return_topic
+from sprawl.features.links.homes.topic_leaders import TopicLeaders
+
+
+class TopicReturn:
+    def __init__(self, link: str, leaders: TopicLeaders) -> None:
+        self._link = link
+        self._leaders = leaders
+
+    async def problems(self, image: MetadataImage, topics: Sequence[str]) -> dict[str, str]:
+        """Returns each topic with the reason why it cannot return now. Raises `ApiError`."""
+        if not link_settings(image, self._link).forwards:
+            return dict.fromkeys(topics, "the former source gets new records only with --set writes=forward")
+        return dict(zip(topics, await asyncio.gather(*(self._problem(image, topic) for topic in topics)), strict=True))
+
+    async def _problem(self, image: MetadataImage, topic: str) -> str:
+        if linked_topic(image, topic).state is MirrorState.FAILED_OVER:
+            return "there is no way back from a failover: `link refresh --force` copies it anew"
+        checked = await self._leaders.prepare(image.topics[topic], WayBackOpen, hold=False)
+        return checked.problem if isinstance(checked, NotReady) else ""
+
+    async def return_all(self, image: MetadataImage, topics: Sequence[str]) -> dict[str, str]:
+        """Returns each topic with the reason why it has not returned. Raises `ApiError`."""
+        return await self._leaders.change_all(topics, partial(self._return, image))
+
+    async def _return(self, image: MetadataImage, topic: str) -> str:
+        prepared = await self._leaders.prepare(image.topics[topic], ReadyToReturn, hold=True)
+        if isinstance(prepared, NotReady):
+            await self._leaders.release(image.topics[topic])
+            return f"not returned: {prepared.problem}"
+        epochs = [partition.source_epoch for partition in prepared.partitions]
+        refusal = await self._leaders.commit(
+            image, prepared, lambda ground: return_topic(ground, topic, self._link, epochs)
+        )
+        return f"not returned: {refusal}" if refusal else ""

@@ -1,0 +1,147 @@
+"""Asks the leaders of a topic to prepare a change of its home, and commits the change. For promotions and returns.
+
+The controller changes the home only if the partitions still have the leaders and epochs that have answered. Otherwise
+it begins new leader epochs. These end the wait of producers, whose records go on as before.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections import defaultdict
+from collections.abc import Awaitable, Callable, Sequence
+from dataclasses import dataclass
+from typing import Final, Generic, Protocol
+
+import msgspec
+
+from sprawl.base.contract.calls import A, NodeCall, Q
+from sprawl.base.contract.link_calls import PREPARE, HomeOrder, NotReady, PreparePartitions, Ready, parse_readiness
+from sprawl.base.runtime import Clock
+from sprawl.base.wire.client import ClientError
+from sprawl.cluster.controller.controller import Controller
+from sprawl.cluster.controller.topic_changes import Ground
+from sprawl.cluster.metadata.image import MetadataImage, TopicImage
+from sprawl.cluster.metadata.link_settings import link_settings
+from sprawl.cluster.metadata.records import MetadataRecord
+from sprawl.features.links.changes import raise_epochs
+from sprawl_protocol.errors import ApiError, ErrorCode
+
+_AT_ONCE: Final = 8
+"""Topics whose producers wait at the same time."""
+_SECONDS: Final = 15.0
+"""Time after which no further topic is begun, because the caller does not wait forever."""
+
+
+class AskLeader(Protocol):
+    async def __call__(self, node: int, call: NodeCall[Q, A], query: Q) -> A:
+        """Asks a node about the partitions that it leads. Raises `ApiError`, `ClientError`."""
+
+
+@dataclass(frozen=True, slots=True)
+class PreparedTopic(Generic[Ready]):
+    """A topic whose leaders are all ready."""
+
+    topic: TopicImage
+    partitions: Sequence[Ready]
+    """The leaders' answers, by partition index."""
+
+
+class TopicLeaders:
+    def __init__(
+        self, order: HomeOrder, controller: Controller, ask_leader: AskLeader, clock: Clock, *, returning: bool
+    ) -> None:
+        self._order = order
+        self._controller = controller
+        self._ask_leader = ask_leader
+        self._clock = clock
+        self._returning = returning
+        self._turns = asyncio.Semaphore(_AT_ONCE)
+        """Limits the topics that are prepared, because each question takes a connection to the leader."""
+
+    async def change_all(self, topics: Sequence[str], change: Callable[[str], Awaitable[str]]) -> dict[str, str]:
+        """Calls `change` for a few topics at a time. Returns each topic with the problem that `change` returns."""
+        until = self._clock.monotonic() + _SECONDS
+        turns = asyncio.Semaphore(_AT_ONCE)
+
+        async def in_turn(topic: str) -> str:
+            async with turns:
+                if self._clock.monotonic() > until:
+                    return "not done yet: repeat the command"
+                return await change(topic)
+
+        return dict(zip(topics, await asyncio.gather(*map(in_turn, topics)), strict=True))
+
+    async def prepare(self, topic: TopicImage, ready: type[Ready], *, hold: bool) -> PreparedTopic[Ready] | NotReady:
+        """Asks the leaders of all partitions. With `hold`, the caller must `commit` or `release` the topic."""
+        led: defaultdict[int, list[int]] = defaultdict(list)
+        for partition in topic.partitions:
+            led[partition.leader].append(partition.index)
+        until = self._clock.monotonic() + _SECONDS
+        answers: dict[int, Ready | NotReady] = {}
+        async with self._turns:
+            if self._clock.monotonic() > until:
+                return NotReady(f"not checked within {_SECONDS:g} s: name fewer topics")
+            asking = [self._ask(leader, topic, indexes, ready, hold=hold) for leader, indexes in led.items()]
+            for of_leader in await asyncio.gather(*asking):
+                answers |= of_leader
+        refusals = {index: answer for index, answer in answers.items() if isinstance(answer, NotReady)}
+        if refusals:
+            first = min(refusals)
+            producers = {producer for refusal in refusals.values() for producer in refusal.transactions}
+            return NotReady(f"partition {first}: {refusals[first].problem}", tuple(sorted(producers)))
+        in_order = (answers[partition.index] for partition in topic.partitions)
+        return PreparedTopic(topic, [answer for answer in in_order if not isinstance(answer, NotReady)])
+
+    async def _ask(
+        self, leader: int, topic: TopicImage, indexes: Sequence[int], ready: type[Ready], *, hold: bool
+    ) -> dict[int, Ready | NotReady]:
+        order = self._order
+        question = PreparePartitions(
+            order.link_name, topic.id, tuple(indexes), hold, self._returning, order.quiet, order.force
+        )
+        try:
+            answers = await self._ask_leader(leader, PREPARE, question)
+            return {index: parse_readiness(answer, ready) for index, answer in zip(indexes, answers, strict=True)}
+        except (ApiError, ClientError, msgspec.ValidationError) as problem:
+            return dict.fromkeys(indexes, NotReady(f"node {leader} does not answer: {problem}"))
+
+    async def commit(
+        self, before: MetadataImage, prepared: PreparedTopic[Ready], decide: Callable[[Ground], list[MetadataRecord]]
+    ) -> str:
+        """Commits the records of `decide`. If that is refused, releases the topic and returns the reason.
+
+        `before`: the image in which the topic was prepared. Raises `ApiError`."""
+        link = self._order.link_name
+        answered = [
+            (partition.leader, answer.leader_epoch)
+            for partition, answer in zip(prepared.topic.partitions, prepared.partitions, strict=True)
+        ]
+
+        def checked(ground: Ground) -> list[MetadataRecord]:
+            topic = ground.image.topics_by_id.get(prepared.topic.id)
+            partitions = () if topic is None else topic.partitions
+            leaders = [(partition.leader, partition.leader_epoch) for partition in partitions]
+            if leaders != answered or link_settings(ground.image, link) != link_settings(before, link):
+                why = "a leader or the link has changed meanwhile: repeat the command"
+                raise ApiError(ErrorCode.POLICY_VIOLATION, why)
+            return decide(ground)
+
+        try:
+            await self._controller.commit(checked)
+        except ApiError as refusal:
+            await self.release(prepared.topic)
+            return refusal.message
+        return ""
+
+    async def release(self, topic: TopicImage) -> None:
+        """Begins new leader epochs, so that held producers go on as before. Raises `ApiError`.
+
+        If this fails, the leaders ask for new epochs themselves."""
+
+        def decide(ground: Ground) -> list[MetadataRecord]:
+            present = ground.image.topics_by_id.get(topic.id)
+            partitions = () if present is None else present.partitions
+            least = {(topic.id, partition.index): partition.leader_epoch + 1 for partition in partitions}
+            return raise_epochs(ground.image, least)
+
+        await self._controller.commit(decide)

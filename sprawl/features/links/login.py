@@ -1,0 +1,168 @@
+"""Logs a link in at its source. For OAUTHBEARER (RFC 7628), gets tokens by the client credentials grant (RFC 6749)."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+from base64 import b64encode
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+from typing import TYPE_CHECKING, Final, Self
+from urllib.parse import quote_plus, urlencode, urlsplit
+
+import h11
+
+from sprawl.base.config.listeners import is_loopback
+from sprawl.base.runtime import Runtime
+from sprawl.base.runtime.http_get import http_request
+from sprawl.base.security.key_stores import client_context
+from sprawl.base.wire.client import KafkaClient
+from sprawl.base.wire.sasl import AWS_MSK_IAM, OAUTHBEARER, Credentials, SaslError, credentials_in, jaas_options, prove
+from sprawl.cluster.metadata.link_settings import LinkSettings
+from sprawl_protocol.errors import ApiError, ErrorCode
+
+if TYPE_CHECKING:
+    from sprawl.features.links.aws_login import AwsSigner
+
+_URL: Final = "sasl.oauthbearer.token.endpoint.url"
+_CLIENT: Final = "sasl.oauthbearer.client.credentials.client"
+EXTENSION: Final = "extension_"
+"""Prefix of options in `sasl.jaas.config` that are sent with the token."""
+_SECONDS: Final = 10.0
+_MOST_BYTES: Final = 64 * 1024
+_USED_PART: Final = 0.5
+"""Part of a token's life in which logins use it."""
+
+
+@dataclass(frozen=True, slots=True)
+class TokenGrant:
+    url: str
+    client: str
+    secret: str = field(repr=False)
+    scope: str
+    extensions: Mapping[str, str]
+
+    @classmethod
+    def of(cls, settings: Mapping[str, str]) -> Self:
+        """Reads the settings of a Java client. Raises `ValueError`."""
+        jaas = jaas_options(settings)
+        url = urlsplit(settings[_URL])
+        if not url.hostname or not (url.scheme == "https" or (url.scheme == "http" and is_loopback(url.hostname))):
+            raise ValueError(f"{_URL} must be an https:// address, because the client's secret is sent there")
+        client = settings[f"{_CLIENT}.id"] or jaas.get("clientId")
+        secret = settings[f"{_CLIENT}.secret"] or jaas.get("clientSecret")
+        if not client or not secret:
+            raise ValueError(f"OAUTHBEARER needs {_CLIENT}.id and {_CLIENT}.secret")
+        scope = settings["sasl.oauthbearer.scope"] or jaas.get("scope", "")
+        extensions = {name.removeprefix(EXTENSION): jaas[name] for name in jaas if name.startswith(EXTENSION)}
+        return cls(settings[_URL], client, secret, scope, extensions)
+
+
+@dataclass(frozen=True, slots=True)
+class AwsIdentity:
+    options: Mapping[str, str] = field(repr=False)
+
+    @classmethod
+    def of(cls, settings: Mapping[str, str]) -> Self:
+        """Raises `ValueError`."""
+        options = jaas_options(settings)
+        if "awsRoleArn" in options:
+            raise ValueError("awsRoleArn is not supported: name a profile with this role_arn as awsProfileName")
+        if ("username" in options) != ("password" in options):
+            raise ValueError("an access key needs its id as username, and its secret as password")
+        return cls(options)
+
+
+def login_in(settings: Mapping[str, str]) -> Credentials | TokenGrant | AwsIdentity:
+    """Raises `ValueError`."""
+    if settings["sasl.mechanism"] == OAUTHBEARER:
+        return TokenGrant.of(settings)
+    if settings["sasl.mechanism"] == AWS_MSK_IAM:
+        return AwsIdentity.of(settings)
+    return credentials_in(settings)
+
+
+class LinkLogin:
+    def __init__(self, settings: Mapping[str, str], runtime: Runtime) -> None:
+        self._settings = settings
+        self._runtime = runtime
+        self._token = ""
+        self._renew_at = 0.0
+        self._asking = asyncio.Lock()
+        self._signer: AwsSigner | None = None
+
+    async def prove(self, client: KafkaClient, host: str) -> int:
+        """Returns the lifetime of the login in milliseconds; 0: it does not end. Raises `SaslError`, `ClientError`."""
+        try:
+            login = login_in(self._settings)
+        except ValueError as problem:
+            raise SaslError(str(problem)) from None
+        if isinstance(login, TokenGrant):
+            login = await self._bearer(login)
+        elif isinstance(login, AwsIdentity):
+            login = await self._signed(login, host)
+        try:
+            return await prove(client, login, self._runtime.token_bytes(32))
+        except SaslError:
+            self._token = ""
+            raise
+
+    async def _signed(self, identity: AwsIdentity, host: str) -> Credentials:
+        """Raises `SaslError`."""
+
+        def sign() -> str:
+            from sprawl.features.links.aws_login import (
+                AwsSigner,  # botocore takes long to load, and few sources need it
+            )
+
+            self._signer = self._signer or AwsSigner(identity.options)
+            return self._signer.message(host)
+
+        async with self._asking:
+            return Credentials(AWS_MSK_IAM, "", await self._runtime.in_thread(sign))
+
+    async def _bearer(self, grant: TokenGrant) -> Credentials:
+        """Raises `SaslError`."""
+        async with self._asking:
+            if not self._token or self._runtime.clock.monotonic() >= self._renew_at:
+                await self._get_token(grant)
+        parts = {"auth": f"Bearer {self._token}", **grant.extensions}
+        return Credentials(OAUTHBEARER, "", "".join(f"{name}={value}\1" for name, value in parts.items()))
+
+    async def _get_token(self, grant: TokenGrant) -> None:
+        """Raises `SaslError`."""
+        form = {"grant_type": "client_credentials", **({"scope": grant.scope} if grant.scope else {})}
+        basic = b64encode(f"{quote_plus(grant.client)}:{quote_plus(grant.secret)}".encode()).decode()
+        try:
+            async with asyncio.timeout(_SECONDS):
+                answer = await http_request(
+                    self._runtime.network,
+                    "POST",
+                    urlsplit(grant.url),
+                    urlencode(form).encode(),
+                    most_bytes=_MOST_BYTES,
+                    headers=[("Authorization", f"Basic {basic}")],
+                    content_type="application/x-www-form-urlencoded",
+                )
+        except (OSError, TimeoutError, h11.ProtocolError, ValueError) as problem:
+            raise SaslError(f"no token from {_URL}: {str(problem) or type(problem).__name__}") from None
+        try:
+            issued = json.loads(answer.body)
+            token = str(issued["access_token"])
+            seconds = float(issued.get("expires_in", 0))
+        except (ValueError, KeyError, TypeError, RecursionError):
+            raise SaslError(f"no token from {_URL}, status {answer.status}: check the client's id and secret") from None
+        self._token = token
+        self._renew_at = self._runtime.clock.monotonic() + _USED_PART * seconds
+
+
+def check_security(settings: LinkSettings) -> None:
+    """Reads certificates, which may take long. Raises `ApiError`."""
+    for_client = settings.for_client()
+    try:
+        if settings.has_login:
+            login_in(for_client)
+        if settings.encrypted:
+            client_context(for_client)
+    except (OSError, ValueError) as problem:
+        raise ApiError(ErrorCode.INVALID_CONFIG, f"the settings for TLS or login cannot be used: {problem}") from None

@@ -1,0 +1,169 @@
+"""Decides what the leader of a mirror partition does with an answer of its source.
+
+Pure. In: the end of the mirror's log, and the source's answer to a fetch from there. Out: the next step.
+
+- The source confirms the leader epoch of the mirror's last record with each fetch (KIP-595). Otherwise the logs would
+  differ unnoticed after an unclean election.
+- Records that the source no longer has are a gap: an empty batch takes their offsets, so that both logs go on alike.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import dataclass
+from typing import Final
+
+from sprawl.base.client.topic_client import error_code
+from sprawl.features.links.epoch_shift import EpochShift
+from sprawl_protocol.batches import HEADER_SIZE, read_header
+from sprawl_protocol.errors import ErrorCode
+from sprawl_protocol.messages import PartitionData
+
+_SAME_EPOCHS: Final = EpochShift()
+_MOVED: Final = frozenset(
+    {
+        ErrorCode.NOT_LEADER_OR_FOLLOWER,
+        ErrorCode.FENCED_LEADER_EPOCH,
+        ErrorCode.UNKNOWN_LEADER_EPOCH,
+        ErrorCode.LEADER_NOT_AVAILABLE,
+        ErrorCode.REPLICA_NOT_AVAILABLE,
+        ErrorCode.UNKNOWN_TOPIC_ID,
+        ErrorCode.INCONSISTENT_TOPIC_ID,
+        ErrorCode.UNKNOWN_TOPIC_OR_PARTITION,
+        ErrorCode.KAFKA_STORAGE_ERROR,
+    }
+)
+"""Errors after which the metadata of the source is asked for again."""
+
+
+@dataclass(frozen=True, slots=True)
+class MirrorEnd:
+    """End of a mirror's log."""
+
+    offset: int
+    is_empty: bool
+    epoch_end: Callable[[int], tuple[int, int]]
+    """Returns the largest leader epoch that is not above its argument, and the offset at which it ends."""
+    is_diskless: bool = False
+    """True if the records are in a journal. That has no gaps, and loses no records from its end."""
+    shift: EpochShift = _SAME_EPOCHS
+
+
+@dataclass(frozen=True, slots=True)
+class Append:
+    """Appends the records of the answer; there may be none."""
+
+
+@dataclass(frozen=True, slots=True)
+class Truncate:
+    """Removes records that the source has lost. Needs a new leader epoch here, so that followers and consumers learn of
+    it."""
+
+    offset: int
+
+
+@dataclass(frozen=True, slots=True)
+class KnowEpoch:
+    """Nothing is lost: the last record here has this leader epoch at the source."""
+
+    epoch: int
+
+
+@dataclass(frozen=True, slots=True)
+class BeginAt:
+    """Begins an empty log at this offset, which may be before the present one."""
+
+    offset: int
+
+
+@dataclass(frozen=True, slots=True)
+class SkipTo:
+    """Asks for records from this offset on, because the source has deleted those before it."""
+
+    offset: int
+
+
+@dataclass(frozen=True, slots=True)
+class FillGap:
+    """Lets an empty batch take the offsets up to this one, because the source has deleted all its records."""
+
+    offset: int
+
+
+@dataclass(frozen=True, slots=True)
+class AskBounds:
+    """Asks the source for the beginning and the end of its log. `within_bounds` decides on the answer."""
+
+
+@dataclass(frozen=True, slots=True)
+class LocateAgain:
+    """Asks the source which of its brokers leads the partition."""
+
+    error: ErrorCode
+
+
+@dataclass(frozen=True, slots=True)
+class GiveUp:
+    """The mirror cannot go on by itself."""
+
+    reason: str
+
+
+@dataclass(frozen=True, slots=True)
+class TryLater:
+    error: ErrorCode
+
+
+Step = Append | Truncate | KnowEpoch | BeginAt | SkipTo | FillGap | AskBounds | LocateAgain | GiveUp | TryLater
+
+
+def next_step(end: MirrorEnd, answer: PartitionData) -> Step:
+    error = error_code(answer.error_code)
+    if error is ErrorCode.OFFSET_OUT_OF_RANGE:
+        return AskBounds()
+    if error in _MOVED:
+        return LocateAgain(error)
+    if error is not ErrorCode.NONE:
+        return TryLater(error)
+    diverging = answer.diverging_epoch
+    if diverging.epoch >= 0 or diverging.end_offset >= 0:
+        kept = _common_end(end, diverging.epoch, diverging.end_offset)
+        if end.shift and kept == end.offset:
+            return KnowEpoch(diverging.epoch)
+        return _lose(end, kept)
+    if not end.is_empty and answer.log_start_offset >= end.offset and len(answer.records or b"") >= HEADER_SIZE:
+        first = read_header(answer.records or b"")
+        if first.record_count and first.base_offset < end.offset:
+            return _lose(end, first.base_offset)  # the source has also deleted the offset at which the logs parted
+    return Append()
+
+
+def _lose(end: MirrorEnd, offset: int) -> Step:
+    return GiveUp(f"the source has lost records from offset {offset} on") if end.is_diskless else Truncate(offset)
+
+
+def _common_end(end: MirrorEnd, epoch: int, end_offset: int) -> int:
+    """Returns where both logs part. `end_offset`: the end of this leader epoch at the source."""
+    if end.shift and epoch <= end.shift.there:
+        return min(end_offset, end.offset)  # until the return, both logs were equal
+    wanted = end.shift.to_here(epoch) if end.shift else epoch
+    own_epoch, own_end = end.epoch_end(wanted)
+    return min(own_end, end_offset, end.offset) if own_epoch == wanted else own_end
+
+
+def within_bounds(end: MirrorEnd, first: int, last: int) -> Step:
+    """`first` and `last`: where the source's log begins and ends."""
+    if end.offset < first:
+        if end.is_empty and not end.is_diskless:
+            return BeginAt(first)
+        return SkipTo(first) if first < last else FillGap(first)
+    if end.offset > last:
+        if end.is_empty and not end.is_diskless:
+            return BeginAt(last)
+        return GiveUp(
+            f"the source ends at offset {last}, before this copy at {end.offset}, and does not know the leader epoch "
+            "of the copy's last record"
+        )
+    if end.is_empty:
+        return Append()
+    return GiveUp(f"the source does not know the leader epoch of the copy's last record, at offset {end.offset - 1}")

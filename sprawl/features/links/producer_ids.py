@@ -1,0 +1,79 @@
+"""Keeps the producer ids of two clusters apart. Kafka counts them from 0, and so does a cluster without links.
+
+A broker would take two producers with the same id for one, and records of the second for repeated ones. So the first
+link moves this cluster's ids to a range of its own. Running producers keep their *older* ids until they restart.
+"""
+
+from __future__ import annotations
+
+import hashlib
+from collections.abc import Iterable, Sequence
+from typing import TYPE_CHECKING, Final
+
+from sprawl.base.contract.link_calls import LowProducer
+from sprawl.base.runtime.turns import in_turns
+from sprawl.cluster.metadata.features import LINKS, UNIQUE_PRODUCERS_SINCE
+from sprawl.cluster.metadata.image import MetadataImage
+
+if TYPE_CHECKING:
+    from sprawl.broker.partitions.partition import Partition
+
+RANGE: Final = 2**32
+"""Number of ids of each cluster. The first range is that of Kafka, and of older ids."""
+_ACTIVE_MINUTES: Final = 10
+
+
+def first_producer_id(cluster_id: str) -> int:
+    """Returns the beginning of this cluster's own producer ids. They stay below 2^53, for JSON."""
+    number = int.from_bytes(hashlib.sha256(cluster_id.encode()).digest()[:8], "big")
+    return (1 + number % (2**21 - 1)) * RANGE
+
+
+def has_older_ids(image: MetadataImage) -> bool:
+    """Returns True if this cluster gave out ids before its first link."""
+    level = image.features.get(LINKS)
+    return level < UNIQUE_PRODUCERS_SINCE if level else 0 < image.next_producer_id < RANGE
+
+
+def may_be_own(image: MetadataImage, producer_id: int) -> bool:
+    """Returns True if this cluster may have given out the id."""
+    if producer_id < RANGE:
+        return has_older_ids(image)
+    return first_producer_id(image.cluster_id) <= producer_id < image.next_producer_id
+
+
+async def low_ids(partitions: Iterable[Partition], now_ms: int) -> list[LowProducer]:
+    """Returns producers with ids of the first range: all in topics of links, and the active ones in other topics."""
+    producers: dict[tuple[str, int], LowProducer] = {}
+    async for partition in in_turns(list(partitions)):
+        is_linked = bool(partition.config.sprawl_link or partition.config.sprawl_link_promoted)
+        for number, state in partition.log.producers.items() if partition.leading else ():
+            if number < RANGE and (is_linked or not state.is_silent_since(now_ms - _ACTIVE_MINUTES * 60_000)):
+                transactional = state.coordinator_epoch >= 0 or state.transaction_start >= 0
+                producers[partition.topic, number] = LowProducer(partition.topic, number, is_linked, transactional)
+    return list(producers.values())
+
+
+def why_ids_meet(producers: Sequence[LowProducer], topics: Iterable[str]) -> dict[str, str]:
+    """Returns the mirrors with a producer whose id an active producer of this cluster has, too."""
+    own = {producer.id: producer for producer in producers if not producer.linked}
+    mirrors = set(topics)
+    return {
+        producer.topic: f"the source has a producer with the same id as {_restart(own[producer.id])}, or use --force"
+        for producer in producers
+        if producer.topic in mirrors and producer.id in own
+    }
+
+
+def why_not_forwarded(producers: Sequence[LowProducer]) -> str:
+    """Returns the reason why writes cannot be passed on yet. Ignores transactions, which are never passed on."""
+    own = next((producer for producer in producers if not producer.linked and not producer.transactional), None)
+    return "" if own is None else f"The source may give out the same id as that of {_restart(own)}."
+
+
+def _restart(producer: LowProducer) -> str:
+    advice = "give it another transactional id" if producer.transactional else "restart it"
+    return (
+        f"producer {producer.id} of the topic {producer.topic} here, which is older than the first link: "
+        f"{advice} and wait {_ACTIVE_MINUTES} minutes"
+    )

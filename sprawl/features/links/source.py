@@ -1,0 +1,336 @@
+"""Connections to the brokers of a source.
+
+In: requests, for one broker or for any. Out: answers, or a `ClientError`. Each broker has one connection for each lane,
+because a fetch that waits holds up later requests on its connection.
+
+Each new connection must show the source's cluster id, because operators move clients by pointing the source's name to
+this cluster. Logins are renewed before they end (KIP-368).
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import math
+import ssl
+from asyncio.tasks import sleep
+from collections import defaultdict
+from collections.abc import Callable, Iterable, Sequence
+from dataclasses import dataclass
+from functools import partial
+from hashlib import blake2b
+from typing import Final, Protocol, TypeVar, cast
+
+from sprawl.base.client.topic_client import Leader, Place, fetch_of
+from sprawl.base.config import listeners
+from sprawl.base.runtime import Runtime
+from sprawl.base.runtime.turns import InThread
+from sprawl.base.security.key_stores import client_context
+from sprawl.base.wire.client import ClientError, KafkaClient, NotConnectedError, UnsupportedError
+from sprawl.base.wire.sasl import SaslError
+from sprawl.cluster.metadata.image import ConfigKind, MetadataImage
+from sprawl.cluster.metadata.link_settings import LinkSettings
+from sprawl.features.links.facts import SourceIdentity, source_identity
+from sprawl.features.links.login import LinkLogin
+from sprawl_protocol.errors import ApiError, ErrorCode, ProtocolError
+from sprawl_protocol.message import Request, Response
+from sprawl_protocol.messages import (
+    DescribeConfigsRequest,
+    DescribeConfigsResource,
+    DescribeConfigsResponse,
+    DescribeConfigsResult,
+    MetadataRequest,
+    MetadataRequestTopic,
+    MetadataResponse,
+)
+
+log = logging.getLogger("sprawl.links.source")
+
+R = TypeVar("R", bound=Response)
+T = TypeVar("T")
+ANY: Final = -1
+"""Stands for any broker."""
+OPTIONAL: Final = "optional"
+"""Lane for requests that a managed service may answer by closing the connection."""
+_CONNECT_SECONDS: Final = 10.0
+_ANSWER_SECONDS: Final = 30.0
+_DESCRIBED_AT_ONCE: Final = 200
+_USED_PART: Final = 0.5
+"""Part of a login's lifetime after which it is renewed. The rest is for requests that are on their way."""
+
+
+def settings_requests(
+    resources: Sequence[str], names: Iterable[str] | None, kind: ConfigKind = ConfigKind.TOPIC
+) -> list[DescribeConfigsRequest]:
+    """Returns requests for the settings with these names, or for all settings."""
+    keys = None if names is None else sorted(names)
+    return [
+        DescribeConfigsRequest(
+            resources=[
+                DescribeConfigsResource(resource_type=kind, resource_name=resource, configuration_keys=keys)
+                for resource in resources[start : start + _DESCRIBED_AT_ONCE]
+            ]
+        )
+        for start in range(0, len(resources), _DESCRIBED_AT_ONCE)
+    ]
+
+
+class SourceObserver(Protocol):
+    problem: str
+    """Reason why the latest look failed."""
+
+    async def look(self) -> None:
+        """Raises `ApiError`, `ClientError`."""
+
+
+async def keep_looking(observer: SourceObserver, pause: float, consequence: str) -> None:
+    """Looks until it is cancelled. Logs each new problem once, with its consequence."""
+    while True:
+        try:
+            await observer.look()
+            observer.problem = ""
+        except (ApiError, ClientError) as problem:
+            if observer.problem != str(problem):
+                log.warning("%s, retrying: %s", consequence, problem)
+            observer.problem = str(problem)
+        await sleep(pause)
+
+
+class WrongClusterError(NotConnectedError):
+    """An address of the source leads to another cluster."""
+
+
+@dataclass(slots=True)
+class _SourceConnection:
+    client: KafkaClient
+    host: str
+    renew_at: float = math.inf
+    """Time from which the login must be renewed before the next request."""
+
+
+class SourceCluster:
+    def __init__(
+        self,
+        link: str,
+        settings: LinkSettings,
+        runtime: Runtime,
+        image: Callable[[], MetadataImage] | None = None,
+        in_thread: InThread | None = None,
+    ) -> None:
+        """`image` has the cluster id of this cluster, and the identity of the source once the link exists."""
+        self.settings = settings
+        self._link = link
+        self._runtime = runtime
+        self.in_thread: InThread = in_thread or runtime.in_thread
+        self._image = image
+        self._addresses: dict[int, tuple[str, int]] = {}
+        """Addresses of the brokers, from the latest metadata."""
+        self._connections: dict[tuple[int, str], _SourceConnection] = {}
+        self._turns: defaultdict[tuple[int, str], asyncio.Lock] = defaultdict(asyncio.Lock)
+        """Keep the requests of a lane in order while its connection is opened, or its login is renewed."""
+        self._for_client = settings.for_client()
+        self._login = LinkLogin(self._for_client, runtime) if settings.has_login else None
+        self._context: ssl.SSLContext | None = None
+        self._closed = False
+        self._known_answers: dict[str, bytes] = {}
+        """Digests of the latest answers, by subject."""
+        self.wrong_addresses: dict[tuple[str, int], str] = {}
+        """Addresses that led to another cluster at the latest attempt, each with a description."""
+
+    async def ask(
+        self,
+        request: Request,
+        expect: type[R],
+        broker: int = ANY,
+        *,
+        lane: str = "",
+        timeout: float = _ANSWER_SECONDS,
+        version: int | None = None,
+    ) -> R:
+        """Uses `version` or an older one. Raises `ClientError`."""
+        client = await self._client(broker, lane)
+        newest = client.version_for(type(request))
+        version = newest if version is None else min(version, newest)
+        return await client.request(request, version, expect=expect, timeout=timeout)
+
+    async def read(self, request: Request, read: Callable[[R], T], broker: int = ANY, *, lane: str = "") -> T:
+        """Returns what `read` makes of the answer. A thread parses the answer and calls `read`, because both take long
+        for thousands of topics. Raises `ClientError`."""
+        return await self._parsed(request, *await self._unparsed(request, broker, lane), read)
+
+    async def news(self, subject: str, request: Request, read: Callable[[R], T]) -> T | None:
+        """Does the same, but returns None if the answer about this `subject` is as before. Raises `ClientError`."""
+        body, version = await self._unparsed(request, ANY, "")
+        digest = blake2b(body, digest_size=16).digest()
+        if self._known_answers.get(subject) == digest:
+            return None
+        news = await self._parsed(request, body, version, read)
+        self._known_answers[subject] = digest
+        return news
+
+    async def _unparsed(self, request: Request, broker: int, lane: str) -> tuple[bytes, int]:
+        client = await self._client(broker, lane)
+        version = client.version_for(type(request))
+        return bytes(await client.request_bytes(request, version, _ANSWER_SECONDS)), version
+
+    async def _parsed(self, request: Request, body: bytes, version: int, read: Callable[[R], T]) -> T:
+        def parse() -> T:
+            return read(cast("R", type(request).RESPONSE.parse(memoryview(body), version)))
+
+        try:
+            return cast("T", await self.in_thread(parse))
+        except ProtocolError as problem:
+            raise ClientError(f"the source sent an answer that cannot be read: {problem}") from problem
+
+    def forget_answers(self) -> None:
+        """Lets `news` return all answers again."""
+        self._known_answers.clear()
+
+    async def version_of(self, request: type[Request], broker: int = ANY) -> int:
+        """Returns the newest version of a request that both sides know; -1 if there is none. Raises `ClientError`."""
+        client = await self._client(broker, "")
+        try:
+            return client.version_for(request)
+        except UnsupportedError:
+            return -1
+
+    async def brokers(self) -> list[int]:
+        """Raises `ClientError`."""
+        await self.metadata(())
+        return sorted(self._addresses)
+
+    async def metadata(self, topics: Iterable[str] | None, *, with_rights: bool = False) -> MetadataResponse:
+        """Returns the metadata of these topics, or of all. `with_rights` adds what the link's user may do with them.
+
+        Raises `ClientError`."""
+        wanted = None if topics is None else [MetadataRequestTopic(name=topic) for topic in topics]
+        request = MetadataRequest(topics=wanted, allow_auto_topic_creation=False)
+        request.include_topic_authorized_operations = with_rights
+        answer = await self.ask(request, MetadataResponse)
+        self.note_brokers(answer)
+        return answer
+
+    def note_brokers(self, answer: MetadataResponse) -> None:
+        self._addresses = {broker.node_id: (broker.host, broker.port) for broker in answer.brokers}
+
+    async def topic_settings(self, topics: Sequence[str], names: Iterable[str]) -> list[DescribeConfigsResult]:
+        """Returns these settings of each topic, or an error for it. Raises `ClientError`."""
+        results = []
+        for request in settings_requests(topics, names):
+            results += (await self.ask(request, DescribeConfigsResponse)).results
+        return results
+
+    async def ends_at(self, place: Place, broker: int, offset: int) -> bool:
+        """Returns True if a partition surely has no record from `offset` on, not even one that is not committed yet.
+
+        ListOffsets tells only the high watermark. Raises `ApiError`, `ClientError`."""
+        answer = await fetch_of(self, {place: Leader(broker)}, {place: offset + 1}, committed=False, partition_bytes=1)
+        return answer[place].error_code == ErrorCode.OFFSET_OUT_OF_RANGE
+
+    async def connect(self, broker: int, client_id: str = "") -> tuple[KafkaClient, float]:
+        """Opens a connection that the caller closes. Returns it with the time until which its login may be used.
+
+        Raises `ClientError`."""
+        connection = await self._open(broker, client_id)
+        return connection.client, connection.renew_at
+
+    async def close(self) -> None:
+        self._closed = True
+        connections = list(self._connections.values())
+        self._connections.clear()
+        for connection in connections:
+            connection.client.abort()
+            await connection.client.close()
+
+    # -- connections ------------------------------------------------------------------------------------------------
+
+    async def _client(self, broker: int, lane: str) -> KafkaClient:
+        """Raises `ClientError`."""
+        key = broker, lane
+        async with self._turns[key]:
+            connection = self._connections.get(key)
+            if connection is not None and self._runtime.clock.monotonic() >= connection.renew_at:
+                await self._renew(connection)
+            if connection is None or not connection.client.connected:
+                connection = self._connections[key] = await self._open(broker)
+            return connection.client
+
+    async def _renew(self, connection: _SourceConnection) -> None:
+        """Logs in again. Closes the connection if that fails, and the attempt to open another reports the reason."""
+        try:
+            await self._log_in(connection)
+        except (SaslError, ClientError) as problem:
+            log.debug("link %s: login not renewed, connecting again: %s", self._link, problem)
+            connection.client.abort()
+        except asyncio.CancelledError:
+            connection.client.abort()  # the broker accepts no other request in the middle of a login
+            raise
+
+    async def _log_in(self, connection: _SourceConnection) -> None:
+        """Raises `SaslError`, `ClientError`."""
+        if self._login is not None:
+            began = self._runtime.clock.monotonic()
+            lifetime_ms = await self._login.prove(connection.client, connection.host)
+            connection.renew_at = began + max(_USED_PART * lifetime_ms / 1000, 1.0) if lifetime_ms > 0 else math.inf
+
+    async def _open(self, broker: int, client_id: str = "") -> _SourceConnection:
+        """Connects to the first address that leads to the source. Raises `ClientError`."""
+        problems: list[str] = []
+        tls = await self._tls()
+        for host, port in self._candidates(broker):
+            client = KafkaClient(
+                self._runtime, client_id=client_id or f"sprawl-link-{self._link}", timeout=_CONNECT_SECONDS, tls=tls
+            )
+            connection = _SourceConnection(client, host)
+            try:
+                await client.connect(host, port, partial(self._log_in, connection))
+                await self._check_cluster(client, host, port)
+            except SaslError as problem:
+                problems.append(f"{listeners.address(host, port)}: {problem}")
+            except ClientError as problem:
+                problems.append(str(problem))
+            else:
+                return connection
+        raise NotConnectedError("; ".join(problems))
+
+    async def _check_cluster(self, client: KafkaClient, host: str, port: int) -> None:
+        """Closes a connection that does not lead to the source. Raises `ClientError`."""
+        try:
+            request = MetadataRequest(topics=[], allow_auto_topic_creation=False)
+            cluster_id = (await client.request(request, expect=MetadataResponse)).cluster_id
+            if self._closed:
+                raise NotConnectedError("the link is closed")
+            self.wrong_addresses.pop((host, port), None)
+            if other := self._other_cluster(cluster_id):
+                description = self.wrong_addresses[host, port] = f"{listeners.address(host, port)} leads to {other}"
+                raise WrongClusterError(f"{description}: name the source's own brokers with --from")
+        except BaseException:
+            client.abort()
+            raise
+
+    def _other_cluster(self, cluster_id: str | None) -> str:
+        """Describes a cluster that is not the source. Returns an empty text for the source."""
+        if self._image is not None and cluster_id == self._image().cluster_id:
+            return "this cluster itself"
+        identity = self._identity()
+        if identity is not None and cluster_id != identity.cluster_id:
+            return f"the cluster {cluster_id}, but the link follows {identity.cluster_id}"
+        return ""
+
+    def _identity(self) -> SourceIdentity | None:
+        return None if self._image is None else source_identity(self._image(), self._link)
+
+    def _candidates(self, broker: int) -> Sequence[tuple[str, int]]:
+        """Raises `NotConnectedError`."""
+        if broker == ANY:
+            identity = self._identity()
+            known = self._addresses.values() or (() if identity is None else identity.brokers)
+            return list(dict.fromkeys((*self.settings.addresses, *known)))
+        if broker not in self._addresses:
+            raise NotConnectedError(f"the source has no broker {broker} now")
+        return [self._addresses[broker]]
+
+    async def _tls(self) -> ssl.SSLContext | None:
+        if self.settings.encrypted and self._context is None:
+            self._context = await self.in_thread(partial(client_context, self._for_client))
+        return self._context

@@ -1,0 +1,265 @@
+"""Looks at a source before a link copies from it: the topics, the rights of the link's user, and the space needed."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from asyncio.tasks import sleep
+from collections import Counter
+from collections.abc import Awaitable, Callable, Mapping, Sequence
+from contextlib import suppress
+from dataclasses import replace
+from typing import Final
+
+from sprawl.base.client.topic_client import EARLIEST, LATEST, BrokerRequests, Leader, fetch_of, offsets_of
+from sprawl.base.config.delays import DELIVER_TO
+from sprawl.base.contract.diagnosis import some_names
+from sprawl.base.contract.links import LinkPlan, PlannedMirror
+from sprawl.base.runtime.durations import duration_text
+from sprawl.base.runtime.turns import in_turns
+from sprawl.base.security.access import Operation
+from sprawl.base.wire.client import ClientError
+from sprawl.cluster.controller.topic_changes import Ground
+from sprawl.cluster.controller.wanted_replicas import default_replicas
+from sprawl.cluster.metadata.image import MetadataImage
+from sprawl.cluster.metadata.link_settings import FORWARD, LinkSettings
+from sprawl.features.links.changes import mirrors_of, promoted_topics, why_not_followed
+from sprawl.features.links.fetcher import whole_batches
+from sprawl.features.links.source import OPTIONAL, SourceCluster, settings_requests
+from sprawl.features.links.topic_settings import SourceSettings, read_settings, why_unknown
+from sprawl.features.links.watcher import check_source, source_topic, topics_to_follow
+from sprawl_protocol.batches import headers
+from sprawl_protocol.errors import ApiError, ErrorCode
+from sprawl_protocol.messages import (
+    DescribeLogDirsRequest,
+    DescribeLogDirsResponse,
+    MetadataRequest,
+    MetadataResponse,
+    MetadataResponseTopic,
+)
+from sprawl_protocol.primitives import NO_ID
+
+log = logging.getLogger("sprawl.links.survey")
+
+_ASSUMED_RATE: Final = 100_000_000
+"""Bytes per second of a link without a limit: a gigabit network."""
+_EVERY: Final = 5.0
+_TIERED: Final = ("remote.storage.enable", "redpanda.remote.read")
+_ESTIMATE_SECONDS: Final = 10.0
+_SAMPLE_WAIT_MS: Final = 3000
+_WITH_RIGHTS: Final = 8
+_WITH_IDS: Final = 10
+"""Versions of Metadata."""
+_WITHOUT_IDS: Final = (
+    "the source has no topic ids, without which a link cannot tell a topic from a later one of the same name: upgrade "
+    "it (Apache Kafka has ids since 2.8, with inter.broker.protocol.version 2.8), or copy it with MirrorMaker"
+)
+
+Survey = Callable[[str, SourceCluster], Awaitable[LinkPlan]]
+
+
+async def survey(ground: Ground, nodes: BrokerRequests, link: str, source: SourceCluster) -> LinkPlan:
+    """Returns the plan of a link. Its `problem` is the reason why nothing may be copied.
+
+    Raises `ApiError`, `ClientError`."""
+    image = ground.image
+    settings = source.settings
+    answer = await all_topics(source)
+    check_source(answer, image.cluster_id)
+    matching = sorted(topics_to_follow(source, answer), key=lambda topic: topic.name or "")
+    described: dict[str, SourceSettings | ErrorCode] = {}
+    for request in settings_requests([topic.name or "" for topic in matching], [DELIVER_TO, *_TIERED]):
+        described |= await source.read(request, read_settings)
+    sizes = await local_sizes(source, [broker.node_id for broker in answer.brokers])
+    tiered = [topic for topic in matching if sizes is not None and _is_tiered(described.get(topic.name or ""))]
+    estimates = await _estimated_sizes(source, tiered)
+    topics: list[PlannedMirror] = []
+    async for topic in in_turns(matching):
+        name = topic.name or ""
+        estimate = estimates.get(name, 0)
+        size = None if sizes is None or estimate is None else max(sizes[name], estimate)
+        problem = why_not_copied(image, link, topic, described.get(name), settings)
+        topics.append(PlannedMirror(name, len(topic.partitions), size, problem))
+    followed = [row for row in topics if not row.problem]
+    new = [row for row in followed if row.topic not in image.topics]
+    needed = None if sizes is None else sum(row.bytes or 0 for row in new)
+    room = None if ground.broker.log_diskless_enable else await _room(ground, nodes)
+    has_ids = await source.version_of(MetadataRequest) >= _WITH_IDS and not (
+        matching and all(topic.topic_id == NO_ID for topic in matching)
+    )
+    return LinkPlan(
+        name=link,
+        source_id=answer.cluster_id,
+        topics=topics,
+        summary=summary(len(followed), needed, settings) + _about_tiers(estimates),
+        problem=why_no_room(needed, room, settings) if has_ids else _WITHOUT_IDS,
+    )
+
+
+async def all_topics(source: SourceCluster) -> MetadataResponse:
+    """Returns the metadata of all topics, with the rights of the link's user. Raises `ClientError`."""
+    with_rights = await source.version_of(MetadataRequest) >= _WITH_RIGHTS
+    request = MetadataRequest(
+        topics=None, allow_auto_topic_creation=False, include_topic_authorized_operations=with_rights
+    )
+    answer = await source.read(request, _whole)
+    source.note_brokers(answer)
+    return answer
+
+
+def _whole(answer: MetadataResponse) -> MetadataResponse:
+    return answer
+
+
+def why_not_copied(
+    image: MetadataImage,
+    link: str,
+    topic: MetadataResponseTopic,
+    described: SourceSettings | ErrorCode | None,
+    settings: LinkSettings,
+) -> str:
+    """Returns the reason why a link cannot follow a topic; empty if it can."""
+    if described is None or isinstance(described, ErrorCode):
+        reason = why_not_followed(image, link, source_topic(topic))
+        return reason or missing_rights(topic, settings) or why_unknown(described)
+    values = {name: setting.value for name, setting in described.items()}
+    reason = why_not_followed(image, link, replace(source_topic(topic), settings=values))
+    return reason or missing_rights(topic, settings)
+
+
+def _is_tiered(described: SourceSettings | ErrorCode | None) -> bool:
+    if described is None or isinstance(described, ErrorCode):
+        return False
+    return any(described[name].value == "true" for name in _TIERED if name in described)
+
+
+async def _estimated_sizes(source: SourceCluster, topics: Sequence[MetadataResponseTopic]) -> dict[str, int | None]:
+    """Estimates the bytes of tiered topics, of which sources tell only the local part. None: no estimate in time."""
+    estimates: dict[str, int | None] = dict.fromkeys(topic.name or "" for topic in topics)
+    with suppress(TimeoutError):
+        async with asyncio.timeout(_ESTIMATE_SECONDS):
+            for topic in topics:
+                estimates[topic.name or ""] = await _estimated_size(source, topic)
+    return estimates
+
+
+async def _estimated_size(source: SourceCluster, topic: MetadataResponseTopic) -> int | None:
+    """Multiplies the number of offsets by the size of the oldest records. Raises `ApiError`, `ClientError`."""
+    leaders = {(topic.name or "", part.partition_index): Leader(part.leader_id) for part in topic.partitions}
+    starts = await offsets_of(source, leaders, EARLIEST)
+    ends = await offsets_of(source, leaders, LATEST)
+    if any(answer.error_code for answer in (*starts.values(), *ends.values())):
+        return None
+    counts = {place: ends[place].offset - starts[place].offset for place in leaders}
+    place = max(counts, key=lambda place: counts[place])
+    if not counts[place]:
+        return 0
+    first = starts[place].offset
+    answer = await fetch_of(source, {place: leaders[place]}, {place: first}, committed=False, wait_ms=_SAMPLE_WAIT_MS)
+    batches = headers(sample := whole_batches(memoryview(answer[place].records or b"")))
+    if not batches:
+        return None
+    return len(sample) * sum(counts.values()) // (batches[-1][1].next_offset - batches[0][1].base_offset)
+
+
+def _about_tiers(estimates: Mapping[str, int | None]) -> str:
+    unknown = [name for name, size in estimates.items() if size is None]
+    if unknown:
+        return f"; not counted, because their size in the source's tiered storage is unknown: {some_names(unknown)}"
+    return "; sizes of tiered topics are estimates" if estimates else ""
+
+
+def missing_rights(topic: MetadataResponseTopic, settings: LinkSettings) -> str:
+    """Names the rights that the link's user lacks for a topic; empty if it has all, or if that is unknown."""
+    needed = (Operation.READ, Operation.DESCRIBE_CONFIGS, *([Operation.WRITE] if settings.writes == FORWARD else []))
+    allowed = topic.topic_authorized_operations
+    lacks = " and ".join(right.name for right in needed if allowed >= 0 and not allowed >> right & 1)
+    return lacks and f"the link's user lacks {lacks} at the source"
+
+
+def summary(count: int, size: int | None, settings: LinkSettings) -> str:
+    topics = f"{count:,} topic{'s' * (count != 1)}"
+    if size is None:
+        return f"{topics} of unknown size: the source tells sizes only to users with DESCRIBE on the cluster"
+    if settings.start_ms is not None:
+        return f"{topics} with {_bytes(size)}, of which the records from {settings.start} on are copied"
+    rate = settings.bytes_per_second if settings.bytes_per_second > 0 else _ASSUMED_RATE
+    lasts = duration_text(max(size / rate, 1))
+    return f"{topics} with {_bytes(size)}: all is here in about {lasts}, at {_bytes(rate)}/s"
+
+
+def why_no_room(needed: int | None, room: int | None, settings: LinkSettings) -> str:
+    if needed is None or room is None or needed <= room or settings.start_ms is not None:
+        return ""
+    return (
+        f"the topics have {_bytes(needed)}, but the disks here have room for {_bytes(room)}, so nothing is copied: "
+        "choose some (--set topics.include=PATTERN), leave out old records (--set start=latest), or keep them in a "
+        "bucket (log.diskless.enable=true)"
+    )
+
+
+async def until_room(
+    link: str, source: SourceCluster, image: Callable[[], MetadataImage], look: Survey, tell: Callable[[str], None]
+) -> None:
+    """Returns when a link may create its first mirrors, and logs its plan. `tell` gets the reason for waiting."""
+    known = ""
+    while not mirrors_of(image(), link) and not promoted_topics(image(), link):
+        try:
+            plan = await look(link, source)
+        except (ApiError, ClientError) as refusal:
+            plan = LinkPlan(link, source_id=None, topics=[], summary="", problem=str(refusal))
+        if not plan.problem:
+            log.info("link %s follows %s. Next: sprawl-admin link describe %s", link, plan.summary, link)
+            for problem, count in Counter(row.problem for row in plan.topics if row.problem).items():
+                log.warning("link %s cannot follow %d of the topics: %s", link, count, problem)
+            return
+        if not known:
+            log.warning("link %s waits: %s. To change it: sprawl-admin link alter %s", link, plan.problem, link)
+        tell(known := plan.problem)
+        await sleep(_EVERY)
+
+
+async def local_sizes(source: SourceCluster, brokers: list[int]) -> Mapping[str, int] | None:
+    """Returns the bytes of each topic, of one replica of each partition; None if the source does not tell them."""
+    largest: Counter[tuple[str, int]] = Counter()
+    for broker in brokers:
+        try:
+            answer = await source.read(DescribeLogDirsRequest(topics=None), _log_dirs, broker, lane=OPTIONAL)
+        except ClientError:
+            return None  # managed services do not offer this request
+        if answer.error_code or not answer.results:
+            return None
+        async for topic in in_turns(topic for directory in answer.results for topic in directory.topics):
+            for partition in topic.partitions:
+                place = topic.name, partition.partition_index
+                largest[place] = max(largest[place], partition.partition_size)
+    sizes: Counter[str] = Counter()
+    for (name, _), size in largest.items():
+        sizes[name] += size
+    return sizes
+
+
+def _log_dirs(answer: DescribeLogDirsResponse) -> DescribeLogDirsResponse:
+    return answer
+
+
+async def _room(ground: Ground, nodes: BrokerRequests) -> int | None:
+    """Returns the bytes of records that fit if replicas spread evenly; None if no node tells. Raises `ApiError`."""
+    free = []
+    active = [broker.id for broker in ground.image.brokers.values() if not broker.fenced]
+    for node in active:
+        try:
+            answer = await nodes.ask(DescribeLogDirsRequest(topics=[]), DescribeLogDirsResponse, node)
+        except ClientError as problem:
+            raise ApiError(ErrorCode.BROKER_NOT_AVAILABLE, f"node {node} does not tell its space: {problem}") from None
+        free += [directory.usable_bytes for directory in answer.results if directory.usable_bytes >= 0]
+    replicas = min(max(default_replicas(ground.image, ground.broker), 1), len(active))
+    return min(free) * len(active) // replicas if free else None
+
+
+def _bytes(size: float) -> str:
+    for unit in ("B", "kB", "MB", "GB"):
+        if size < 999.5:
+            return f"{size:.3g} {unit}"
+        size /= 1000
+    return f"{size:,.1f} TB"

@@ -1,0 +1,312 @@
+"""Compares the topics of both sides: their existence, and the bounds of their partitions. Pure."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Collection, Iterator, Mapping, Sequence
+from dataclasses import dataclass
+from typing import Final
+
+from sprawl.base.client.topic_client import error_code
+from sprawl.base.config.delays import DELIVER_TO
+from sprawl.base.contract.diagnosis import some_names
+from sprawl.base.contract.link_calls import WrittenBackPartition
+from sprawl.base.contract.link_findings import FindingKind, LinkAspect, LinkFinding, MoveStep, unchecked
+from sprawl.cluster.controller.topic_changes import Ground
+from sprawl.cluster.metadata.image import ConfigKind, MetadataImage
+from sprawl.cluster.metadata.link_settings import FORWARD, LinkSettings, is_followed, is_service_topic
+from sprawl.cluster.metadata.mirrors import LinkedTopic, MirrorState
+from sprawl.cluster.metadata.own_settings import topic_settings
+from sprawl.features.links.changes import linked_topic
+from sprawl.features.links.facts import earlier_topics, gaps_of
+from sprawl.features.links.survey import missing_rights, why_not_copied
+from sprawl.features.links.topic_settings import SourceSettings, why_unknown
+from sprawl.features.links.verify.settings import SettingComparison
+from sprawl_protocol.errors import ErrorCode
+from sprawl_protocol.messages import MetadataResponseTopic
+
+_EXCLUDE: Final = "add it to topics.exclude"
+_SCHEMAS: Final = "_schemas"
+_KEEP: Final = "this may be the last copy of its records: `link failover` makes it an ordinary topic"
+_REFRESH: Final = "`link refresh` replaces the copy"
+_REMEDIES: Final = {
+    MirrorState.SOURCE_GONE: f"grant READ on it there if it exists. Otherwise {_KEEP}",
+    MirrorState.RECREATED: f"{_KEEP}, and `link refresh` deletes it and copies the new topic",
+    MirrorState.DIVERGED: f"{_KEEP}, and `link refresh` deletes it and copies the source's records",
+}
+
+
+@dataclass(frozen=True, slots=True)
+class PartitionBounds:
+    """The source's end was read before the end here, and its start after the start here. So records and deletions on
+    their way are no difference."""
+
+    source_start: int
+    source_end: int
+    start: int
+    end: int
+    written_back: int
+    """The source's end, read again after `end`."""
+
+    def only_there_since(self, offset: int) -> int:
+        return self.source_end - max(offset, self.source_start)
+
+
+class TopicComparison:
+    def __init__(self, ground: Ground, link: str, settings: LinkSettings) -> None:
+        self._ground = ground
+        self._image = ground.image
+        self._link = link
+        self._settings = settings
+        self.settings = SettingComparison(ground)
+
+    def is_linked(self, topic: MetadataResponseTopic) -> bool:
+        """Returns True if the records of both sides are compared."""
+        here = self._image.topics.get(topic.name or "")
+        if here is None or here.id != topic.topic_id:
+            return False
+        linked = linked_topic(self._image, here.name)
+        return linked.link == self._link and linked.state in (
+            MirrorState.FOLLOWING,
+            MirrorState.PROMOTED,
+            MirrorState.FAILED_OVER,
+        )
+
+    def of_source_topic(
+        self, topic: MetadataResponseTopic, described: SourceSettings | ErrorCode | None
+    ) -> Iterator[LinkFinding]:
+        """Compares a topic that the link's settings include. Each state of the topic here has its case."""
+        name = topic.name or ""
+        linked = linked_topic(self._image, name)
+        if topic.error_code:
+            text = f"the source answers {error_code(topic.error_code).name}"
+            yield unchecked(LinkAspect.TOPICS, f"topic {name}", text, [name])
+        elif self.is_linked(topic):
+            yield from self._of_linked(topic, described)
+        elif linked.link != self._link:
+            yield self._not_copied(topic, described)
+        elif linked.is_promoted:
+            text = "the source has another topic of this name now, whose records are not copied"
+            yield _finding(FindingKind.RECORDS_ONLY_AT_SOURCE, name, text, "copy them with `topic consume`")
+        elif linked.state is MirrorState.FOLLOWING:
+            remedy = _REMEDIES[MirrorState.RECREATED]
+            yield _finding(FindingKind.TOPIC_STOPPED, name, "was created again at the source", remedy)
+        elif linked.state is MirrorState.EXCLUDED:
+            yield _finding(FindingKind.TOPIC_PENDING, name, "does not follow again yet", "wait ten seconds")
+        else:
+            yield _stopped(name, linked)
+
+    def _not_copied(self, topic: MetadataResponseTopic, described: SourceSettings | ErrorCode | None) -> LinkFinding:
+        name = topic.name or ""
+        reason = why_not_copied(self._image, self._link, topic, described, self._settings)
+        if not reason:
+            remedy = "wait ten seconds; `link describe` has the reason if it does not come"
+            return _finding(FindingKind.TOPIC_PENDING, name, "is not here yet", remedy)
+        here = self._image.topics.get(name)
+        if here is not None and here.id == topic.topic_id:
+            text = f"is neither copied nor compared: {reason}, which came from the source earlier"
+            finding = LinkFinding.of(FindingKind.UNCHECKED, f"topic {name}", text, _EXCLUDE, (name,), LinkAspect.TOPICS)
+            return finding.acceptable(str(here.id), MoveStep.MOVE_CLIENTS, MoveStep.DELETE)
+        if here is None and isinstance(described, Mapping) and DELIVER_TO in described and described[DELIVER_TO].value:
+            remedy = f"keep the source until all are delivered, and then {_EXCLUDE}"
+            finding = _finding(FindingKind.TOPIC_NOT_COPIED, name, f"is not copied: {reason}", remedy)
+            return finding.acceptable(str(topic.topic_id), MoveStep.DELETE)
+        remedy = f"remove that cause, or {_EXCLUDE}"
+        if here is not None and not linked_topic(self._image, name).is_mirror:
+            remedy = f"to copy it, delete the topic here, with its records (`topic delete {name}`); or {_EXCLUDE}"
+        return _finding(FindingKind.TOPIC_NOT_COPIED, name, f"is not copied: {reason}", remedy)
+
+    def _of_linked(
+        self, topic: MetadataResponseTopic, described: SourceSettings | ErrorCode | None
+    ) -> Iterator[LinkFinding]:
+        name = topic.name or ""
+        linked = linked_topic(self._image, name)
+        is_mirror = linked.is_mirror
+        if linked.state is MirrorState.FAILED_OVER:
+            text = "failed over, so positions of groups in it are no longer copied, and are not compared"
+            finding = LinkFinding.of(FindingKind.UNCHECKED, f"topic {name}", text, "stop its clients there", (name,))
+            yield finding.acceptable(str(topic.topic_id), MoveStep.DELETE)
+        elif lacks := missing_rights(topic, self._settings):
+            yield _finding(FindingKind.RIGHT_MISSING, name, lacks, "grant that there")
+        elif described is None or isinstance(described, ErrorCode):
+            yield unchecked(LinkAspect.SETTINGS, f"topic {name}", why_unknown(described), [name])
+        if isinstance(described, Mapping):
+            self.settings.note_topic(topic, described)
+        there = len(topic.partitions)
+        here = len(self._image.topics[name].partitions)
+        counts = f"has {there} partitions at the source, and {here} here"
+        if there > here and is_mirror:
+            yield _finding(FindingKind.TOPIC_PENDING, name, counts, "wait ten seconds")
+        elif there > here:
+            remedy = "add the partitions here, and copy the records that they have there with `topic consume`"
+            yield _finding(FindingKind.RECORDS_ONLY_AT_SOURCE, name, counts, remedy)
+        elif there < here and self._goes_back(linked):
+            yield _finding(FindingKind.WAY_BACK_BROKEN, name, counts, "for a way back, add the partitions there, too")
+
+    def of_topics_here(self, at_source: Collection[str]) -> Iterator[LinkFinding]:
+        """`at_source`: the names of all topics that the source shows."""
+        own = self._image.configured(ConfigKind.TOPIC)
+        linked = {name: topic for name in own if (topic := linked_topic(self._image, name)).link == self._link}
+        promoted = sorted(name for name, topic in linked.items() if topic.state is MirrorState.PROMOTED)
+        for name, topic in sorted(linked.items()):
+            if name not in at_source and topic.state in (MirrorState.FOLLOWING, MirrorState.PROMOTED):
+                text = "the source no longer has it, or the link's user may not see it"
+                yield _finding(FindingKind.TOPIC_STOPPED, name, text, "grant READ on it there if it exists")
+            elif (topic.stop_reason or topic.stale) and topic.state is not MirrorState.EXCLUDED:
+                yield _stopped(name, topic)
+        yield from self._gaps()
+        if promoted and self._settings.writes != FORWARD:
+            text = f"new records of {some_names(promoted)} do not reach the source, so there is no way back"
+            yield LinkFinding.of(FindingKind.NOTE, f"link {self._link}", text, "set writes=forward", tuple(promoted))
+        elif promoted:
+            yield from self._only_here(at_source)
+
+    def _only_here(self, at_source: Collection[str]) -> Iterator[LinkFinding]:
+        """A topic that is older than the first promotion is no part of the move, and gets only a note."""
+        earlier_ids = earlier_topics(self._image, self._link)
+        earlier = []
+        for name in sorted(self._image.topics.keys() - at_source):
+            if linked_topic(self._image, name).link or not is_followed(self._settings, name):
+                continue
+            if self._image.topics[name].id in earlier_ids:
+                earlier.append(name)
+            else:
+                text = "exists only here, so its clients cannot go back"
+                yield _finding(FindingKind.TOPIC_ONLY_HERE, name, text, f"if they need no way back, {_EXCLUDE}")
+        if earlier:
+            text = f"{some_names(earlier)}: only here since before the promotion, and not written back"
+            yield LinkFinding.of(FindingKind.NOTE, "topics", text, "", tuple(earlier))
+
+    def _gaps(self) -> Iterator[LinkFinding]:
+        for gap in gaps_of(self._image, self._link):
+            yield _finding(
+                FindingKind.RECORDS_MISSING,
+                self._image.topics_by_id[gap.topic_id].name,
+                f"the source deleted records of partition {gap.partition} before they were copied, between offsets "
+                f"{gap.first} and {gap.last}",
+                "tell the owners of its consumers, then use `link verify --accept-gaps`",
+            )
+
+    def of_excluded(self, names: Sequence[str]) -> Iterator[LinkFinding]:
+        """Names the topics of the source that the link's settings leave out."""
+        of_service = [name for name in names if is_service_topic(name)]
+        others = [name for name in names if not is_service_topic(name) and name != _SCHEMAS]
+        if _SCHEMAS in names:
+            text = (
+                "is not copied, so the registry here lacks the schemas of copied records, and gives their ids to others"
+            )
+            finding = _finding(FindingKind.TOPIC_NOT_COPIED, _SCHEMAS, text, "add it to topics.include")
+            yield finding.acceptable("", MoveStep.DELETE)
+        for left_out, reason, remedy in (
+            (
+                others,
+                "the link's settings exclude them",
+                "change topics.include or topics.exclude if clients need them",
+            ),
+            (of_service, "they belong to the source itself", "to copy one, add its very name to topics.include"),
+        ):
+            if left_out:
+                text = f"{some_names(left_out)}: not copied, because {reason}"
+                yield LinkFinding.of(FindingKind.NOTE, "topics", text, remedy, tuple(left_out))
+
+    # -- records ----------------------------------------------------------------------------------------------------
+
+    def of_partitions(self, topic: str, partitions: Mapping[int, PartitionBounds]) -> Iterator[LinkFinding]:
+        def count(counts: Mapping[int, int]) -> str:
+            where = some_names([str(index) for index, number in counts.items() if number > 0])
+            return (
+                f"{sum(max(number, 0) for number in counts.values()):,} records of partition {where}" if where else ""
+            )
+
+        linked = linked_topic(self._image, topic)
+        is_mirror = linked.is_mirror
+        if linked.state is MirrorState.FAILED_OVER:
+            if later := count(
+                {
+                    index: bounds.only_there_since(promoted_at(self._image, topic, index) or 0)
+                    for index, bounds in partitions.items()
+                }
+            ):
+                text = f"the source has {later} that were not copied before the failover"
+                finding = _finding(FindingKind.RECORDS_ONLY_AT_SOURCE, topic, text, "copy them with `topic consume`")
+                yield finding.acceptable(later, MoveStep.MOVE_CLIENTS, MoveStep.DELETE)
+            return
+        newer = count({index: bounds.source_end - bounds.end for index, bounds in partitions.items()})
+        if newer and is_mirror:
+            remedy = "wait; `link describe` shows the lag and its reason"
+            yield _finding(FindingKind.RECORDS_BEHIND, topic, f"{newer} are not here yet", remedy)
+        elif newer:
+            text = f"at least {newer} were written at the source after the promotion, and are not here"
+            remedy = "stop their producer, and copy them with `topic consume`"
+            yield _finding(FindingKind.RECORDS_ONLY_AT_SOURCE, topic, text, remedy)
+        lacking = count({index: bounds.end - bounds.written_back for index, bounds in partitions.items()})
+        if lacking and is_mirror:
+            text = f"the source does not have {lacking}, which are here"
+            remedy = f"if that stays, {_REMEDIES[MirrorState.DIVERGED]}"
+            yield _finding(FindingKind.RECORDS_DIFFER, topic, text, remedy)
+        elif lacking and self._settings.writes == FORWARD:
+            text = f"{lacking} have not reached the source, so clients cannot go back now"
+            yield _finding(FindingKind.WAY_BACK_BEHIND, topic, text, "`link describe` shows the reason")
+        older = count({index: bounds.start - bounds.source_start for index, bounds in partitions.items()})
+        if older:
+            yield self._older(topic, older)
+
+    def _older(self, topic: str, records: str) -> LinkFinding:
+        """Old records may be missing on purpose. `groups.py` finds the groups that still need them."""
+        own = topic_settings(self._image, topic)
+        config = own.in_force(self._ground.broker)
+        text = f"the oldest {records} are only at the source"
+        if config.compacts and own.follows_retention:
+            return _finding(FindingKind.RECORDS_MISSING, topic, f"is compacted, but {text}", _REFRESH)
+        if self._settings.start_ms is not None and not config.compacts:
+            return _finding(FindingKind.NOTE, topic, f"{text}, because of the link's start", "")
+        if not linked_topic(self._image, topic).is_mirror and config.deletes:
+            return _finding(FindingKind.NOTE, topic, f"{text}, because each side deletes old records by itself", "")
+        finding = _finding(
+            FindingKind.RECORDS_MISSING, topic, text, "without an own retention, `link refresh` copies them"
+        )
+        return finding.acceptable("older", MoveStep.PROMOTE, MoveStep.DELETE)
+
+    def _goes_back(self, linked: LinkedTopic) -> bool:
+        return linked.state is MirrorState.PROMOTED and self._settings.writes == FORWARD
+
+
+def _stopped(name: str, topic: LinkedTopic) -> LinkFinding:
+    reason = topic.stop_reason or topic.stale
+    return _finding(FindingKind.TOPIC_STOPPED, name, reason, _REMEDIES.get(topic.state, _REFRESH))
+
+
+def hidden_topic(name: str) -> LinkFinding:
+    text = "is not copied, because the link's user may not see it"
+    return _finding(FindingKind.TOPIC_NOT_COPIED, name, text, f"grant READ and DESCRIBE_CONFIGS there, or {_EXCLUDE}")
+
+
+def way_back_findings(written_back: Sequence[WrittenBackPartition]) -> list[LinkFinding]:
+    """Names the partitions that are no longer written back."""
+    stopped = defaultdict[tuple[str, bool], list[WrittenBackPartition]](list)
+    for partition in written_back:
+        if partition.stopped:
+            stopped[partition.topic, partition.left_behind is not None].append(partition)
+    findings = []
+    for (topic, has_other_records), partitions in stopped.items():
+        indexes = some_names([str(partition.partition) for partition in partitions])
+        text = f"partition {indexes} has no way back: {partitions[0].stopped}"
+        if has_other_records:
+            remedy = "`link describe` shows the command that copies these records"
+            findings.append(_finding(FindingKind.RECORDS_ONLY_AT_SOURCE, topic, text, remedy))
+        else:
+            remedy = "if no topic needs one, use `link alter --set writes=refuse`"
+            findings.append(_finding(FindingKind.WAY_BACK_BEHIND, topic, text, remedy))
+    return findings
+
+
+def promoted_at(image: MetadataImage, topic: str, partition: int) -> int | None:
+    """Returns where a partition ended at its promotion; 0 for a later partition, None for a mirror."""
+    linked = linked_topic(image, topic)
+    if not linked.is_promoted:
+        return None
+    return linked.ends[partition] if partition < len(linked.ends) else 0
+
+
+def _finding(kind: FindingKind, topic: str, text: str, remedy: str) -> LinkFinding:
+    return LinkFinding.of(kind, f"topic {topic}", text, remedy, (topic,))

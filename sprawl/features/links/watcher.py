@@ -1,0 +1,227 @@
+"""Watches the topics of a source: new ones, new partitions, other settings, deletions. The active controller does this.
+
+The decisions are in `changes.py`. A look at the source costs one request for its metadata, and one for the settings of
+200 topics.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass, replace
+from functools import partial
+from typing import Final
+
+from sprawl.base.config.broker import BrokerConfig
+from sprawl.base.config.topics import TopicConfig
+from sprawl.base.runtime import Clock
+from sprawl.cluster.controller.controller import Controller
+from sprawl.cluster.controller.topic_changes import Ground
+from sprawl.cluster.metadata.image import ConfigKind, MetadataImage, TopicImage
+from sprawl.cluster.metadata.link_settings import is_followed
+from sprawl.cluster.metadata.notes import all_notes
+from sprawl.cluster.metadata.own_settings import OwnTopicSettings, topic_settings
+from sprawl.cluster.metadata.records import MetadataRecord
+from sprawl.features.links.changes import SourceTopic, follow_topic, leave_topics, why_not_followed
+from sprawl.features.links.facts import SourceIdentity, remember_source, source_identity
+from sprawl.features.links.group_settings import GroupSettingsFollower
+from sprawl.features.links.source import SourceCluster, keep_looking, settings_requests
+from sprawl.features.links.topic_settings import WATCHED, SourceSettings, read_settings, settings_to_copy, why_unknown
+from sprawl_protocol.errors import ApiError, ErrorCode
+from sprawl_protocol.messages import (
+    MetadataRequest,
+    MetadataResponse,
+    MetadataResponseTopic,
+)
+
+_EVERY: Final = 5.0
+"""Seconds between two looks."""
+_COMMITTED_AT_ONCE: Final = 50
+
+
+@dataclass(frozen=True, slots=True)
+class _SourceTopics:
+    """The topics of a source at one look."""
+
+    answer: MetadataResponse
+    """Without its topics."""
+    followed: tuple[SourceTopic, ...]
+    names: frozenset[str]
+    """All topics."""
+
+
+class LinkWatcher:
+    def __init__(
+        self,
+        name: str,
+        source: SourceCluster,
+        controller: Controller,
+        image: Callable[[], MetadataImage],
+        clock: Clock,
+    ) -> None:
+        self._name = name
+        self._source = source
+        self._controller = controller
+        self._image = image
+        self._clock = clock
+        self._seen: _SourceTopics | None = None
+        self._settings: dict[str, SourceSettings | ErrorCode] = {}
+        """Settings of topics at the source, or its reason for not telling them."""
+        self._defaults: tuple[BrokerConfig, TopicConfig] | None = None
+        """The settings of this node, with what topics inherit from them."""
+        self._looks = 0
+        self._done: tuple[object, ...] = ()
+        """Parts of the image at the end of the latest look, if nothing was left to do."""
+        self._settled: dict[str, tuple[SourceTopic, TopicImage | None, OwnTopicSettings]] = {}
+        """Topics that needed no change, with what was known of them at the source and here."""
+        self.source_id = ""
+        """Cluster id of the source; empty until it has answered."""
+        self.looked_at: int | None = None
+        """Time of the latest look that succeeded, in milliseconds since 1970."""
+        self.problem = ""
+        """Reason why the latest look failed."""
+        self.left_out: dict[str, str] = {}
+        """Topics that match, but are not followed, with the reasons."""
+
+    async def run(self) -> None:
+        """Looks until it is cancelled."""
+        self._source.forget_answers()
+        async with asyncio.TaskGroup() as tasks:
+            tasks.create_task(GroupSettingsFollower(self._name, self._source, self._controller).run())
+            await keep_looking(self, _EVERY, f"link {self._name}: the source cannot be followed now")
+
+    async def look(self) -> None:
+        """Does nothing for topics that are as at the last look, because there may be thousands.
+
+        Raises `ApiError`, `ClientError`."""
+        request = MetadataRequest(topics=None, allow_auto_topic_creation=False)
+        news = await self._source.news("topics", request, self._read_topics)
+        if news is not None:
+            self._forget_settings(news)
+            self._seen = news
+            self._source.note_brokers(news.answer)
+        seen = self._seen
+        assert seen is not None, "the first answer is news"
+        self.source_id = seen.answer.cluster_id or ""
+        check_source(seen.answer, self._image().cluster_id)
+        await self._remember_source(seen.answer)
+        if await self._ask_settings([topic.name for topic in seen.followed]) or news is not None:
+            self._done = ()
+        if not self._is_done(self._done):
+            await self._follow_all(seen)
+        self.looked_at = self._clock.wall_ms()
+
+    def _forget_settings(self, news: _SourceTopics) -> None:
+        """Forgets the settings of deleted topics, because a new topic of the same name may have others."""
+        ids = {topic.name: topic.id for topic in news.followed}
+        for topic in () if self._seen is None else self._seen.followed:
+            if ids.get(topic.name) != topic.id and self._settings.pop(topic.name, None) is not None:
+                self._source.forget_answers()
+
+    async def _remember_source(self, answer: MetadataResponse) -> None:
+        """Raises `ApiError`."""
+        brokers = tuple(sorted((broker.host, broker.port) for broker in answer.brokers))
+        identity = SourceIdentity(self._source.settings.bootstrap_servers, self.source_id, brokers)
+        if answer.cluster_id and identity != source_identity(self._image(), self._name):
+            await self._controller.commit(lambda ground: remember_source(ground.image, self._name, identity))
+
+    async def _follow_all(self, seen: _SourceTopics) -> None:
+        """Raises `ApiError`."""
+        self._done = ()
+        left_out: dict[str, str] = {}
+        for first in range(0, len(seen.followed), _COMMITTED_AT_ONCE):
+            left_out |= await self._follow(seen.followed[first : first + _COMMITTED_AT_ONCE])
+        self.left_out = left_out
+        settings = self._source.settings
+        before = self._relevant()
+        await self._controller.commit(lambda ground: leave_topics(ground.image, self._name, settings, seen.names))
+        if self._is_done(before):
+            self._done = before
+
+    def _relevant(self) -> tuple[object, ...]:
+        """Returns the parts of the image on which the decisions depend."""
+        image = self._image()
+        settings = image.revision(ConfigKind.TOPIC), image.revision(ConfigKind.BROKER)
+        return image.topics, *settings, image.brokers, all_notes(image)
+
+    def _is_done(self, before: tuple[object, ...]) -> bool:
+        """Returns True if nothing has changed here since `before`."""
+        return bool(before) and all(then is now for then, now in zip(before, self._relevant(), strict=True))
+
+    def _read_topics(self, answer: MetadataResponse) -> _SourceTopics:
+        followed = tuple(source_topic(topic) for topic in topics_to_follow(self._source, answer))
+        names = frozenset(topic.name or "" for topic in answer.topics)
+        answer.topics = []
+        return _SourceTopics(answer, followed, names)
+
+    async def _follow(self, topics: Sequence[SourceTopic]) -> dict[str, str]:
+        """Returns topics that cannot be followed, with the reasons. Raises `ApiError` if nothing can be changed now."""
+        refused: dict[str, str] = {}
+        under_way = []
+        for topic in topics:
+            try:
+                under_way.append(self._controller.commit(partial(self._decide, topic=topic)))
+            except ApiError as refusal:
+                if refusal.code is ErrorCode.NOT_CONTROLLER:
+                    raise
+                refused[topic.name] = refusal.message
+        await asyncio.gather(*under_way)  # takes the errors of all, which asyncio would log otherwise
+        return refused
+
+    def _decide(self, ground: Ground, topic: SourceTopic) -> list[MetadataRecord]:
+        """Creates no mirror without the source's settings, because a compacted topic would lose its old keys."""
+        image = ground.image
+        settings = self._settings.get(topic.name)
+        if settings is not None and not isinstance(settings, ErrorCode):
+            topic = replace(topic, settings=settings_to_copy(settings, self._inherited(ground.broker)))
+        elif topic.name not in image.topics:
+            reason = why_not_followed(image, self._name, topic) or why_unknown(settings)
+            raise ApiError(ErrorCode.POLICY_VIOLATION, reason)
+        before = self._settled.get(topic.name)
+        now = topic, image.topics.get(topic.name), topic_settings(image, topic.name)
+        if before is not None and before[0] == topic and before[1] is now[1] and before[2] is now[2]:
+            return []
+        records = follow_topic(ground, self._name, topic, self._clock.wall_ms())
+        if not records:
+            self._settled[topic.name] = now
+        return records
+
+    def _inherited(self, broker: BrokerConfig) -> TopicConfig:
+        if self._defaults is None or self._defaults[0] is not broker:
+            self._defaults = broker, TopicConfig.accepted({}, broker)
+        return self._defaults[1]
+
+    async def _ask_settings(self, topics: Sequence[str]) -> bool:
+        """Asks for the settings of new topics at each look, and for those of all topics at each second one.
+
+        Returns True if some have changed. Raises `ClientError`."""
+        self._looks += 1
+        asks_all = self._looks % 2 == 1
+        wanted = topics if asks_all else [topic for topic in topics if not isinstance(self._settings.get(topic), dict)]
+        changed = False
+        for at, request in enumerate(settings_requests(wanted, WATCHED)):
+            news = await self._source.news(f"settings {asks_all} {at}", request, read_settings)
+            if news is not None:
+                self._settings |= news
+                changed = True
+        return changed
+
+
+def check_source(answer: MetadataResponse, own_cluster: str) -> None:
+    """Raises `ApiError` for a link from a cluster to itself."""
+    if answer.cluster_id == own_cluster:
+        raise ApiError(ErrorCode.INVALID_REQUEST, "the link leads to this cluster itself: name brokers of another one")
+
+
+def topics_to_follow(source: SourceCluster, answer: MetadataResponse) -> list[MetadataResponseTopic]:
+    """Returns the topics that match the link's settings, as far as the source knows all of their partitions."""
+    return [
+        topic
+        for topic in answer.topics
+        if topic.name and not topic.is_internal and not topic.error_code and is_followed(source.settings, topic.name)
+    ]
+
+
+def source_topic(topic: MetadataResponseTopic) -> SourceTopic:
+    epochs = {partition.partition_index: partition.leader_epoch for partition in topic.partitions}
+    return SourceTopic(topic.name or "", topic.topic_id, tuple(epochs[index] for index in range(len(epochs))))

@@ -1,0 +1,351 @@
+"""Passes the records of producers on to the source of a link, which assigns their offsets.
+
+In: batches for mirror partitions that this node leads. Out: the source's answers. The records themselves come here with
+the next fetch, as all others do. `forward_queue.py` keeps the order, and `mirror_writes.py` answers the producers.
+
+Each producer has its own connection to a broker of the source, with its own client id: a *lane*. So the source applies
+quotas as it did before the producer moved, and a throttled producer holds up no other. Kafka carries out the requests
+of one connection one after the other, so lanes also let producers write side by side.
+
+The source's in-sync replicas must have each record, also for producers with acks=1. A promotion reads up to the
+source's high watermark, and must find all answered records below it.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from asyncio.tasks import sleep
+from collections import defaultdict
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass
+from typing import Final, NamedTuple
+
+from sprawl.base.client.topic_client import error_code
+from sprawl.base.runtime import Clock
+from sprawl.base.runtime.pauses import set_within
+from sprawl.base.wire.client import ClientError
+from sprawl.base.wire.dispatch import RequestContext
+from sprawl.broker.partitions.partition import Partition
+from sprawl.broker.partitions.waiting import Appended
+from sprawl.features.links.follower import LinkFollower
+from sprawl.features.links.source import SourceCluster
+from sprawl.features.links.writes.forward_queue import NOT_TAKEN, ForwardQueue
+from sprawl.features.links.writes.mirror_writes import ForwardedBatch, MirrorWrites, Sender
+from sprawl.features.links.writes.source_producer import SourceProducer
+from sprawl_protocol.errors import ErrorCode
+from sprawl_protocol.messages import PartitionProduceResponse
+from sprawl_protocol.records import BatchHeader
+
+_ACK_MS: Final = 5_000
+_SILENT_SECONDS: Final = 10.0
+"""Time without an answer and without throttling, after which a connection counts as lost."""
+_THROTTLED_SECONDS: Final = 60.0
+"""Time for which the batches of a throttled producer wait, whatever the timeout of their request."""
+_CHECK_EVERY: Final = 0.1
+_IDLE_QUEUE_SECONDS: Final = 2.0
+_IDLE_LANE_SECONDS: Final = 60.0
+_FEW_IN_FLIGHT: Final = 5
+"""Requests of a lane in flight, from which on batches wait to share a request with those of other partitions."""
+_MOST_IN_FLIGHT: Final = 96
+"""The limit if a partition has several batches waiting, because a request takes only one batch of each partition."""
+_MOST_BYTES: Final = 8 * 1024 * 1024
+"""Size of a request at which no further batch is added."""
+_SLOTS: Final = 8
+"""Lanes for one client id, which many producers share: librdkafka's default is `rdkafka`."""
+_MOST_LANES: Final = 256
+_SHARED: Final = Sender("", 0)
+"""Producers beyond `_MOST_LANES` share a lane with the link's own client id."""
+
+
+@dataclass(slots=True, eq=False)
+class _ProducerLane:
+    producer: SourceProducer
+    active_at: float
+    """Time of the latest answer, or of the first request after a rest."""
+    in_flight: int = 0
+    is_opening: bool = False
+
+
+class _Stream(NamedTuple):
+    """The batches of one sender for one partition."""
+
+    writes: MirrorWrites
+    sender: Sender
+    queue: ForwardQueue[ForwardedBatch]
+
+    def may_send(self) -> bool:
+        return self.queue.may_send(held=self.writes.held_in is not None)
+
+
+class WriteForwarder:
+    def __init__(self, source: SourceCluster, follower: LinkFollower, clock: Clock) -> None:
+        """`follower` knows the leaders at the source."""
+        self._source = source
+        self._follower = follower
+        self._clock = clock
+        self._mirrors: dict[Partition, MirrorWrites] = {}
+        """Partitions with recent batches, and held partitions."""
+        self._held: list[MirrorWrites] = []
+        self._waiting: dict[_Stream, None] = {}
+        """Streams with batches to send."""
+        self._lanes: dict[tuple[int, Sender], _ProducerLane] = {}
+        """By broker of the source, and sender."""
+        self._latest_lanes: dict[ForwardQueue[ForwardedBatch], _ProducerLane] = {}
+        """The lane that each queue used last. Its batches in flight are all on this lane."""
+        self._due = asyncio.Event()
+        self._answered = asyncio.Event()
+        """Set with the next answers to producers."""
+
+    def pass_on(
+        self,
+        partition: Partition,
+        records: memoryview,
+        header: BatchHeader,
+        append_here: Callable[[], Appended],
+        seconds: float,
+        context: RequestContext,
+    ) -> Appended:
+        """Returns at once. The result has the offsets when its commit is settled. `seconds`: the request's timeout.
+
+        Raises `ApiError`."""
+        batch = ForwardedBatch(header, self._clock.monotonic() + seconds, records=records, append_here=append_here)
+        sender = Sender(context.client_id, context.connection_id % _SLOTS)
+        writes = self._writes_to(partition)
+        self._waiting[_Stream(writes, sender, writes.add(sender, batch))] = None
+        self._due.set()
+        return batch.answer
+
+    def _writes_to(self, partition: Partition) -> MirrorWrites:
+        writes = self._mirrors.get(partition)
+        if writes is None:
+            writes = self._mirrors[partition] = MirrorWrites(partition, self._clock)
+        return writes
+
+    # -- changes of the home ----------------------------------------------------------------------------------------
+
+    def hold(self, partition: Partition) -> None:
+        """Holds new batches until the next leader epoch here."""
+        writes = self._writes_to(partition)
+        if writes.held_in is None:
+            self._held.append(writes)
+        writes.hold()
+
+    def holds(self, partition: Partition) -> bool:
+        return partition in self._mirrors and self._mirrors[partition].held_in is not None
+
+    async def answered(self, partition: Partition) -> None:
+        """Waits until the source has answered all batches of a held partition that it got."""
+        while partition in self._mirrors and self._mirrors[partition].has_unanswered:
+            await self._answered.wait()
+
+    async def latest_answered(self, partition: Partition) -> None:
+        """Waits until the source has answered the batches of a partition that are in flight now."""
+        queues = self._mirrors[partition].queues.values() if partition in self._mirrors else ()
+        for queue, newest in [(queue, queue.in_flight[-1]) for queue in queues if queue.in_flight]:
+            while newest in queue.in_flight:
+                await self._answered.wait()
+
+    def look_again(self) -> None:
+        """Partitions may have begun new leader epochs."""
+        if self._mirrors:
+            self._due.set()
+
+    # -- sending ----------------------------------------------------------------------------------------------------
+
+    async def run(self) -> None:
+        """Sends until it is cancelled."""
+        next_check = 0.0
+        try:
+            async with asyncio.TaskGroup() as tasks:
+                while True:
+                    self._due.clear()
+                    if self._end_holds():
+                        await sleep(0)
+                        continue
+                    if self._clock.monotonic() >= next_check:
+                        next_check = self._clock.monotonic() + _CHECK_EVERY
+                        self._check_mirrors()
+                        self._check_lanes()
+                    for lane, streams in self._ready_streams().items():
+                        self._fill(lane, streams, tasks)
+                    await set_within(self._due, _CHECK_EVERY if self._mirrors or self._lanes else None)
+        finally:
+            self._refuse_all()
+
+    def close(self) -> None:
+        """Ends all holds. The controller changes no home any more if the settings of the link have changed."""
+        self._refuse_all()
+        for writes in self._held:
+            writes.partition.replica.hold_producers(False)
+        self._held.clear()
+        self._mirrors.clear()
+
+    def _refuse_all(self) -> None:
+        for lane in self._lanes.values():
+            lane.producer.close()
+        self._lanes.clear()
+        self._latest_lanes.clear()
+        for writes in list(self._mirrors.values()):
+            writes.refuse_all("the link stops: retry")
+        self._note_answers()
+
+    def _end_holds(self) -> bool:
+        """Returns True if more held batches are to be appended."""
+        more = [writes.end_hold_if_due() for writes in self._held]
+        self._held = [writes for writes in self._held if writes.held_in is not None]
+        return any(more)
+
+    def _ready_streams(self) -> Mapping[_ProducerLane, list[_Stream]]:
+        """Returns the streams whose next batch may go, by lane."""
+        ready = defaultdict[_ProducerLane, list[_Stream]](list)
+        for stream in list(self._waiting):
+            writes, sender, queue = stream
+            if not queue.waiting:
+                del self._waiting[stream]
+            elif not writes.partition.leading:
+                writes.refuse(queue.refuse_waiting(ErrorCode.NOT_LEADER_OR_FOLLOWER, "this node no longer leads it"))
+            elif stream.may_send() and writes.partition.replica.surely_leads:
+                broker = self._follower.broker_of(writes.key)
+                if broker is None:
+                    continue
+                lane = self._lane(broker, sender)
+                if not queue.in_flight or self._latest_lanes[queue] is lane:
+                    self._latest_lanes[queue] = lane
+                    ready[lane].append(stream)
+        return ready
+
+    def _lane(self, broker: int, sender: Sender) -> _ProducerLane:
+        if (broker, sender) not in self._lanes and len(self._lanes) >= _MOST_LANES:
+            sender = _SHARED
+        lane = self._lanes.get((broker, sender))
+        if lane is None:
+            producer = SourceProducer(self._source, broker, sender.client_id, self._clock)
+            lane = self._lanes[broker, sender] = _ProducerLane(producer, self._clock.monotonic())
+        return lane
+
+    def _fill(self, lane: _ProducerLane, streams: Sequence[_Stream], tasks: asyncio.TaskGroup) -> None:
+        """Sends as many requests as the lane takes now."""
+        if lane.is_opening:
+            return
+        if lane.producer.is_throttled or not lane.producer.is_open:
+            if not lane.in_flight:
+                lane.is_opening = True
+                tasks.create_task(self._open(lane, streams), name="connect to pass writes on")
+            return
+        if not lane.in_flight:
+            lane.active_at = self._clock.monotonic()
+        while streams and lane.in_flight < _MOST_IN_FLIGHT:
+            if lane.in_flight >= _FEW_IN_FLIGHT and all(len(stream.queue.waiting) == 1 for stream in streams):
+                return
+            lane.in_flight += 1
+            tasks.create_task(self._send(lane, self._next_request(streams)), name="pass writes on")
+            streams = [stream for stream in streams if stream.may_send()]
+
+    def _next_request(self, streams: Sequence[_Stream]) -> dict[MirrorWrites, tuple[_Stream, ForwardedBatch]]:
+        """Takes one batch for each partition."""
+        chosen: dict[MirrorWrites, tuple[_Stream, ForwardedBatch]] = {}
+        size = 0
+        for stream in streams:
+            if size < _MOST_BYTES and stream.writes not in chosen:
+                batch = stream.queue.send()
+                batch.leader_epoch = stream.writes.partition.replica.leader_epoch
+                size += len(batch.records)
+                chosen[stream.writes] = stream, batch
+                self._waiting[stream] = self._waiting.pop(stream)  # behind the streams that had no room
+        return chosen
+
+    async def _open(self, lane: _ProducerLane, streams: Sequence[_Stream]) -> None:
+        try:
+            await lane.producer.open()
+        except ClientError as problem:
+            for stream in streams:
+                stream.queue.problem = str(problem)
+                self._follower.locate_again(stream.writes.key)
+            await sleep(_CHECK_EVERY)
+        finally:
+            lane.is_opening = False
+            self._due.set()
+
+    async def _send(self, lane: _ProducerLane, chosen: Mapping[MirrorWrites, tuple[_Stream, ForwardedBatch]]) -> None:
+        batches = {writes.place: batch.records for writes, (_, batch) in chosen.items()}
+        try:
+            answers = await lane.producer.produce(batches, _ACK_MS)
+        except ClientError as problem:
+            for writes, (stream, batch) in chosen.items():
+                self._follower.locate_again(writes.key)
+                writes.refuse(stream.queue.lost(batch, str(problem), was_sent=not problem.not_done))
+        else:
+            for writes, (stream, batch) in chosen.items():
+                self._take(stream, batch, answers[writes.place])
+        self._waiting |= {stream: None for stream, _ in chosen.values() if stream.queue.waiting}
+        lane.in_flight -= 1
+        lane.active_at = self._clock.monotonic()
+        if self._waiting:
+            self._due.set()
+        self._note_answers()
+
+    def _take(self, stream: _Stream, batch: ForwardedBatch, answer: PartitionProduceResponse) -> None:
+        """Takes the source's answer for one batch."""
+        writes = stream.writes
+        if answer.error_code:
+            error = error_code(answer.error_code)
+            if error in NOT_TAKEN:
+                self._follower.locate_again(writes.key)
+            reason = f"the source answers {error.name}: {answer.error_message or 'without a reason'}"
+            writes.refuse(stream.queue.refused(batch, error, reason))
+            return
+        stream.queue.confirmed(batch, self._clock.monotonic())
+        batch.answer.base_offset = answer.base_offset
+        batch.answer.log_append_time_ms = answer.log_append_time_ms
+        batch.answer.log_start_offset = answer.log_start_offset
+        mirror = self._follower.mirrors.get(writes.key)
+        if mirror is not None:
+            mirror.arrivals.note_passed_on(answer.base_offset, answer.base_offset + batch.header.last_offset_delta + 1)
+        writes.confirmed.append(batch)
+        writes.answer_confirmed()
+
+    def _note_answers(self) -> None:
+        answered, self._answered = self._answered, asyncio.Event()
+        answered.set()
+
+    # -- timeouts ---------------------------------------------------------------------------------------------------
+
+    def _check_mirrors(self) -> None:
+        """Refuses batches that have waited too long, and forgets what is idle."""
+        now = self._clock.monotonic()
+        for partition, writes in list(self._mirrors.items()):
+            writes.answer_confirmed()
+            for sender, queue in list(writes.queues.items()):
+                if not queue.is_empty:
+                    self._allow_for_lane(queue, now)
+                    writes.refuse(queue.expire(now))
+                elif now > queue.progress_at + _IDLE_QUEUE_SECONDS:
+                    del writes.queues[sender]
+                    self._latest_lanes.pop(queue, None)
+            if writes.is_idle:
+                del self._mirrors[partition]
+        self._note_answers()
+
+    def _allow_for_lane(self, queue: ForwardQueue[ForwardedBatch], now: float) -> None:
+        """Lets batches wait for a busy or throttled lane, as they would in a connection to the source itself."""
+        lane = self._latest_lanes.get(queue)
+        if lane is None or queue.problem:
+            return
+        if lane.in_flight or lane.producer.is_throttled:
+            queue.progress_at = now
+        if lane.producer.is_throttled:
+            for batch in queue.batches():
+                if batch.answer.by_replicas:
+                    batch.answer.by_replicas = False  # after a timeout, the producer would write it twice
+                    batch.deadline = max(batch.deadline, now + _THROTTLED_SECONDS)
+
+    def _check_lanes(self) -> None:
+        """Closes connections that are silent or idle."""
+        now = self._clock.monotonic()
+        for key, lane in list(self._lanes.items()):
+            quiet_seconds = now - max(lane.active_at, lane.producer.throttled_until)
+            if lane.in_flight and quiet_seconds > _SILENT_SECONDS:
+                lane.producer.close()
+            elif not lane.in_flight and not lane.is_opening and quiet_seconds > _IDLE_LANE_SECONDS:
+                lane.producer.close()
+                del self._lanes[key]

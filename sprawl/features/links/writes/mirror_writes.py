@@ -1,0 +1,163 @@
+"""The batches of producers for one mirror partition, from their arrival to their answer.
+
+- If a batch is refused here, later ones of its producer are refused too, until it comes again (`rejected_batches.py`).
+- A producer gets its answer only while no other node can lead the partition. Another leader may have promoted the
+  partition, and would lack the record.
+- While the home of the partition changes, new batches are held. The next leader epoch here ends the hold: the batches
+  are appended here, or passed on as before.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Callable, Iterable
+from dataclasses import dataclass, field
+from typing import Final, NamedTuple
+
+from sprawl.base.runtime import Clock
+from sprawl.broker.partitions.partition import Partition
+from sprawl.broker.partitions.waiting import Appended
+from sprawl.cluster.metadata.image import TopicIdPartition
+from sprawl.features.links.writes.forward_queue import MOST_WAITING_BYTES, BatchRefusal, ForwardQueue, QueuedBatch
+from sprawl_protocol.errors import ApiError, ErrorCode
+
+_APPENDED_AT_ONCE: Final = 64
+"""Held batches that are appended in one turn of the event loop."""
+
+
+class Sender(NamedTuple):
+    """Producers that share a connection to the source."""
+
+    client_id: str
+    slot: int
+
+
+def _open_answer() -> Appended:
+    answer = Appended(-1, -1, -1, -1)
+    answer.by_replicas = True
+    return answer
+
+
+@dataclass(slots=True, eq=False, kw_only=True)
+class ForwardedBatch(QueuedBatch):
+    records: memoryview
+    append_here: Callable[[], Appended]
+    """Appends the batch to the log of this node. Only for the time after a promotion."""
+    leader_epoch: int = -1
+    """Leader epoch here in which the batch was sent last."""
+    answer: Appended = field(default_factory=_open_answer)
+
+    def append(self) -> None:
+        """Appends the batch to the log of this node, which is its home by now."""
+        try:
+            appended = self.append_here()
+        except ApiError as refusal:
+            self.answer.settle(refusal)
+            return
+
+        def answer() -> None:
+            self.answer.base_offset = appended.base_offset
+            self.answer.log_append_time_ms = appended.log_append_time_ms
+            self.answer.log_start_offset = appended.log_start_offset
+            self.answer.settle(appended.error)
+
+        appended.when_settled(answer)
+
+
+class MirrorWrites:
+    def __init__(self, partition: Partition, clock: Clock) -> None:
+        self._clock = clock
+        self.partition = partition
+        self.key: TopicIdPartition = (partition.topic_id, partition.index)
+        self.place = partition.topic, partition.index
+        self.queues: dict[Sender, ForwardQueue[ForwardedBatch]] = {}
+        self.held_in: int | None = None
+        """Leader epoch here in which new batches are held; None: they are not held."""
+        self.confirmed: deque[ForwardedBatch] = deque()
+        """Batches that the source has. They wait here while another node might lead the partition."""
+
+    @property
+    def is_idle(self) -> bool:
+        return self.held_in is None and not self.queues and not self.confirmed
+
+    @property
+    def has_unanswered(self) -> bool:
+        """Returns True if the source may have a batch whose producer has no answer yet."""
+        return bool(self.confirmed) or any(queue.has_unanswered for queue in self.queues.values())
+
+    def add(self, sender: Sender, batch: ForwardedBatch) -> ForwardQueue[ForwardedBatch]:
+        """Returns the batch's queue. Raises `ApiError` if that is full, or if the batch would overtake another."""
+        now = self._clock.monotonic()
+        queue = self.queues.get(sender)
+        if queue is not None and queue.is_full:
+            why = f"{self.partition}: {MOST_WAITING_BYTES >> 20} MB of this producer wait for the source: slow down"
+            refusal = ApiError(ErrorCode.LEADER_NOT_AVAILABLE, why)
+            self.partition.rejected.note(batch.header, refusal, now)
+            raise refusal
+        if batch.is_idempotent:
+            rejected = self.partition.rejected
+            find = rejected.reason_before if self._knows(batch.header.producer_id) else rejected.reason_for_first
+            if (reason := find(batch.header, now)) is not None and reason.code.retriable:
+                raise ApiError(reason.code, f"an earlier batch of this producer is missing: {reason.message}")
+            rejected.passed_on(batch.header)
+        if queue is None:
+            queue = self.queues[sender] = ForwardQueue()
+        queue.add(batch, now)
+        return queue
+
+    def _knows(self, producer_id: int) -> bool:
+        return producer_id in self.partition.log.producers or any(
+            queue.knows(producer_id) for queue in self.queues.values()
+        )
+
+    def refuse(self, refusals: Iterable[BatchRefusal[ForwardedBatch]]) -> None:
+        for refusal in refusals:
+            header = refusal.batch.header
+            error = ApiError(refusal.code, f"{self.partition}: {refusal.reason}")
+            if refusal.code is ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER:
+                error = self.partition.rejected.reason_for_gap(header, self._clock.monotonic()) or error
+            elif refusal.code.retriable:
+                self.partition.rejected.note(header, error, self._clock.monotonic())
+            refusal.batch.answer.settle(error)
+
+    def answer_confirmed(self) -> None:
+        """Answers producers whose records the source has, unless another node might lead the partition."""
+        replica = self.partition.replica
+        while self.confirmed:
+            if not replica.leads_in(self.confirmed[0].leader_epoch):
+                why = "a new leader epoch began before the source had answered: retry"
+                self.refuse([BatchRefusal(self.confirmed.popleft(), ErrorCode.NOT_LEADER_OR_FOLLOWER, why)])
+            elif replica.surely_leads:
+                self.confirmed.popleft().answer.settle(None)
+            else:
+                return
+
+    def hold(self) -> None:
+        self.held_in = self.partition.leader_epoch
+        self.partition.replica.hold_producers(True)
+
+    def end_hold_if_due(self) -> bool:
+        """Ends the hold in a new leader epoch. Appends the held batches if the home is here now.
+
+        Returns True if more batches are to be appended."""
+        partition = self.partition
+        if partition.leading and partition.replica.leader_epoch == self.held_in:
+            return False
+        partition.replica.hold_producers(False)
+        if partition.leading and not partition.config.sprawl_link:
+            for _ in range(_APPENDED_AT_ONCE):
+                queues = [queue for queue in self.queues.values() if queue.waiting]
+                if not queues:
+                    break
+                queues[0].waiting.popleft().append()
+            else:
+                partition.replica.hold_producers(True)  # new batches must not overtake those that still wait
+                return True
+        self.held_in = None
+        return False
+
+    def refuse_all(self, reason: str) -> None:
+        while self.confirmed:
+            self.refuse([BatchRefusal(self.confirmed.popleft(), ErrorCode.REQUEST_TIMED_OUT, reason)])
+        for queue in list(self.queues.values()):
+            self.refuse(queue.close(ErrorCode.NOT_LEADER_OR_FOLLOWER, reason))

@@ -1,0 +1,64 @@
+"""Asks the process of one query, and ends it if it gives no answer."""
+
+from __future__ import annotations
+
+import asyncio
+from typing import Final, TypeVar
+
+from sprawl.base.runtime import Worker
+from sprawl.features.sql.messages import QueryMessage, QueryRefused, pack, unpack
+
+M = TypeVar("M", bound=QueryMessage)
+
+_SECONDS: Final = 60.0
+"""Longest time for any message but the query itself. A busy machine takes seconds to start the process."""
+
+
+class QueryError(Exception):
+    """A query that cannot be answered."""
+
+    def __init__(self, message: str, *, is_unknown_name: bool = False, is_limit: bool = False) -> None:
+        super().__init__(message)
+        self.is_unknown_name = is_unknown_name
+        self.is_limit = is_limit
+        """The query needs too much memory or time."""
+
+
+class Conversation:
+    def __init__(self, worker: Worker, memory_bytes: int) -> None:
+        self._megabytes = memory_bytes // (1024 * 1024)
+        self._worker = worker
+        self._unanswered = 0
+
+    @property
+    def is_over(self) -> bool:
+        """Returns True if the process has ended, or must end, because it still works."""
+        return self._unanswered > 0
+
+    async def ask(self, message: QueryMessage, answer: type[M], seconds: float = _SECONDS) -> M:
+        """Raises `QueryError`."""
+        reply = await self.say(message, seconds)
+        assert isinstance(reply, answer), "the process answers each message in its own way"
+        return reply
+
+    async def say(self, message: QueryMessage, seconds: float = _SECONDS) -> QueryMessage:
+        """Returns any answer but a refusal. Raises `QueryError`."""
+        self._unanswered += 1
+        try:
+            async with asyncio.timeout(seconds):
+                reply = unpack(await self._worker.ask(*pack(message)))
+        except TimeoutError:
+            reason = (
+                f"The query's process gives no answer in {seconds:g} s. Ask for less, or when the node is less busy."
+            )
+            raise QueryError(reason, is_limit=True) from None
+        except OSError as problem:
+            reason = (
+                f"The query has ended its process, probably because it needs more than {self._megabytes} MB of memory. "
+                f"Ask for less, such as fewer records, rows or columns ({problem})."
+            )
+            raise QueryError(reason, is_limit=True) from None
+        self._unanswered -= 1
+        if isinstance(reply, QueryRefused):
+            raise QueryError(reply.reason, is_unknown_name=reply.is_unknown_name, is_limit=reply.is_limit)
+        return reply

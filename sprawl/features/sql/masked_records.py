@@ -1,0 +1,94 @@
+"""Hides fields of records before a query gets them. So no condition, order, join or error can tell what they were."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from contextlib import suppress
+from dataclasses import replace
+from typing import Final
+
+import pyarrow as pa
+
+from sprawl.base.schemas.errors import NotFramed
+from sprawl.base.schemas.framing import RecordPart, SchemaId, headers_of, unframe
+from sprawl.broker.reading.batches import BatchPiece, StoredBatches
+from sprawl.broker.reading.budget import ReadBudget, detached, size_of
+from sprawl.broker.reading.left_out import LeftOut
+from sprawl.broker.reading.loaded_codecs import LoadedCodecs
+from sprawl.broker.reading.topic_mask import TopicMask
+from sprawl.features.sql.messages import MaskTopic
+from sprawl.features.sql.newest_records import HIDDEN_KEYS
+from sprawl.features.tables.conversion import TakeRecords
+from sprawl_protocol.records import Record, build_batch
+
+_BYTES_AT_ONCE: Final = 8 * 1024 * 1024
+_RECORDS_AT_ONCE: Final = 50_000
+
+
+class MaskedRecords:
+    def __init__(self, request: MaskTopic, codecs: LoadedCodecs, *, keeps_keys: bool = False) -> None:
+        """`keeps_keys`: collects `hidden_keys`."""
+        self._may_alter = dict(request.may_alter)
+        self._codecs = codecs
+        self._keeps_keys = keeps_keys
+        self._mask = TopicMask(request.topic, request.rules, self._may_alter.__getitem__)
+        self.has_hidden = False
+        self.schemas: set[SchemaId] = set()
+        """Schemas of the values that have become JSON without some fields."""
+        self.hidden_keys: list[pa.RecordBatch] = []
+        """The real keys, which tell the records of one key from others. No query may reach them."""
+        self._unreadable: set[tuple[int, int]] = set()
+        """Partitions and offsets of records and batches that cannot be read."""
+
+    @property
+    def unreadable(self) -> int:
+        return len(self._unreadable)
+
+    def learn(self, may_alter: dict[str, bool]) -> None:
+        self._may_alter.update(may_alter)
+        self._mask.judge(frozenset(may_alter))
+
+    def masked(self, take: TakeRecords) -> TakeRecords:
+        """Returns the first committed records without the hidden fields, and their `end`; `take` itself if it has none.
+
+        Raises `ProtocolError`, `SchemaNeeded`, `OriginNeeded`."""
+        batches = take.stored(take.batches)
+        if not self._mask.hides_own_fields and not _may_have_dead_letters(batches):
+            return take
+        budget = ReadBudget(_BYTES_AT_ONCE, _RECORDS_AT_ONCE)
+        records = []
+        keys = []
+        end = batches.next_offset
+        for record in batches.records():
+            if isinstance(record, LeftOut):
+                self._unreadable.add((take.partition, record.offset))
+                continue
+            visible = self._mask.masked(record, self._codecs)
+            if not budget.take(size_of(visible)):
+                end = record.offset
+                break
+            self.has_hidden = self.has_hidden or visible is not record
+            if visible.value is not record.value:
+                with suppress(NotFramed):
+                    self.schemas.add(unframe(RecordPart.VALUE, bytes(record.value or b""), headers_of(record)).schema)
+            if self._keeps_keys and visible.key is not record.key:
+                named = [value for name, value in headers_of(record) if name == RecordPart.KEY.header and value]
+                key = bytes(record.key or b"")
+                keys.append({"p": take.partition, "o": record.offset, "k": key, "h": named[-1] if named else b""})
+            records.append(detached(visible))
+        if keys:
+            self.hidden_keys.append(pa.RecordBatch.from_pylist(keys, HIDDEN_KEYS))
+        return replace(take, aborted=[], end=end, batches=b"".join(_batches(records)))
+
+
+def _batches(records: Sequence[Record]) -> Iterator[bytearray]:
+    """Yields a batch for each run of offsets."""
+    first = 0
+    for at, record in enumerate(records, 1):
+        if at == len(records) or records[at].offset != record.offset + 1:
+            yield build_batch(records[first:at], base_offset=records[first].offset)
+            first = at
+
+
+def _may_have_dead_letters(batches: StoredBatches) -> bool:
+    return any(isinstance(piece, BatchPiece) and piece.may_have_dead_letters() for piece in batches.pieces())

@@ -1,0 +1,223 @@
+"""The messages between a node and the process of a query: a line of JSON, followed by bytes.
+
+A query begins with `ParseQuery`. Each of its topics follows with `OpenTopic`, its schemas and records, and
+`FinishTopic`. `RunQuery` ends it. Each message has one answer.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Mapping, Sequence
+from dataclasses import asdict, dataclass, field
+from typing import Any, Final, get_args
+
+from sprawl.features.tables.conversion import BeginTable
+from sprawl_protocol.primitives import Buffer
+
+LATEST: Final = "latest()"
+"""First part of the name that stands for `latest(topic)`. No topic can have it."""
+TableName = tuple[str, ...]
+"""A table as a query names it: `orders.v1` is `("orders", "v1")`, and `"orders.v1"` is `("orders.v1",)`."""
+
+
+@dataclass(frozen=True, slots=True)
+class ParseQuery:
+    """Forgets the query before, and its topics."""
+
+    text: str
+
+
+@dataclass(frozen=True, slots=True)
+class TableUse:
+    """A name behind FROM or JOIN, which may be no topic."""
+
+    name: TableName
+    since_ms: int | None = None
+    """Time before which no record counts. None: all may count."""
+    keys: Sequence[str] = ()
+    """The only keys that count, in hexadecimal digits. Empty: all may count."""
+
+    @property
+    def is_latest(self) -> bool:
+        return self.name[0] == LATEST
+
+    @property
+    def topic(self) -> str:
+        return ".".join(self.name[1:] if self.is_latest else self.name)
+
+
+@dataclass(frozen=True, slots=True)
+class ParsedQuery:
+    tables: Sequence[TableUse]
+
+
+@dataclass(frozen=True, slots=True)
+class OpenTopic:
+    """Takes the place of the topic before it, unless that one is finished."""
+
+    names: Sequence[TableName]
+    """Names that the query has for this topic. None for a sample, which only gives columns to the topic before it."""
+    table: BeginTable
+    files: Sequence[str] = ()
+    """Paths of the Parquet files that have the older records, the oldest first."""
+    keys: Sequence[str] = ()
+    """As in `TableUse`."""
+    topic: str = ""
+
+
+@dataclass(frozen=True, slots=True)
+class FindOrigins:
+    """Asks for the topics that dead letters in the files were copied from. `MaskNeeds` answers."""
+
+
+@dataclass(frozen=True, slots=True)
+class FinishTopic:
+    """Ends the records of the topic that was opened last. `RowFacts` answers, or `MaskNeeds` for a key's schema."""
+
+
+@dataclass(frozen=True, slots=True)
+class RowFacts:
+    """Counts the records and values of a topic that are not in its columns as they were written."""
+
+    invalid: int = 0
+    """Records that cannot be read, and have no row."""
+    without_fields: int = 0
+    """Rows whose value has no fields, while others have."""
+    has_hidden_fields: bool = False
+    has_unresolved_versions: bool = False
+    """Records with hidden fields had several schemas."""
+    rest: Mapping[str, int] = field(default_factory=dict)
+    """Values that fit no column, by field."""
+    numbers_as_text: Mapping[str, int] = field(default_factory=dict)
+    other_units: Mapping[str, int] = field(default_factory=dict)
+    """Times whose size suggests another unit than their column has, by field."""
+    split: Sequence[tuple[str, str]] = ()
+    """Pairs of columns that share the values of one field."""
+    left_out: int = 0
+    """Rows of files that could not get the columns of newer records within the limits."""
+    without_key: int = 0
+    """Records in `latest()` that have no key."""
+    key_problem: str = ""
+    """Reason why `latest()` may count one key as several."""
+
+
+@dataclass(frozen=True, slots=True)
+class MaskTopic:
+    """Hides fields in all records of the topic that was opened last."""
+
+    topic: str
+    rules: Sequence[str]
+    """Those of `sprawl.masked.fields`."""
+    may_alter: Mapping[str, bool]
+    """Rights of the author of the query, by topic."""
+
+
+@dataclass(frozen=True, slots=True)
+class MaskNeeds:
+    """Answers `ForTopic` and `FinishTopic`: nothing was done. Send the message again after `MaskFacts`."""
+
+    topics: Sequence[str] = ()
+    """Topics whose rights are not known."""
+    schema: tuple[str, str, str] = ("", "", "")
+    """A topic, `key` or `value`, and the name of a schema."""
+
+
+@dataclass(frozen=True, slots=True)
+class MaskFacts:
+    may_alter: Mapping[str, bool] = field(default_factory=dict)
+    place: tuple[str, str] = ("", "")
+    """The topic and the part that have the schema."""
+    schema: Mapping[str, Any] = field(default_factory=dict)
+    """Fields of `KnownSchema`."""
+
+
+@dataclass(frozen=True, slots=True)
+class AddFile:
+    """Gives a Parquet file from a bucket to the topic that was opened last, the newest file first."""
+
+    content: Buffer
+
+
+@dataclass(frozen=True, slots=True)
+class ForTopic:
+    """A message of `sprawl.features.tables.conversion` for the topic that was opened last."""
+
+    message: Buffer
+
+
+@dataclass(frozen=True, slots=True)
+class TopicSize:
+    """Answers `ForTopic`."""
+
+    bytes: int
+    """Memory that the records of all topics take."""
+    most: int
+    """Memory that they may take."""
+    answer: Buffer
+    """A message of `sprawl.features.tables.conversion`."""
+
+
+@dataclass(frozen=True, slots=True)
+class RunQuery:
+    seconds: float
+    rows: int
+    bytes: int
+
+
+@dataclass(frozen=True, slots=True)
+class QueryRows:
+    columns: Sequence[tuple[str, str]]
+    """Names and types."""
+    count: int
+    is_cut: bool
+    """There are more rows than the limit."""
+    rows: Buffer
+    """JSON: a list of lists."""
+
+
+@dataclass(frozen=True, slots=True)
+class Done:
+    """Answers messages without another answer."""
+
+
+@dataclass(frozen=True, slots=True)
+class QueryRefused:
+    """Answers any message."""
+
+    reason: str
+    is_unknown_name: bool = False
+    """The query may name a column that the records lack."""
+    is_limit: bool = False
+    """The query needs too much memory or time."""
+
+
+QueryMessage = (
+    ParseQuery | ParsedQuery | OpenTopic | AddFile | MaskTopic | MaskNeeds | MaskFacts | ForTopic | TopicSize
+) | (FindOrigins | FinishTopic | RowFacts | RunQuery | QueryRows | Done | QueryRefused)
+_BODIES: Final = {"AddFile": "content", "ForTopic": "message", "TopicSize": "answer", "QueryRows": "rows"}
+_KINDS: Final[dict[str, Any]] = {kind.__name__: kind for kind in get_args(QueryMessage)}
+
+
+def pack(message: QueryMessage) -> tuple[bytes, Buffer]:
+    """Returns the line, and the bytes behind it."""
+    kind = type(message).__name__
+    fields = {name: getattr(message, name) for name in message.__slots__}
+    body: Buffer = fields.pop(_BODIES.get(kind, ""), b"")
+    return json.dumps([kind, fields], default=asdict).encode() + b"\n", body
+
+
+def unpack(data: bytes) -> QueryMessage:
+    end = data.index(b"\n")
+    kind, fields = json.loads(data[:end])
+    if kind in _BODIES:
+        fields[_BODIES[kind]] = memoryview(data)[end + 1 :]
+    if kind == "ParsedQuery":
+        fields["tables"] = [TableUse(**{**use, "name": tuple(use["name"])}) for use in fields["tables"]]
+    if kind == "OpenTopic":
+        fields["table"] = BeginTable(**fields["table"])
+    message: QueryMessage = _KINDS[kind](**fields)
+    return message
+
+
+def has_latest(names: Sequence[TableName]) -> bool:
+    return any(name[0] == LATEST for name in names)

@@ -1,0 +1,246 @@
+"""Collects the files and records of one topic in the process of a query, and gives them the same columns."""
+
+from __future__ import annotations
+
+import os
+import time
+from collections import Counter
+from collections.abc import Iterator
+from dataclasses import replace
+from pathlib import Path
+from typing import BinaryIO, Final
+
+import pyarrow as pa
+from pyarrow import compute, parquet
+
+from sprawl.base.schemas.compiled import SchemaCodec, compiled
+from sprawl.base.schemas.errors import RegistryError, SchemaError, UnknownSchema
+from sprawl.base.schemas.registry import Schema
+from sprawl.base.schemas.topic_subjects import TopicPart
+from sprawl.broker.reading.budget import LARGEST_RECORD
+from sprawl.broker.reading.loaded_codecs import LoadedCodecs
+from sprawl.broker.reading.subjects import origins_of, schema_id_of
+from sprawl.features.sql.locked_database import LockedDatabase
+from sprawl.features.sql.masked_records import MaskedRecords
+from sprawl.features.sql.messages import MaskFacts, MaskTopic, OpenTopic, RowFacts, has_latest
+from sprawl.features.sql.newest_records import HIDDEN_KEYS, KeyVersions
+from sprawl.features.tables import conversion
+from sprawl.features.tables.converter.arrays import projected
+from sprawl.features.tables.converter.converter import Converter
+from sprawl.features.tables.converter.parquet_files import CollectedRows
+from sprawl.features.tables.converter.schema import split_fields, value_type
+from sprawl.features.tables.table_columns import KAFKA, REST, TableSchema, has_renewed, readers_of
+from sprawl_protocol.primitives import Buffer
+from sprawl_protocol.records import Record
+
+_RENEWAL_SECONDS: Final = 15.0
+"""Time after which no older files get the columns that newer records demand."""
+_FILE_SHARE: Final = 8
+"""A file needs about so many times its size while it gets other columns."""
+_FIELDS: Final = 100
+
+
+class OpenedTopic:
+    def __init__(self, opened: OpenTopic, file_bytes: int, database_bytes: int) -> None:
+        """`file_bytes` is the memory for files that get other columns, and `database_bytes` that for DuckDB."""
+        self._opened = opened
+        self._file_bytes = file_bytes
+        self._collected = CollectedRows()
+        self._converter = Converter(
+            opened.table, self._collected, frozenset(map(bytes.fromhex, opened.keys)), LARGEST_RECORD
+        )
+        self._database_bytes = database_bytes
+        self._codecs = LoadedCodecs(opened.topic)
+        self._paths = list(opened.files)
+        """The table's files, the oldest first."""
+        self._memory_files: list[BinaryIO] = []
+        self._mask: MaskedRecords | None = None
+        self._records = 0
+        self._rows: pa.Table | None = None
+        """All records, once the topic is finished."""
+        self._facts: RowFacts | None = None
+        self._keys: KeyVersions | None = None
+        """Exists while `finish` waits for the schemas of keys."""
+        self._newest: pa.Table | None = None
+
+    @property
+    def size(self) -> int:
+        """Returns the memory of the records."""
+        keys = 0 if self._mask is None else sum(some.nbytes for some in self._mask.hidden_keys)
+        return keys + (self._converter.held if self._rows is None else int(self._rows.nbytes))
+
+    @property
+    def is_finished(self) -> bool:
+        return self._rows is not None
+
+    def mask(self, request: MaskTopic) -> None:
+        self._mask = MaskedRecords(request, self._codecs, keeps_keys=has_latest(self._opened.names))
+
+    def learn(self, facts: MaskFacts) -> None:
+        if facts.may_alter:
+            assert self._mask is not None, "the mask has asked for the rights"
+            self._mask.learn(dict(facts.may_alter))
+        if facts.schema:
+            known = conversion.KnownSchema(**facts.schema)
+            self._codecs.add(TopicPart(*facts.place), schema_id_of(known.name), _codec_of(known))
+
+    def answer(self, message: conversion.Message) -> conversion.Message:
+        """Raises `SchemaNeeded`, `OriginNeeded`."""
+        if not isinstance(message, conversion.TakeRecords):
+            return self._converter.answer(message)
+        masked = message if self._mask is None else self._mask.masked(message)
+        taken = self._converter.take(masked)
+        self._records += taken.rows
+        if masked is message or masked.end is None or taken.next_offset < masked.stored(masked.batches).next_offset:
+            return taken
+        return replace(taken, next_offset=masked.end)  # the last offsets may have no visible record
+
+    def add_file(self, content: Buffer) -> None:
+        """Takes a file that is older than those before it."""
+        self._paths.insert(0, self._in_memory(content))
+
+    def origins(self) -> list[str]:
+        """Returns the topics that dead letters in the files were copied from."""
+        origins: set[str] = set()
+        for kafka in self._columns(f"{KAFKA}.headers"):
+            names, values = kafka.field("headers").flatten().flatten()
+            for name in names.unique().to_pylist():
+                if origins_of(Record(0, 0, None, None, [(name, b"")])):
+                    topics = values.filter(compute.equal(names, name)).unique().to_pylist()
+                    origins.update(origins_of(Record(0, 0, None, None, [(name, topic) for topic in topics])))
+        return sorted(origins)
+
+    def finish(self) -> RowFacts:
+        """Ends the records. Raises `SchemaNeeded`, `duckdb.Error`."""
+        facts = self._facts = self._facts or self._finish_rows()
+        if not has_latest(self._opened.names):
+            return facts
+        if self._keys is None:
+            hidden = pa.Table.from_batches([] if self._mask is None else self._mask.hidden_keys, HIDDEN_KEYS)
+            self._keys = KeyVersions(self._paths, self._rows, hidden, self._database_bytes)
+        newest = self._keys.newest(self._codecs)
+        self._keys.close()
+        self._keys = None
+        self._newest = newest.places
+        return replace(facts, without_key=newest.without_key, key_problem=newest.problem)
+
+    def _finish_rows(self) -> RowFacts:
+        """Decides the columns from all values, and returns the count of everything that does not fit them."""
+        rest = Counter(self._opened.table.rest)
+        left_out = self._renew_files(rest)
+        schema = self._converter.settled_schema()
+        rest.update(self._converter.rest)
+        rows = self._collected.finish(schema)
+        self._rows = _with_columns(rows, self._converter.kinds.with_null_fields(pa.struct(list(rows.schema))))
+        doubts = list(self._converter.kinds.doubts(schema))
+        return RowFacts(
+            invalid=self._records - rows.num_rows + (0 if self._mask is None else self._mask.unreadable),
+            without_fields=self._without_fields(rows) if len(schema.columns) > 1 else 0,
+            has_hidden_fields=self._mask is not None and self._mask.has_hidden,
+            has_unresolved_versions=self._mask is not None and len(self._mask.schemas) > 1,
+            rest=dict((+rest).most_common(_FIELDS)),
+            numbers_as_text={path: count for path, column, count in doubts if pa.types.is_string(column)},
+            other_units={path: count for path, column, count in doubts if not pa.types.is_string(column)},
+            split=list(split_fields(value_type(schema))) if self._has_schemas(schema) else [],
+            left_out=left_out,
+        )
+
+    def add_columns(self, sample: OpenedTopic) -> None:
+        """Adds the fields that only other records of the topic have."""
+        assert self._rows is not None and sample._rows is not None, "both are finished"
+        columns = _with_missing(pa.struct(list(self._rows.schema)), pa.struct(list(sample._rows.schema)))
+        self._rows = _with_columns(self._rows, columns)
+
+    def add_to(self, database: LockedDatabase) -> None:
+        database.add(self._opened.names, self._paths, self._rows, self._newest)
+
+    def close(self) -> None:
+        if self._keys is not None:
+            self._keys.close()
+        for file in self._memory_files:
+            file.close()
+
+    def _has_schemas(self, schema: TableSchema) -> bool:
+        """Tables of earlier releases have no counts, and do not tell whether their rows had schemas."""
+        return bool(readers_of(schema.columns) or (self._paths and not self._opened.table.kinds))
+
+    def _renew_files(self, rest: Counter[str]) -> int:
+        """Does for this query what the next commit will do for the table. Returns the number of rows without time or
+        memory for it."""
+        table = self._opened.table
+        before = TableSchema(tuple(table.columns), table.last_id)
+        if not self._paths or not has_renewed(before, self._converter.settled_schema()):
+            return 0
+        is_large = sum(Path(path).stat().st_size for path in self._paths) * _FILE_SHARE > self._file_bytes
+        if is_large and self._converter.refitter(before, table.kinds).only_widens(before):
+            return 0  # DuckDB does the same while it reads
+        deadline = time.monotonic() + _RENEWAL_SECONDS
+        room = self._file_bytes
+        waiting = list(self._paths)
+        renewed: list[str] = []
+        changes: Counter[str] = Counter()
+        while waiting and Path(waiting[-1]).stat().st_size <= room and time.monotonic() < deadline:
+            path = waiting.pop()
+            request = conversion.RenewFile(Path(path).read_bytes(), False, table.columns, table.last_id, table.kinds)
+            seen = self._converter.renew(request)
+            if seen.is_outgrown:
+                return self._renew_files(rest)
+            contents, file_changes = self._converter.renewed_contents()
+            changes.update(file_changes)
+            room -= sum(map(len, contents))
+            renewed[:0] = [path] if seen.is_current else map(self._in_memory, contents)
+        self._paths = renewed
+        rest.update(changes)
+        return sum(parquet.read_metadata(path).num_rows for path in waiting)
+
+    def _without_fields(self, rows: pa.Table) -> int:
+        """Counts the values that are bytes in `kafka.value`, or JSON in `rest` that is no object."""
+        count = 0
+        for kafka in (*rows[KAFKA].chunks, *self._columns(f"{KAFKA}.value")):
+            count += len(kafka) - kafka.field("value").null_count
+        if REST in rows.column_names:
+            for texts in (*rows[REST].chunks, *self._columns(REST)):
+                count += compute.sum(compute.invert(compute.starts_with(texts, "{"))).as_py() or 0
+        return count
+
+    def _columns(self, name: str) -> Iterator[pa.Array]:
+        """Yields one column of the files in parts. A field of `kafka` comes within that column."""
+        for path in self._paths:
+            with parquet.ParquetFile(path) as file:
+                for batch in file.iter_batches(columns=[name], use_threads=False):
+                    yield from batch.columns
+
+    def _in_memory(self, content: Buffer) -> str:
+        """Keeps a file in memory, and returns the path by which DuckDB finds it."""
+        file = os.fdopen(os.memfd_create("table"), "wb")
+        self._memory_files.append(file)
+        file.write(content)
+        file.flush()
+        return f"/dev/fd/{file.fileno()}"
+
+
+def _codec_of(known: conversion.KnownSchema) -> SchemaCodec | SchemaError:
+    if known.kind:
+        return compiled(Schema(known.kind, known.text, (), None), known.references)
+    return (UnknownSchema if known.is_unknown else RegistryError)(known.problem)
+
+
+def _with_columns(rows: pa.Table, columns: pa.StructType) -> pa.Table:
+    if columns == pa.struct(list(rows.schema)):
+        return rows
+    batches = [
+        pa.RecordBatch.from_struct_array(projected(batch.to_struct_array(), columns)) for batch in rows.to_batches()
+    ]
+    return pa.Table.from_batches(batches, pa.schema(columns))
+
+
+def _with_missing(column: pa.DataType, other: pa.DataType) -> pa.DataType:
+    if pa.types.is_list(column) and pa.types.is_list(other):
+        return pa.list_(_with_missing(column.value_type, other.value_type))
+    if not pa.types.is_struct(column) or not pa.types.is_struct(other):
+        return column
+    fields = {field.name.casefold(): field for field in column}
+    for field in other:
+        present = fields.setdefault(field.name.casefold(), field)
+        fields[field.name.casefold()] = present.with_type(_with_missing(present.type, field.type))
+    return pa.struct(list(fields.values()))

@@ -1,0 +1,120 @@
+"""Turns the result of a query into JSON.
+
+Numbers that a float cannot hold exactly are text, because browsers and `jq` would round them. Times, intervals and
+UUIDs are text as DuckDB writes them.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Sequence
+from dataclasses import dataclass
+from decimal import Decimal
+from typing import Any, Final
+
+import duckdb
+
+from sprawl.base.schemas.avro_text import shortest_float
+from sprawl.base.schemas.exact_json import bytes_to_json
+from sprawl.features.sql.sql_text import quoted_name
+
+_PLAIN: Final = frozenset(
+    {
+        *("boolean", "varchar", "blob", "float", "double", "decimal"),
+        *("tinyint", "smallint", "integer", "bigint", "hugeint"),
+        *("utinyint", "usmallint", "uinteger", "ubigint", "uhugeint"),
+    }
+)
+"""Types that Python has, too. DuckDB writes all others as text."""
+_EXACT: Final = 1 << 53
+_AT_ONCE: Final = 16
+_RESULT: Final = "rows of the result"
+
+
+@dataclass(frozen=True, slots=True)
+class Result:
+    columns: list[tuple[str, str]]
+    rows: list[str]
+    """Each is a list in JSON."""
+    is_cut: bool
+
+
+def result_of(connection: duckdb.DuckDBPyConnection, query: str, most_rows: int, most_bytes: int) -> Result:
+    """Raises `duckdb.Error`."""
+    try:
+        relation = connection.sql(query)
+        columns = [(name, str(kind)) for name, kind in zip(relation.columns, relation.types, strict=True)]
+        casts = [f"#{at}::{_readable(kind)} AS c{at}" for at, kind in enumerate(relation.types, 1)]
+        connection.register(_RESULT, relation.project(", ".join(casts)).limit(most_rows + 1))
+        connection.execute(f"FROM {quoted_name(_RESULT)}")
+        return _read(connection, columns, relation.types, most_rows, most_bytes)
+    except (duckdb.InterruptException, duckdb.OutOfMemoryException):
+        raise
+    except duckdb.Error:
+        connection.execute(query)  # its error names the line
+        raise
+
+
+def _read(
+    connection: duckdb.DuckDBPyConnection,
+    columns: list[tuple[str, str]],
+    types: Sequence[Any],
+    most_rows: int,
+    most_bytes: int,
+) -> Result:
+    """Fetches few rows at a time, because DuckDB's limit does not count the objects of Python."""
+    rows: list[str] = []
+    size = 0
+    is_float = [kind.id == "float" for kind in types]
+    while fetched := connection.fetchmany(_AT_ONCE):
+        for row in fetched:
+            cells = [
+                shortest_float(cell) if short and cell else cell for cell, short in zip(row, is_float, strict=True)
+            ]
+            text = json.dumps(list(map(_value, cells)), ensure_ascii=False)
+            size += len(text)
+            if rows and (len(rows) == most_rows or size > most_bytes):
+                return Result(columns, rows, is_cut=True)
+            rows.append(text)
+    return Result(columns, rows, is_cut=False)
+
+
+def _readable(kind: Any) -> str:
+    """Returns the type in which a value is fetched."""
+    match kind.id:
+        case "struct" if all(name for name, _ in kind.children):
+            return f"STRUCT({', '.join(f'{quoted_name(name)} {_readable(child)}' for name, child in kind.children)})"
+        case "map":
+            (_, key), (_, value) = kind.children
+            return f"MAP({_readable(key)}, {_readable(value)})"
+        case "list" | "array":
+            return f"{_readable(kind.children[0][1])}[]"
+    return str(kind) if kind.id in _PLAIN else "VARCHAR"
+
+
+def _value(value: Any) -> Any:
+    match value:
+        case bool() | None | str():
+            return value
+        case int():
+            return value if -_EXACT <= value <= _EXACT else str(value)
+        case float():
+            return value if value - value == 0 else str(value)
+        case Decimal() if value == int(value):
+            return _value(int(value))
+        case Decimal():
+            number = float(value)
+            return number if Decimal(repr(number)) == value and "e" not in repr(number) else format(value, "f")
+        case bytes():
+            return bytes_to_json(value)
+        case dict():
+            return {_name(key): _value(item) for key, item in value.items()}
+        case list() | tuple():
+            return list(map(_value, value))
+    return str(value)
+
+
+def _name(key: Any) -> str:
+    """Returns the key of a map as the name that JSON needs."""
+    value = _value(key)
+    return value if isinstance(value, str) else json.dumps(value, ensure_ascii=False)

@@ -1,0 +1,145 @@
+"""Answers queries on topics: finds the topics, reads their records, and lets a process run the query."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Sequence
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, Final
+
+from sprawl.base.runtime import Runtime
+from sprawl.base.schemas.compiled import CompiledSchemas
+from sprawl.base.security.access import Requester
+from sprawl.broker.quotas.long_requests import LongRequestBudget, WorkKind
+from sprawl.broker.reading.quota import ReadQuota
+from sprawl.features.sql.conversation import Conversation, QueryError
+from sprawl.features.sql.memory_share import queries_at_once, record_bytes
+from sprawl.features.sql.messages import (
+    ParsedQuery,
+    ParseQuery,
+    QueryRows,
+    RunQuery,
+    TableUse,
+)
+from sprawl.features.sql.query_processes import QueryProcesses
+from sprawl.features.sql.topic_access import TopicAccess
+from sprawl.features.sql.topic_names import asks_for_topics, list_of_topics, why_ambiguous, with_topics
+from sprawl.features.sql.topic_reading import QuerySources, TopicReading, WantedRecords
+from sprawl.features.sql.topic_report import QueriedTopic
+from sprawl.features.tables.writer.node_requests import NodeRequests
+
+if TYPE_CHECKING:
+    from sprawl.features.tables.node_tables import NodeTables
+
+_QUERY_SECONDS: Final = 30.0
+_GRACE: Final = 5.0
+"""Seconds after which a process that ignores its limit of time is ended."""
+_ANSWER_BYTES: Final = 16 * 1024 * 1024
+_RECORDS: Final = 1_000_000
+_ANY_NUMBER: Final = 1 << 62
+_SAMPLE_RECORDS: Final = 100_000
+"""Newest records of a topic that tell the columns which the wanted ones lack."""
+
+
+@dataclass(frozen=True, slots=True)
+class QueryAnswer:
+    rows: QueryRows
+    topics: Sequence[QueriedTopic]
+    seconds: float
+
+
+class SqlService:
+    def __init__(
+        self,
+        cluster: NodeRequests,
+        runtime: Runtime,
+        budget: LongRequestBudget,
+        schemas: Callable[[], CompiledSchemas],
+        tables: Callable[[], Awaitable[NodeTables | None]],
+    ) -> None:
+        """`tables` returns None on a node without tables."""
+        self._tables = tables
+        self._cluster = cluster
+        self._runtime = runtime
+        self._schemas = schemas
+        self._processes = QueryProcesses(runtime)
+        self._budget = budget
+        budget.slots[WorkKind.SQL].total = queries_at_once()
+
+    async def answer(
+        self,
+        user: Requester,
+        query: str,
+        access: TopicAccess,
+        most_rows: int,
+        most_records: int | None,
+        quota: ReadQuota | None = None,
+    ) -> QueryAnswer:
+        """Raises `QueryError`, `QuotaUsedUp`, `ApiError`, and what `access` raises."""
+        began = self._runtime.clock.monotonic()
+        if asks_for_topics(query):
+            query = list_of_topics(access.names())
+        if quota is not None:
+            await quota.admit()  # other queries need the process meanwhile
+        async with self._budget.slot(WorkKind.SQL, user), self._processes.one() as process:
+            schemas = self._schemas()
+            file_bytes = record_bytes(self._processes.memory_bytes)
+            sources = QuerySources(
+                self._cluster, self._runtime.clock, schemas, await self._tables(), most_records, file_bytes, quota
+            )
+            rows, topics = await run_query(query, sources, process, access, most_rows)
+        if quota is not None:
+            quota.charge_answer(len(rows.rows))
+        return QueryAnswer(rows, topics, self._runtime.clock.monotonic() - began)
+
+    async def stop(self) -> None:
+        await self._processes.stop()
+
+
+async def run_query(
+    query: str,
+    sources: QuerySources,
+    process: Conversation,
+    access: TopicAccess,
+    most_rows: int,
+    *,
+    samples: bool = False,
+) -> tuple[QueryRows, list[QueriedTopic]]:
+    """Runs a query again with `samples` if it lacks a column that other records than the wanted ones may have.
+
+    Raises `QueryError`, and what `access` raises."""
+    uses: dict[str, list[TableUse]] = {}
+    for use in (await process.ask(ParseQuery(query), ParsedQuery)).tables:
+        if (topic := access.find(use.topic)) is not None:
+            uses.setdefault(topic, []).append(use)
+    if reason := why_ambiguous(uses):
+        raise QueryError(reason)
+    settings = {topic: access.settings(topic) for topic in uses}
+    reports = []
+    is_bounded = False
+    for topic, (first, *others) in uses.items():
+        names = [use.name for use in uses[topic]]
+        wanted = WantedRecords(names) if others else WantedRecords(names, first.since_ms, first.keys)
+        is_latest = all(use.is_latest for use in uses[topic])
+        limit = sources.most_records or (_ANY_NUMBER if is_latest else _RECORDS)  # an old record may be a key's newest
+        report = await TopicReading(sources, process, access, topic, settings[topic], limit).read(wanted)
+        is_joined = len(uses) > 1 and not any(use.is_latest for use in uses[topic])
+        report.has_old_versions = is_joined and settings[topic].compacts
+        reports.append(report)
+        if wanted.since_ms is not None or wanted.keys:
+            is_bounded = True
+            if samples:
+                sample = TopicReading(sources, process, access, topic, settings[topic], min(limit, _SAMPLE_RECORDS))
+                await sample.read(WantedRecords())
+    try:
+        run = RunQuery(_QUERY_SECONDS, most_rows, _ANSWER_BYTES)
+        return await process.ask(run, QueryRows, _QUERY_SECONDS + _GRACE), reports
+    except QueryError as problem:
+        if problem.is_unknown_name and is_bounded and not samples:
+            return await run_query(query, sources, process, access, most_rows, samples=True)
+        raise QueryError(_explained(problem, reports, access), is_limit=problem.is_limit) from None
+
+
+def _explained(problem: QueryError, reports: Sequence[QueriedTopic], access: TopicAccess) -> str:
+    """A column may be missing because its records are."""
+    notes = [report.note() for report in reports if problem.is_unknown_name and (report.warnings() or report.is_empty)]
+    return "\n".join([with_topics(str(problem), access.similar), *notes])

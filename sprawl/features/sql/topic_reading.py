@@ -1,0 +1,331 @@
+"""Gives the process of a query the rows of one topic.
+
+A topic that is a table has most rows in files, which DuckDB reads by itself. Newer records, and those of any other
+topic, are read directly: the newest first, up to a limit that the answer names.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
+from dataclasses import asdict, dataclass, replace
+from typing import TYPE_CHECKING, Final
+
+from sprawl.base.config.tables import column_types
+from sprawl.base.config.topics import TopicConfig
+from sprawl.base.runtime import Clock
+from sprawl.base.schemas.compiled import CompiledSchemas
+from sprawl.base.schemas.errors import RegistryError, SchemaError
+from sprawl.base.schemas.framing import RecordPart, unframe
+from sprawl.base.schemas.topic_subjects import TopicPart
+from sprawl.broker.reading.quota import ReadQuota
+from sprawl.broker.reading.topic_mask import TopicMask
+from sprawl.features.sql.conversation import Conversation
+from sprawl.features.sql.messages import (
+    AddFile,
+    Done,
+    FindOrigins,
+    FinishTopic,
+    ForTopic,
+    MaskFacts,
+    MaskNeeds,
+    MaskTopic,
+    OpenTopic,
+    QueryMessage,
+    RowFacts,
+    TableName,
+    TopicSize,
+    has_latest,
+)
+from sprawl.features.sql.topic_access import TopicAccess
+from sprawl.features.sql.topic_records import TopicRecords
+from sprawl.features.sql.topic_report import QueriedTopic
+from sprawl.features.tables.conversion import (
+    BeginTable,
+    DataFile,
+    KnownSchema,
+    Message,
+    TableMode,
+    TakenRecords,
+    TakeRecords,
+    pack,
+    unpack,
+)
+from sprawl.features.tables.query_source import table_content
+from sprawl.features.tables.table_columns import NEW_TABLE, TIMESTAMP_ID
+from sprawl.features.tables.writer.known_schemas import SchemaVersions, known_schema
+from sprawl.features.tables.writer.node_requests import NodeRequests
+from sprawl.features.tables.writer.topic_reader import Fetched
+from sprawl_protocol.keys import usual_partitions
+
+if TYPE_CHECKING:
+    from sprawl.features.tables.iceberg.topic_table import TopicTable
+    from sprawl.features.tables.node_tables import NodeTables
+
+_FILE: Final = "file://"
+_ENCODED_KEY: Final = "00"
+"""First byte of a key with a schema id, in hex."""
+_SAMPLE: Final = 100
+"""Records that tell how many others have a place in the memory."""
+_FIRST_RECORDS: Final = 100_000
+_LEAST_RECORDS: Final = 100
+_LEAST_PART: Final = 0.05
+"""Part of the limit that is worth another look for the time since which so many records exist."""
+_SECONDS: Final = 15.0
+"""Time after which a query reads no further back. It reads the first records also on a busy machine."""
+_HIDDEN_FIELDS: Final = "its files have fields that you may not see"
+
+
+@dataclass(frozen=True, slots=True)
+class QuerySources:
+    """The services that have the records of topics."""
+
+    cluster: NodeRequests
+    clock: Clock
+    schemas: CompiledSchemas
+    tables: NodeTables | None
+    most_records: int | None
+    """The user's limit for the records that are read directly from a topic."""
+    most_file_bytes: int
+    """Limit of the files that are read from a bucket."""
+    quota: ReadQuota | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class WantedRecords:
+    """The part of a topic that a query needs."""
+
+    names: Sequence[TableName] = ()
+    """As in `OpenTopic`."""
+    since_ms: int | None = None
+    keys: Sequence[str] = ()
+
+
+class TopicReading:
+    def __init__(
+        self,
+        sources: QuerySources,
+        process: Conversation,
+        access: TopicAccess,
+        topic: str,
+        config: TopicConfig,
+        most_records: int,
+    ) -> None:
+        self._most_records = most_records
+        self._sources = sources
+        self._process = process
+        self._clock = sources.clock
+        self._access = access
+        self._topic = topic
+        self._config = config
+        self._masks = access.masks()
+        cluster = sources.cluster
+        is_metered = sources.quota is not None and sources.quota.is_limited
+        find_in_file = None if self._masks or is_metered else cluster.find_in_file
+        self._records = TopicRecords(cluster, topic, sources.clock.wall_ms(), find_in_file, sources.quota)
+        self._versions = SchemaVersions(sources.schemas, topic, config.value_strategy)
+        self._telling_schemas = asyncio.Lock()
+        self._report = QueriedTopic(topic)
+        self._invalid_in_table = 0
+        self._bytes = 0
+        self._most_bytes = 0
+        self._schema: int | None = None
+        """Id of the schema that all values have; None if each names its own."""
+
+    async def read(self, wanted: WantedRecords) -> QueriedTopic:
+        """Raises `QueryError`, `ApiError`, `RegistryError`."""
+        records = self._records
+        if wanted.keys and has_latest(wanted.names) and await self._have_schemas(wanted.keys):
+            wanted = replace(wanted, keys=())  # the newest record of a key may have other bytes
+        await records.open(await self._open(self._config, wanted), wanted.since_ms)
+        if wanted.keys:
+            await self._read_keys(wanted.keys)
+        else:
+            await self._read_newest()
+        rows = await self._say(FinishTopic(), needs_schemas=False)
+        assert isinstance(rows, RowFacts), "the process answers the end of a topic"
+        report = self._report
+        report.rows = replace(rows, invalid=rows.invalid + self._invalid_in_table)
+        report.table_rows = None if report.table_rows is None else report.table_rows - rows.left_out
+        report.is_latest = has_latest(wanted.names)
+        report.is_by_key = bool(wanted.keys)
+        report.has_key_schema = await self._misses_encoded_keys(wanted.keys)
+        report.left_out += records.left + rows.left_out
+        report.since_ms = records.since_ms if records.left else wanted.since_ms
+        report.held_back = records.held_back
+        report.missing_partitions = sorted(records.missing)
+        report.registry_problem = self._versions.problem
+        return report
+
+    async def _read_newest(self) -> None:
+        records = self._records
+        if records.left:
+            await records.sample(min(_SAMPLE, self._most_records), self._take)
+        deadline = self._clock.monotonic() + _SECONDS
+        count = self._next_count(_FIRST_RECORDS)
+        while records.left and count:
+            await records.older(count, self._take)
+            count = self._next_count(2 * count) if self._clock.monotonic() < deadline else 0
+
+    async def _read_keys(self, keys: Sequence[str]) -> None:
+        """Only the records with the keys count against the limits, so that old keys are found, too."""
+        records = self._records
+        partitions = {number for key in keys for number in usual_partitions(bytes.fromhex(key), records.partitions)}
+        deadline = self._clock.monotonic() + _SECONDS
+        count = _FIRST_RECORDS // 10
+        while records.left and self._next_count(count) and self._clock.monotonic() < deadline:
+            await records.older_of(partitions, count, self._take)
+            count = min(2 * count, 5 * _FIRST_RECORDS)
+
+    async def _misses_encoded_keys(self, keys: Sequence[str]) -> bool:
+        if self._report.records or all(key.startswith(_ENCODED_KEY) for key in keys):
+            return False
+        return await self._has_key_subject()
+
+    async def _have_schemas(self, keys: Sequence[str]) -> bool:
+        for key in keys:
+            with suppress(SchemaError):
+                schema = unframe(RecordPart.KEY, bytes.fromhex(key), ()).schema
+                await self._sources.schemas.source(schema, TopicPart(self._topic, RecordPart.KEY))
+                return True
+        return await self._has_key_subject()
+
+    async def _has_key_subject(self) -> bool:
+        try:
+            await self._sources.schemas.newest(TopicPart(self._topic, RecordPart.KEY), at_present=True)
+        except RegistryError:  # no key schema is known
+            return False
+        return True
+
+    async def _open(self, config: TopicConfig, wanted: WantedRecords) -> Mapping[int, int]:
+        """Returns the offsets at which the files of the topic's table end."""
+        may_alter = bool(self._masks) and self._access.may_alter(self._topic)
+        is_hidden = self._hides_fields(self._topic)
+        has_table = config.sprawl_table_mode != "off"
+        mode = config.sprawl_table_mode if has_table and not is_hidden else TableMode.AUTO  # hidden values are JSON
+        begin = BeginTable(NEW_TABLE.columns, NEW_TABLE.last_id, mode, True, column_types(config.sprawl_table_columns))
+        opened = OpenTopic(wanted.names, begin, keys=wanted.keys, topic=self._topic)
+        positions = None
+        if has_table and is_hidden:
+            self._report.unread_table = _HIDDEN_FIELDS
+        elif has_table and wanted.names:
+            positions = await self._open_table(config, opened, wanted.since_ms)
+        if positions is None:
+            await self._process.ask(opened, Done)
+        if self._masks:
+            await self._process.ask(MaskTopic(self._topic, self._masks, {self._topic: may_alter}), Done)
+        if mode == TableMode.VALUE_SCHEMA_LATEST:
+            self._schema = await self._sources.schemas.newest(TopicPart(self._topic, RecordPart.VALUE), at_present=True)
+        return positions or {}
+
+    async def _open_table(
+        self, config: TopicConfig, opened: OpenTopic, since_ms: int | None
+    ) -> Mapping[int, int] | None:
+        """Returns the offsets at which the files end; None if the topic must be read without them."""
+        if self._sources.tables is None:
+            self._report.unread_table = "this node does not work on tables (sprawl.table.worker): ask another node"
+            return None
+        table = await self._sources.tables.table(self._topic)
+        content = None if table is None else await table_content(table)
+        if table is None or content is None:
+            return None
+        since_us = 0 if since_ms is None else since_ms * 1000
+        files = [file for file in content.files if file.upper.get(TIMESTAMP_ID, since_us) >= since_us]
+        paths = [file.path.removeprefix(_FILE) for file in files if file.path.startswith(_FILE)]
+        rows = sum(file.rows for file in content.files)
+        begin = replace(
+            opened.table,
+            columns=content.columns,
+            last_id=content.last_id,
+            rows=rows,
+            rest=content.rest,
+            kinds=content.kinds,
+        )
+        await self._process.ask(replace(opened, table=begin, files=paths), Done)
+        loaded = files if paths else await self._load(table, files)
+        if self._masks and await self._has_hidden_dead_letters():
+            self._report.unread_table = _HIDDEN_FIELDS
+            return None
+        for schema in await self._versions.of_table(content.columns):
+            await self._tell(schema)
+        self._report.table_rows = sum(file.rows for file in loaded)
+        self._report.left_out = sum(file.rows for file in files) - self._report.table_rows
+        self._report.drops_invalid = config.sprawl_table_invalid_record_action == "drop"
+        self._invalid_in_table = sum(
+            file.rows for file in content.invalid if file.upper.get(TIMESTAMP_ID, since_us) >= since_us
+        )
+        return content.positions
+
+    async def _load(self, table: TopicTable, files: Sequence[DataFile]) -> list[DataFile]:
+        """Gives the process the newest files of a bucket, as far as they have a place, and returns them."""
+        loaded = []
+        size = 0
+        for file in reversed(files):
+            size += file.size
+            if size > self._sources.most_file_bytes:
+                break
+            await self._process.ask(AddFile(await table.rows.read(file)), Done)
+            loaded.append(file)
+        return loaded
+
+    async def _has_hidden_dead_letters(self) -> bool:
+        origins = await self._process.ask(FindOrigins(), MaskNeeds)
+        return any(map(self._hides_fields, origins.topics))
+
+    def _hides_fields(self, topic: str) -> bool:
+        return TopicMask(topic, self._masks, self._access.may_alter).hides_own_fields
+
+    def _next_count(self, wanted: int) -> int:
+        """Returns the number of older records that have a place, too."""
+        read = self._report.records
+        if not read:
+            return wanted
+        fitting = (self._most_bytes - self._bytes) * read // max(self._bytes, 1)
+        allowed = self._most_records - read
+        is_full = fitting < _LEAST_RECORDS or allowed < self._most_records * _LEAST_PART
+        return 0 if is_full else min(wanted, allowed, fitting)
+
+    async def _take(self, fetched: Fetched, end: int) -> int:
+        """Returns the next offset."""
+        request = TakeRecords(
+            fetched.partition, fetched.start, fetched.aborted, end, [], self._schema, fetched.batches, fetched.file
+        )
+        taken = await self._ask(request)
+        while taken.missing:
+            async with self._telling_schemas:
+                for schema in await self._versions.news(taken.missing):
+                    await self._tell(schema)
+            taken = await self._ask(request)
+        self._report.records += taken.rows
+        return taken.next_offset
+
+    async def _ask(self, request: TakeRecords) -> TakenRecords:
+        answer = await self._tell(request)
+        assert isinstance(answer, TakenRecords), "the process answers records"
+        return answer
+
+    async def _tell(self, message: Message) -> Message:
+        answer = await self._say(ForTopic(b"".join(pack(message))))
+        assert isinstance(answer, TopicSize), "the process answers messages for a topic"
+        self._bytes = answer.bytes
+        self._most_bytes = answer.most
+        return unpack(bytes(answer.answer))
+
+    async def _say(self, message: QueryMessage, *, needs_schemas: bool = True) -> QueryMessage:
+        """Repeats the message until the process knows all rights and schemas that it asks for.
+
+        Raises `RegistryError` if it `needs_schemas`."""
+        while isinstance(answer := await self._process.say(message), MaskNeeds):
+            origin, part, name = answer.schema
+            facts = MaskFacts({topic: self._access.may_alter(topic) for topic in answer.topics})
+            if name:
+                try:
+                    schema = await known_schema(self._sources.schemas, name, TopicPart(origin, part))
+                except RegistryError as problem:
+                    if needs_schemas:
+                        raise
+                    schema = KnownSchema(name, problem=str(problem))
+                facts = MaskFacts(place=(origin, part), schema=asdict(schema))
+            await self._process.ask(facts, Done)
+        return answer

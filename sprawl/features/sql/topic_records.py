@@ -1,0 +1,252 @@
+"""Reads the newest records of a topic from all its leaders, back in time.
+
+Each step goes further back to one time in all partitions. So the records since that time are complete, whatever the
+partitions hold. Partitions whose leader does not answer are left out, and named.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from asyncio.tasks import sleep
+from collections import defaultdict
+from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping
+from contextlib import nullcontext
+from functools import partial
+from math import ceil
+from typing import Final, TypeVar
+from uuid import UUID
+
+from sprawl.base.client.topic_client import Leader
+from sprawl.base.wire.client import ClientError
+from sprawl.broker.reading.quota import ReadQuota
+from sprawl.features.tables.iceberg.table_metadata import Position, Positions
+from sprawl.features.tables.writer.topic_reader import Fetched, FindInFile, GroupRequests, LostRecords, TopicReader
+from sprawl_protocol.errors import ApiError
+from sprawl_protocol.message import Request, Response
+
+R = TypeVar("R", bound=Response)
+T = TypeVar("T")
+TakeBatches = Callable[[Fetched, int], Awaitable[int]]
+"""Takes the records before an offset. Returns the next offset."""
+
+_TURN_BYTES: Final = 256 * 1024
+"""Bytes of a partition that a leader reads at once. Its producers wait for it."""
+_SECONDS: Final = 5.0
+"""Longest time without a record until a leader counts as silent."""
+_PAUSE: Final = 0.05
+_LONGER: Final = 4
+_STEPS: Final = 40
+"""Most steps that halve the time between too many records and too few."""
+
+
+class TopicRecords:
+    def __init__(
+        self,
+        cluster: GroupRequests,
+        topic: str,
+        now_ms: int,
+        find_in_file: FindInFile | None = None,
+        quota: ReadQuota | None = None,
+    ) -> None:
+        self._quota = quota
+        self._cluster = cluster
+        self._topic = topic
+        self._now_ms = now_ms
+        self._find_in_file = find_in_file
+        self._groups: list[_Group] = []
+        """Partitions by their leader."""
+        self._starts: dict[int, int] = {}
+        self._begins: dict[int, int] = {}
+        """Offsets from which on the records were read, or are being read."""
+        self._since_ms = now_ms
+        self._is_aligned = True
+        """All partitions were read back to the same time."""
+        self.missing: set[int] = set()
+        """Partitions without an answer."""
+        self.partitions = 0
+        self.held_back = 0
+        """Offsets behind the start of open transactions, which no query reads."""
+
+    async def open(self, known: Mapping[int, int], since_ms: int | None = None) -> None:
+        """Finds the partitions and their ends. Records before the offsets in `known`, or before a time, are not needed.
+
+        Raises `ApiError` if there is no such topic.
+        """
+        _, leaders = await self._cluster.leaders(self._topic)
+        self.partitions = len(leaders)
+        by_node: defaultdict[int, set[int]] = defaultdict(set)
+        for partition, leader in leaders.items():
+            by_node[leader.node].add(partition)
+        self.missing = by_node.pop(-1, set())
+        self._groups = [_Group(self._reader(some), some) for some in by_node.values()]
+        await asyncio.gather(*(self._open(group, known, since_ms) for group in self._groups))
+
+    def _reader(self, partitions: Iterable[int]) -> TopicReader:
+        room = _TURN_BYTES if self._quota is None else self._quota.most_bytes(_TURN_BYTES)
+        return TopicReader(_SomePartitions(self._cluster, partitions), self._topic, room, self._find_in_file)
+
+    async def _open(self, group: _Group, known: Mapping[int, int], since_ms: int | None) -> None:
+        async def find() -> tuple[dict[int, Position], dict[int, int], dict[int, int], dict[int, int]]:
+            await group.reader.open()
+            times = {} if since_ms is None else await group.reader.since(since_ms)
+            written = await group.reader.high_watermarks()
+            return await group.reader.starts({}), await group.reader.ends(), times, written
+
+        offsets = await self._asked(group, find)
+        if offsets is not None:
+            starts, ends, times, written = offsets
+            for partition, end in ends.items():
+                later = end if times.get(partition, 0) < 0 else times.get(partition, 0)
+                self._starts[partition] = min(max(starts[partition].offset, known.get(partition, 0), later), end)
+                self._begins[partition] = end
+                self.held_back += max(written[partition] - end, 0)
+
+    @property
+    def left(self) -> int:
+        """Returns the number of older records. Offsets without a record count, too."""
+        return sum(begin - self._starts[partition] for partition, begin in self._begins.items())
+
+    @property
+    def since_ms(self) -> int | None:
+        """Returns the time since which all records were read; None if it is not known."""
+        return self._since_ms if self._is_aligned else None
+
+    async def sample(self, count: int, take: TakeBatches) -> None:
+        """Reads some of the newest records of each partition, which tell how large they are."""
+        await self._read_back_to(self._by_share(count), take)
+        self._is_aligned = False
+
+    async def older(self, count: int, take: TakeBatches) -> None:
+        """Reads about `count` older records."""
+        await self._read_back_to(await self._back(count), take)
+
+    async def older_of(self, partitions: Collection[int], count: int, take: TakeBatches) -> None:
+        """Reads about `count` older records of these partitions. Goes on with the others once these have no more."""
+        unread = [partition for partition, begin in self._begins.items() if begin > self._starts[partition]]
+        chosen = [partition for partition in unread if partition in partitions] or unread
+        share = ceil(count / max(len(chosen), 1))
+        earlier = {partition: max(self._begins[partition] - share, self._starts[partition]) for partition in chosen}
+        await self._read_back_to({**self._begins, **earlier}, take)
+        self._is_aligned = False
+
+    async def _read_back_to(self, begins: dict[int, int], take: TakeBatches) -> None:
+        ends, self._begins = dict(self._begins), begins
+        reads = (self._read(group, ends, take) for group in self._groups)
+        for outcome in await asyncio.gather(*reads, return_exceptions=True):  # none may outlive the query
+            if outcome is not None:
+                raise outcome
+
+    async def _back(self, count: int) -> dict[int, int]:
+        """Returns the offsets at which `count` older records begin."""
+        if self.left <= count:
+            return dict(self._starts)
+        many, few = self._since_ms, self._since_ms
+        begins, span = self._begins, 1000
+        while few == many and many > 0:
+            many, span = max(many - span, 0), span * _LONGER
+            at = await self._at(many)
+            if self._count(at) <= count:
+                begins, few = at, many
+        for _ in range(_STEPS):
+            if self._count(begins) >= count // 2 or few - many <= 1:
+                break
+            middle = (many + few) // 2
+            at = await self._at(middle)
+            if self._count(at) <= count:
+                begins, few = at, middle
+            else:
+                many = middle
+        self._is_aligned = self._count(begins) > 0
+        if self._is_aligned:
+            self._since_ms = few
+            return begins
+        return self._by_share(count)  # too many records have one time
+
+    def _by_share(self, count: int) -> dict[int, int]:
+        """Returns offsets that divide `count` records among the partitions, whatever their times are."""
+        share = min(count / max(self.left, 1), 1)
+        begins = self._begins.items()
+        return {partition: begin - ceil((begin - self._starts[partition]) * share) for partition, begin in begins}
+
+    async def _at(self, time_ms: int) -> dict[int, int]:
+        """Returns the first offsets as new as the time, and not above the present ones."""
+        offsets = dict(self._begins)
+        answers = await asyncio.gather(
+            *(self._asked(group, lambda group=group: group.reader.since(time_ms)) for group in self._groups)  # type: ignore[misc]
+        )
+        for partition, offset in (pair for some in answers if some is not None for pair in some.items()):
+            if offset >= 0 and partition in offsets:
+                offsets[partition] = max(min(offset, offsets[partition]), self._starts[partition])
+        return offsets
+
+    def _count(self, begins: Mapping[int, int]) -> int:
+        return sum(before - begins.get(partition, before) for partition, before in self._begins.items())
+
+    async def _read(self, group: _Group, ends: Mapping[int, int], take: TakeBatches) -> None:
+        partitions = [partition for partition in group.partitions if partition in self._begins]
+        positions = {partition: Position(self._begins[partition], -1) for partition in partitions}
+        while positions := {partition: at for partition, at in positions.items() if at.offset < ends[partition]}:
+            fetched = await self._fetch(group, positions)
+            for records in fetched or ():
+                offset = records.start  # retention has deleted the records before it
+                if records.file is not None or records.batches:
+                    offset = await take(records, ends[records.partition])
+                    if offset <= records.start:
+                        group.reader.note_damage(records.partition)
+                positions[records.partition] = Position(offset, -1)
+            if fetched is None:
+                return
+
+    async def _fetch(self, group: _Group, positions: Positions) -> list[Fetched] | None:
+        """Raises `QuotaUsedUp`."""
+        async with nullcontext() if self._quota is None else self._quota.turn():
+            fetched = await self._asked(group, partial(group.fetch, positions))
+            if self._quota is not None:
+                self._quota.charge_fetch(sum(len(records.batches) for records in fetched or ()))
+        return fetched
+
+    async def _asked(self, group: _Group, ask: Callable[[], Awaitable[T]]) -> T | None:
+        """Returns None if the leader gives no answer. Its partitions are missing then."""
+        if not group.partitions:
+            return None
+        try:
+            async with asyncio.timeout(_SECONDS):
+                return await ask()
+        except (TimeoutError, ApiError, ClientError, LostRecords):
+            self.missing |= group.partitions
+            for partition in group.partitions:
+                self._begins.pop(partition, None)
+            group.partitions = set()
+            return None
+
+
+class _Group:
+    """Partitions with the same leader."""
+
+    def __init__(self, reader: TopicReader, partitions: set[int]) -> None:
+        self.reader = reader
+        self.partitions = partitions
+
+    async def fetch(self, positions: Positions) -> list[Fetched]:
+        """Waits while the leader changes, or gets the records from the cloud tier."""
+        while not (fetched := await self.reader.fetch(positions, 0)):
+            await sleep(_PAUSE)
+        return fetched
+
+
+class _SomePartitions:
+    """The cluster as if a topic had only these partitions."""
+
+    def __init__(self, cluster: GroupRequests, partitions: Iterable[int]) -> None:
+        self._cluster = cluster
+        self._partitions = frozenset(partitions)
+
+    async def ask(self, message: Request, answer: type[R], broker: int, /, *, version: int | None = None) -> R:
+        return await self._cluster.ask(message, answer, broker, version=version)
+
+    async def leaders(self, topic: str) -> tuple[UUID | None, dict[int, Leader]]:
+        number, leaders = await self._cluster.leaders(topic)
+        return number, {partition: leader for partition, leader in leaders.items() if partition in self._partitions}
+
+    async def coordinator(self, group: str) -> int:
+        return await self._cluster.coordinator(group)

@@ -1,0 +1,132 @@
+"""Tells which records of a topic an answer has. Everything that is left out or changed is counted here."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass, field
+from datetime import UTC, datetime
+from typing import Final
+
+from sprawl.features.sql.messages import RowFacts
+
+_NAMED_FIELDS: Final = 5
+
+
+@dataclass(slots=True)
+class QueriedTopic:
+    name: str
+    table_rows: int | None = None
+    """Number of rows in the files of its table; None for a topic that was read without a table."""
+    records: int = 0
+    """Number of records that were read directly."""
+    is_by_key: bool = False
+    """Only the records with the keys of the query were read."""
+    has_key_schema: bool = False
+    """The query compares keys with text, although a schema encodes the topic's keys."""
+    left_out: int = 0
+    """Number of older ones that were not read. Offsets without a record count, too."""
+    since_ms: int | None = None
+    """Time since which all records were read; None if there are no older ones, or if it is not known."""
+    missing_partitions: Sequence[int] = ()
+    held_back: int = 0
+    """Number of offsets behind the start of open transactions."""
+    unread_table: str = ""
+    """Reason why the topic's table was not read, which may have rows that the topic has lost."""
+    drops_invalid: bool = False
+    """Its table keeps no trace of records that cannot be read."""
+    registry_problem: str = ""
+    """Reason why the newest versions of the schemas are not known."""
+    has_old_versions: bool = False
+    """A join reads a compacted topic with all versions of its keys."""
+    is_latest: bool = False
+    """The query asks for the newest record of each key."""
+    rows: RowFacts = field(default_factory=RowFacts)
+
+    @property
+    def is_empty(self) -> bool:
+        return not self.records and not self.table_rows
+
+    @property
+    def may_be_outdated(self) -> bool:
+        return self.is_latest and self.rows.invalid > 0
+
+    def note(self) -> str:
+        return f"{self.name}: {'; '.join([self._extent(), *self.warnings()])}."
+
+    def warnings(self) -> list[str]:
+        """Returns the reasons why a number in the answer may not be that of all records."""
+        return [*self._missing_records(), *self._changed_values()]
+
+    def _extent(self) -> str:
+        if self.table_rows is not None:
+            extent = f"{_counted(self.table_rows, 'row')} of its table and {_counted(self.records, 'newer record')}"
+        elif self.left_out:
+            extent = f"the newest {_counted(self.records, 'record')}"
+        elif self.missing_partitions or self.unread_table or self.held_back:
+            extent = f"only {_counted(self.records, 'record')}"
+        else:
+            extent = f"all {_counted(self.records, 'record')}"
+        if self.is_by_key:
+            extent += " with the key"
+        if self.since_ms is not None:
+            extent += f" since {datetime.fromtimestamp(self.since_ms / 1000, UTC):%Y-%m-%d %H:%M:%S} UTC"
+        return extent
+
+    def _missing_records(self) -> Iterator[str]:
+        if self.missing_partitions:
+            partitions = ", ".join(map(str, self.missing_partitions))
+            yield f"partitions {partitions} are missing, because their leaders do not answer"
+        if self.left_out:
+            yield f"{_counted(self.left_out, 'older one')} {'was' if self.left_out == 1 else 'were'} left out"
+        if self.held_back:
+            yield f"up to {_counted(self.held_back, 'newer record')} behind an open transaction cannot be read yet"
+        if self.has_key_schema:
+            yield "keys with a schema are encoded bytes, which equal no text: `topic get` finds them"
+        if self.unread_table:
+            yield f"rows that only its table has are left out, because {self.unread_table}"
+        if self.rows.invalid:
+            yield f"left out as unreadable: {_counted(self.rows.invalid, 'record')}"
+        if self.may_be_outdated:
+            yield "latest() shows an older value for a key whose newest record is unreadable: `topic get` finds it"
+        if self.drops_invalid:
+            yield "its table drops unreadable records without counting them"
+        if self.has_old_versions:
+            yield f"the join counts old versions of keys, too: latest({self.name}) has only the newest ones"
+
+    def _changed_values(self) -> Iterator[str]:
+        rows = self.rows
+        if rows.without_fields:
+            yield (
+                f"NULL in all columns: {_counted(rows.without_fields, 'record')} with neither a JSON object nor a "
+                "known schema (see kafka.value)"
+            )
+        if rows.without_key:
+            yield f"latest() keeps all {_counted(rows.without_key, 'record')} without a key"
+        if rows.key_problem:
+            yield f"latest() may count one key as several: {rows.key_problem}"
+        if rows.has_hidden_fields:
+            yield "fields that you may not see are hidden"
+        if rows.has_unresolved_versions:
+            yield "records with hidden fields are read by their own version of the schema, not by the newest one"
+        if self.registry_problem:
+            yield f"records are not read by the newest version of their schema: {self.registry_problem}"
+        if rows.rest:
+            yield f"values that fit no column are in `rest`: {_by_field(rows.rest)}"
+        if rows.numbers_as_text:
+            fields = _by_field(rows.numbers_as_text)
+            yield f"numbers among other values are text, and sort as text without TRY_CAST: {fields}"
+        if rows.other_units:
+            yield f"times seem to have another unit than most in their column: {_by_field(rows.other_units)}"
+        if rows.split:
+            pairs = ", ".join(f"{name} and {other}" for name, other in rows.split[:_NAMED_FIELDS])
+            yield f"a field has had several types, and its values are in two columns: {pairs}"
+
+
+def _by_field(counts: Mapping[str, int]) -> str:
+    names = sorted(counts, key=counts.__getitem__, reverse=True)
+    named = ", ".join(f"{name} ({counts[name]:,})" for name in names[:_NAMED_FIELDS])
+    return named if len(names) <= _NAMED_FIELDS else f"{named} and {_counted(len(names) - _NAMED_FIELDS, 'more field')}"
+
+
+def _counted(number: int, what: str) -> str:
+    return f"{number:,} {what}{'' if number == 1 else 's'}"

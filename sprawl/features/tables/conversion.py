@@ -1,0 +1,326 @@
+"""The messages between a table writer and its converter: a line of JSON, followed by bytes.
+
+The writer first sends `BeginTable`, then `TakeRecords` for each fetched partition, and `FinishFiles` when it wants
+files. Neither side needs Arrow for the messages.
+"""
+
+from __future__ import annotations
+
+import enum
+import json
+from collections.abc import Mapping, Sequence
+from dataclasses import asdict, dataclass, field
+from typing import Any, Final, get_args
+
+from sprawl.broker.reading.batches import StoredBatches
+from sprawl.broker.reading.budget import LARGEST_RECORD
+from sprawl.features.tables.table_columns import Column
+from sprawl.storage.files.batches_in_file import BatchesInFile
+from sprawl_protocol.messages import AbortedTransaction
+from sprawl_protocol.primitives import INT64_MAX, Buffer
+
+
+class TableMode(enum.StrEnum):
+    """Formats of a topic's values."""
+
+    AUTO = "auto"
+    """Values with a schema, and objects in JSON, have columns. All others are bytes in `kafka.value`."""
+    JSON = "json"
+    """Values that are no JSON are invalid."""
+    VALUE_SCHEMA_ID_PREFIX = "value_schema_id_prefix"
+    """Values that name no schema are invalid."""
+    VALUE_SCHEMA_LATEST = "value_schema_latest"
+    """Values name no schema, and have the newest one of the topic's subject."""
+    KEY_VALUE = "key_value"
+    """All values are bytes in `kafka.value`."""
+
+
+@dataclass(frozen=True, slots=True)
+class BeginTable:
+    """Starts with the table's schema, and forgets all records that were taken, and all schemas."""
+
+    columns: Sequence[Column]
+    last_id: int
+    mode: str
+    has_registry: bool
+    types: dict[str, str] = field(default_factory=dict)
+    """Types of columns, which count more than the first value."""
+    rows: int = 0
+    """Rows that the table has."""
+    rest: Mapping[str, int] = field(default_factory=dict)
+    """Number of their values that have no place in their columns, by field."""
+    kinds: str = ""
+    """The table's stored `FieldKinds`."""
+
+
+@dataclass(frozen=True, slots=True)
+class TakeRecords:
+    partition: int
+    start: int
+    """First offset to take; batches may begin earlier."""
+    aborted: list[tuple[int, int]]
+    """First offset and producer of aborted transactions."""
+    end: int | None
+    """Offset behind the last record to take; None for all."""
+    fatal: Sequence[int]
+    """Offsets of records that have ended the process, and are invalid."""
+    schema: int | None
+    """Id of the schema that all values have; None if each names its own."""
+    batches: Buffer
+    file: BatchesInFile | None = None
+    """Place of the batches if `batches` is empty."""
+
+    def stored(self, batches: Buffer, largest: int = LARGEST_RECORD) -> StoredBatches:
+        """Returns the wanted part of `self.batches`, or of those in the file."""
+        aborted = [AbortedTransaction(producer_id=producer, first_offset=first) for first, producer in self.aborted]
+        return StoredBatches(batches, self.start, INT64_MAX if self.end is None else self.end, aborted, largest)
+
+
+@dataclass(frozen=True, slots=True)
+class KnownSchema:
+    """A schema of the registry."""
+
+    name: str
+    """Its id or GUID."""
+    kind: str = ""
+    text: str = ""
+    references: dict[str, str] = field(default_factory=dict)
+    """Schemas that it refers to, in the order of their dependencies."""
+    problem: str = ""
+    """Reason why values with this schema are invalid."""
+    is_unknown: bool = False
+    """The registry does not have it. So the value may just begin like one with a schema."""
+    newest: str = ""
+    """Id of the newest version of its subject; empty if that is not known."""
+
+
+@dataclass(frozen=True, slots=True)
+class TakenRecords:
+    next_offset: int
+    epoch: int
+    """Leader epoch of the last batch."""
+    rows: int
+    is_full: bool = False
+    """The process has so much in memory that it needs a `FinishFiles` now."""
+    missing: Sequence[str] = ()
+    """Names of schemas. The records were not taken: send them again after the schemas."""
+    is_damaged: bool = False
+    """`TakeRecords.file` could not be read. No records were taken."""
+
+
+@dataclass(frozen=True, slots=True)
+class FinishFiles:
+    """Asks for the files with all records that were taken."""
+
+
+@dataclass(frozen=True, slots=True)
+class MergeFile:
+    """Adds the rows of a Parquet file to the one that `FinishMerge` returns."""
+
+    columns: Sequence[Column]
+    last_id: int
+    ends: Sequence[tuple[int, int]]
+    """Partitions, and the offsets from which on their rows are left out."""
+    content: Buffer
+
+
+@dataclass(frozen=True, slots=True)
+class NoteTombstones:
+    """Notes the tombstones of a Parquet file for `EraseRows`."""
+
+    ends: Sequence[int]
+    """The table has all records before these offsets, one for each partition. Later tombstones wait."""
+    content: Buffer
+
+
+@dataclass(frozen=True, slots=True)
+class TombstoneCounts:
+    noted: int
+    later: int
+    is_full: bool
+
+
+@dataclass(frozen=True, slots=True)
+class NoteOlderRows:
+    """Finds the rows that noted tombstones of other partitions erase. A file without their keys `is_current`."""
+
+    content: Buffer
+
+
+@dataclass(frozen=True, slots=True)
+class ForgetTombstones:
+    """Frees the memory of all noted tombstones."""
+
+
+@dataclass(frozen=True, slots=True)
+class EraseRows:
+    """If noted tombstones erase rows of a file, adds its other rows to the one that `FinishMerge` returns."""
+
+    columns: Sequence[Column]
+    last_id: int
+    content: Buffer
+
+
+@dataclass(frozen=True, slots=True)
+class RowKeys:
+    """The answer of `converter/row_keys.py`."""
+
+    batches: dict[int, bytearray]
+    """By partition: a record with an empty value for each row that is no tombstone."""
+    problem: str
+    """The reason why the file may have further keys."""
+
+
+@dataclass(frozen=True, slots=True)
+class FinishMerge:
+    """Asks for the merged file."""
+
+
+@dataclass(frozen=True, slots=True)
+class GetColumns:
+    """Asks for the columns that all records need which were taken."""
+
+
+@dataclass(frozen=True, slots=True)
+class TableColumns:
+    columns: Sequence[Column]
+    last_id: int
+    kinds: str = ""
+
+
+@dataclass(frozen=True, slots=True)
+class LearnRest:
+    """Gives columns to values in `rest` of a file by an earlier version, which counted none and renewed no columns."""
+
+    content: Buffer
+
+
+@dataclass(frozen=True, slots=True)
+class RenewFile:
+    """Adds the rows of a file to the one that `FinishMerge` returns, unless it has the present columns."""
+
+    content: Buffer
+    with_rest: bool
+    """Renews also a file with values in `rest`, which may have a place now."""
+    columns: Sequence[Column]
+    last_id: int
+    kinds: str
+    """With `columns` and `last_id`, describes the version of the table that has the file."""
+
+
+@dataclass(frozen=True, slots=True)
+class SeenFile:
+    is_current: bool = True
+    """The file can stay."""
+    is_outgrown: bool = False
+    """Its numbers need other columns. Begin again with `GetColumns`."""
+
+
+@dataclass(frozen=True, slots=True)
+class DataFile:
+    """A Parquet file, as a manifest describes it."""
+
+    rows: int
+    size: int
+    lower: dict[int, int]
+    """Smallest values by column id: partition, offset and time in microseconds."""
+    upper: dict[int, int]
+    path: str = ""
+    """Empty until it is uploaded."""
+
+
+@dataclass(frozen=True, slots=True)
+class Files:
+    columns: Sequence[Column]
+    last_id: int
+    rows: list[DataFile]
+    invalid: list[DataFile]
+    rest: Mapping[str, int] = field(default_factory=dict)
+    """Change of the number of values in `rest`, by field."""
+    kinds: str = ""
+
+
+@dataclass(frozen=True, slots=True)
+class ReadFile:
+    """Asks for the content of one of the `Files` in the answer before."""
+
+    number: int
+    """Files of invalid records follow those of rows."""
+    path: str = ""
+    """The converter stores the file at this path, and answers with its content only if that fails. Empty: it only
+    answers with the content."""
+
+
+@dataclass(frozen=True, slots=True)
+class FileContent:
+    content: Buffer
+    """Empty if the file was stored."""
+
+
+Message = (
+    BeginTable
+    | KnownSchema
+    | TakeRecords
+    | TakenRecords
+    | FinishFiles
+    | MergeFile
+    | NoteTombstones
+    | TombstoneCounts
+    | NoteOlderRows
+    | ForgetTombstones
+    | EraseRows
+    | FinishMerge
+    | GetColumns
+    | TableColumns
+    | LearnRest
+    | RenewFile
+    | SeenFile
+    | Files
+    | ReadFile
+    | FileContent
+)
+_BODIES: Final = {
+    "TakeRecords": "batches",
+    "MergeFile": "content",
+    "NoteTombstones": "content",
+    "NoteOlderRows": "content",
+    "EraseRows": "content",
+    "LearnRest": "content",
+    "RenewFile": "content",
+    "FileContent": "content",
+}
+_KINDS: Final[dict[str, Any]] = {each.__name__: each for each in get_args(Message)}
+
+
+def pack(message: Message) -> tuple[bytes, Buffer]:
+    """Returns the line, and the bytes behind it."""
+    kind = type(message).__name__
+    fields = {name: getattr(message, name) for name in message.__slots__}
+    body: Buffer = fields.pop(_BODIES.get(kind, ""), b"")
+    return json.dumps({"message": kind, **fields}, default=asdict).encode() + b"\n", body
+
+
+def unpack(data: bytes) -> Message:
+    end = data.index(b"\n")
+    fields, body = json.loads(data[:end]), memoryview(data)[end + 1 :]
+    kind = fields.pop("message")
+    if kind in _BODIES:
+        fields[_BODIES[kind]] = body
+    if kind == "Files":
+        fields["rows"], fields["invalid"] = data_files(fields["rows"]), data_files(fields["invalid"])
+    message: Message = _KINDS[kind](**fields)
+    return message
+
+
+def data_files(descriptions: Sequence[dict[str, Any]]) -> list[DataFile]:
+    """Reads descriptions of files from JSON, whose names are text."""
+    return [
+        DataFile(
+            **{
+                **description,
+                "lower": {int(name): value for name, value in description["lower"].items()},
+                "upper": {int(name): value for name, value in description["upper"].items()},
+            }
+        )
+        for description in descriptions
+    ]

@@ -1,0 +1,288 @@
+"""Reads Avro values, and the columns that their schema describes.
+
+fastavro reads them three times as fast as Sprawl's own codec. It cannot tell the branches of a union, and crashes on
+recursive schemas, so that the codec reads such schemas, and values that fastavro refuses.
+"""
+
+from __future__ import annotations
+
+import io
+import json
+import struct
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
+from typing import Any, Final
+
+import fastavro
+import fastavro.read
+import pyarrow as pa
+
+from sprawl.base.schemas.avro import AvroCodec, full_name
+from sprawl.base.schemas.avro_text import text_for
+from sprawl.base.schemas.decimal_bytes import show_decimal
+from sprawl.base.schemas.errors import SchemaError
+from sprawl.base.schemas.framing import Framed
+from sprawl.features.tables.converter.fitting import as_bytes, as_string
+from sprawl.features.tables.converter.resolution import (
+    WHOLE,
+    Convert,
+    RecordField,
+    RecordType,
+    Resolution,
+    UnionType,
+    ValueType,
+    has_name,
+    list_type,
+    map_type,
+    record_type,
+)
+
+_PRIMITIVES: Final = {
+    "boolean": pa.bool_(),
+    "int": pa.int32(),
+    "long": pa.int64(),
+    "float": pa.float32(),
+    "double": pa.float64(),
+    "string": pa.string(),
+    "bytes": pa.binary(),
+}
+_MOMENTS: Final = {"timestamp": pa.timestamp("us", "UTC"), "local-timestamp": pa.timestamp("us")}
+_MOST_DIGITS: Final = 38
+_MOST_DIGITS_BEHIND_POINT: Final = 18
+"""For schemas that allow more digits than a column has, such as Kafka Connect's 64. Their values rarely use them."""
+_EXACT_DECIMAL: Final = "sprawl-exact-decimal"
+"""fastavro rounds decimals that have more digits than the schema says. Its readers serve the whole process, which may
+be a user's tests, so Sprawl's reader has a logical type of its own."""
+
+
+def _read_decimal(data: bytes, schema: Mapping[str, Any] | None, _: object) -> str:
+    assert schema is not None, "it has the logical type"
+    return show_decimal(int(schema.get("scale", 0)), data)
+
+
+fastavro.read.LOGICAL_READERS.update({f"{kind}-{_EXACT_DECIMAL}": _read_decimal for kind in ("bytes", "fixed")})
+
+
+def _with_exact_decimal(schema: dict[str, Any]) -> dict[str, Any]:
+    return {**schema, "logicalType": _EXACT_DECIMAL} if schema.get("logicalType") == "decimal" else schema
+
+
+class AvroValues:
+    def __init__(self, text: str, references: Sequence[str]) -> None:
+        """Raises `SchemaError`."""
+        self._codec = AvroCodec(text, references)
+        types = _AvroTypes(self._codec)
+        for reference in references:
+            types.type_of(json.loads(reference), "")
+        root = types.type_of(json.loads(text), "")
+        self._is_record = isinstance(root, RecordType) and not isinstance(json.loads(text), list)
+        self._type = root if self._is_record else record_type([RecordField(WHOLE, root)])
+        self._fast: Any = None
+        if types.is_plain and self._is_record:
+            named: dict[str, Any] = {}
+            for reference in references:
+                fastavro.parse_schema(json.loads(reference, object_hook=_with_exact_decimal), named_schemas=named)
+            self._fast = fastavro.parse_schema(json.loads(text, object_hook=_with_exact_decimal), named_schemas=named)
+
+    def type_of(self, message: str) -> ValueType | None:
+        return self._type
+
+    def read(self, framed: Framed) -> tuple[dict[str, Any], str]:
+        """Returns the value, and no message. Raises `SchemaError`."""
+        if self._fast is not None:
+            source = io.BytesIO(framed.data)
+            try:
+                record: Any = fastavro.schemaless_reader(source, self._fast, None)
+                if source.tell() == len(framed.data):
+                    return record, ""
+            except (ValueError, OverflowError, EOFError, IndexError, TypeError, ArithmeticError):
+                pass  # the codec reads it, or knows the reason
+        value, _ = self._codec.decode(framed)
+        return (value if self._is_record else {WHOLE: value}), ""
+
+    @staticmethod
+    def resolve_scalars(writer: ValueType, reader: ValueType) -> Resolution | None:
+        source = writer.details.get("type")
+        target = reader.details.get("type")
+        if source is None or target is None:  # a type within itself is JSON
+            return (
+                Resolution(reader.column)
+                if source == target and writer.column == reader.column == pa.string()
+                else None
+            )
+        if source in ("enum", "fixed") and not has_name(writer, reader):
+            return None
+        if source == target == "enum":
+            return _resolve_enums(writer, reader)
+        if writer.details.get("size") != reader.details.get("size"):
+            return None
+        if source != target and (source, target) not in _PROMOTIONS:
+            return None
+        if _is_logical(writer) or _is_logical(reader):
+            return _resolve_logical(writer, reader)
+        if source == target or (source, target) == ("int", "long"):
+            return Resolution(reader.column)
+        return Resolution(reader.column, target, *_PROMOTIONS[source, target])
+
+
+def _float32(number: Any) -> float:
+    return float(struct.unpack("<f", struct.pack("<f", float(number)))[0])
+
+
+def _decoded(data: Any) -> str:
+    return as_bytes(data).decode(errors="replace")
+
+
+_PROMOTIONS: Final[Mapping[tuple[str, str], tuple[Convert, Convert]]] = {
+    ("int", "long"): (int, int),
+    ("int", "float"): (_float32, int),
+    ("int", "double"): (float, int),
+    ("long", "float"): (_float32, int),
+    ("long", "double"): (float, int),
+    ("float", "double"): (_float32, _float32),
+    ("string", "bytes"): (as_bytes, _decoded),
+    ("bytes", "string"): (_decoded, as_bytes),
+}
+
+
+def _resolve_enums(writer: ValueType, reader: ValueType) -> Resolution:
+    """A symbol that the reader lacks becomes its default. Without a default, the symbol stays."""
+    default = reader.details.get("default")
+    removed = frozenset(writer.details["symbols"]) - frozenset(reader.details["symbols"])
+    if default is None or not removed:
+        return Resolution(reader.column)
+    return Resolution(reader.column, (removed, default), lambda symbol: default if symbol in removed else symbol)
+
+
+def _is_logical(kind: ValueType) -> bool:
+    return not pa.types.is_fixed_size_binary(kind.column) and kind.column != _PRIMITIVES.get(kind.details["type"])
+
+
+def _resolve_logical(writer: ValueType, reader: ValueType) -> Resolution | None:
+    """A time or a decimal keeps its meaning, whatever unit or scale the reader has."""
+    effect = (reader.details["type"], reader.details.get("logicalType"), reader.details.get("scale"))
+    source = text_for(writer.details["type"], writer.details)
+    target = text_for(reader.details["type"], reader.details)
+    if not _is_logical(writer):
+        return Resolution(
+            reader.column,
+            effect,
+            lambda value: target.show(as_bytes(value) if reader.details["type"] in ("bytes", "fixed") else value),
+            lambda value: target.read(as_string(value)),
+        )
+    if not _is_logical(reader):
+        return Resolution(reader.column, effect, lambda value: source.read(as_string(value)), source.show)
+    if writer.column == reader.column:
+        return Resolution(reader.column)
+    if pa.types.is_decimal(writer.column) and pa.types.is_decimal(reader.column):
+        return Resolution(writer.column)  # the table's column gets the digits of both
+    if pa.types.is_timestamp(writer.column) and pa.types.is_timestamp(reader.column):
+        return Resolution(reader.column, effect)
+    return None
+
+
+class _AvroTypes:
+    """Turns schemas into types with columns, and remembers the named ones."""
+
+    def __init__(self, codec: AvroCodec) -> None:
+        self.is_plain = True
+        """False if only Sprawl's own codec can read the values."""
+        self._codec = codec
+        self._named: dict[str, ValueType | None] = {}
+        self._open: set[str] = set()
+
+    def type_of(self, schema: Any, space: str) -> ValueType | None:
+        """Returns None for a type without a column."""
+        match schema:
+            case str():
+                return self._by_name(schema, space)
+            case list():
+                return self._union(schema, space)
+            case {"type": "array", "items": items}:
+                item = self.type_of(items, space)
+                self.is_plain = self.is_plain and item is not None  # a few bytes could have any number of them
+                return item and list_type(item)
+            case {"type": "map", "values": values}:
+                item = self.type_of(values, space)
+                return item and map_type(item)
+            case {"type": "record" | "error" | "enum" | "fixed"}:
+                return self._define(schema, space)
+            case {"logicalType": str()} if schema["type"] in _PRIMITIVES:
+                return ValueType(self._logical(schema), schema["type"], details=schema)
+        return self.type_of(schema["type"], space)
+
+    def _by_name(self, name: str, space: str) -> ValueType | None:
+        if name == "null":
+            return None
+        if name in _PRIMITIVES:
+            return ValueType(_PRIMITIVES[name], name, details={"type": name})
+        full = full_name(name, space)
+        full = full if full in self._named or full in self._open else name
+        if full in self._open:  # the type contains itself
+            self.is_plain = False
+            return ValueType(pa.string(), full)
+        return self._named[full]
+
+    def _define(self, schema: Mapping[str, Any], space: str) -> ValueType | None:
+        full = full_name(schema["name"], schema.get("namespace", space))
+        aliases = schema.get("aliases", ())
+        if schema["type"] == "enum":
+            self._named[full] = ValueType(pa.string(), full, aliases, schema)
+        elif schema["type"] == "fixed":
+            self._named[full] = ValueType(self._logical(schema), full, aliases, schema)
+        else:
+            self._open.add(full)
+            record = record_type(
+                [self._field(field, full.rpartition(".")[0]) for field in schema["fields"]], full, aliases
+            )
+            self._open.remove(full)
+            self._named[full] = record if len(record.column) else None
+        return self._named[full]
+
+    def _field(self, field: Mapping[str, Any], space: str) -> RecordField:
+        default = None
+        if field.get("default") is not None:
+            with suppress(SchemaError):  # registries accept defaults that do not fit their type
+                default = self._codec.default_of(field["type"], space, field["default"])
+        return RecordField(field["name"], self.type_of(field["type"], space), default, field.get("aliases", ()))
+
+    def _union(self, schemas: Sequence[Any], space: str) -> ValueType | None:
+        """Several types have a field each, with the name that Avro's JSON has for them."""
+        others = [schema for schema in schemas if schema != "null"]
+        if len(others) == 1:
+            return self.type_of(others[0], space)
+        self.is_plain = False
+        branches = {_branch(schema, space): kind for schema in others if (kind := self.type_of(schema, space))}
+        column = pa.struct([(name, kind.column) for name, kind in branches.items()])
+        return UnionType(column, branches=branches) if others else None
+
+    def _logical(self, schema: Mapping[str, Any]) -> pa.DataType:
+        kind, logical = schema["type"], schema.get("logicalType", "")
+        name, _, unit = logical.rpartition("-")
+        if logical == "decimal" and kind in ("bytes", "fixed"):
+            digits, scale = int(schema.get("precision", 0)), int(schema.get("scale", 0))
+            is_valid = digits > 0 and 0 <= scale <= digits
+            self.is_plain = self.is_plain and is_valid
+            if is_valid and digits <= _MOST_DIGITS:
+                return pa.decimal128(digits, scale)
+            return pa.decimal128(_MOST_DIGITS, min(max(scale, 0), _MOST_DIGITS_BEHIND_POINT))
+        if logical == "uuid" and (kind == "string" or schema.get("size") == 16):
+            return pa.uuid()
+        if logical == "date" and kind == "int":
+            return pa.date32()
+        if kind in ("int", "long") and name in ("time", *_MOMENTS) and unit in ("millis", "micros", "nanos"):
+            self.is_plain = self.is_plain and unit != "nanos"
+            return pa.string() if name == "time" or unit == "nanos" else _MOMENTS[name]
+        if kind == "fixed":
+            self.is_plain = self.is_plain and logical != "duration"
+            return pa.string() if logical == "duration" else pa.binary(schema["size"])
+        return _PRIMITIVES[kind]
+
+
+def _branch(schema: Any, space: str) -> str:
+    """Returns a type's name as `sprawl.base.schemas.avro_types` shows it."""
+    if isinstance(schema, str):
+        return schema if schema in _PRIMITIVES else full_name(schema, space)
+    if schema["type"] in ("record", "error", "enum", "fixed"):
+        return full_name(schema["name"], schema.get("namespace", space))
+    return str(schema["type"])

@@ -1,0 +1,275 @@
+"""Columns for JSON values without a schema.
+
+A new field gets a column by its first values, and numbers get a type that holds all of them. `field_kinds.py` corrects
+the column by all values. A value that does not fit its column is null there, and stays in the text column `rest`. Arrow
+reads thousands of usual values at once. `fitting.py` fits unusual ones one by one.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping, Sequence
+from typing import Any, Final, TypeAlias
+
+import numpy as np
+import pyarrow as pa
+from pyarrow import compute
+from pyarrow import json as arrow_json
+
+from sprawl.features.tables.converter.arrays import projected
+from sprawl.features.tables.converter.field_kinds import DEEPEST
+from sprawl.features.tables.converter.resolution import Narrowed
+from sprawl.features.tables.converter.schema import (
+    MOST_COLUMNS,
+    NO_CONTENT,
+    NO_TYPES,
+    arrow_schema,
+    column_name,
+    extended,
+    has_no_content,
+    leaves,
+    source_name,
+    value_type,
+)
+from sprawl.features.tables.converter.simple_kinds import EXACT_FLOAT, TEXT, Simple, double_rounds, simple
+from sprawl.features.tables.table_columns import TableSchema, has_renewed
+from sprawl_protocol.text import is_unicode
+
+Shape: TypeAlias = "pa.DataType | Simple | dict[str, Shape] | list[Shape]"
+"""Type of a value: objects have names with shapes, lists the shape of their items."""
+_UNKNOWN: Final = pa.null()
+_LONG_NUMBER: Final = 17
+"""Characters of the shortest fraction that a double may round."""
+_FRACTION: Final = r"^-?[0-9]+\.[0-9]+([eE][+-]?[0-9]{1,3})?$"
+_AS_ZEROS: Final = bytes.maketrans(b"123456789.eE+-", b"0" * 14)
+
+
+class JsonColumns:
+    """Reads JSON into columns, and remembers the fields that have been empty so far."""
+
+    def __init__(self, types: Mapping[str, pa.DataType] = NO_TYPES) -> None:
+        """`types` are chosen for some fields, by their paths."""
+        self._types = types
+        self._empty: dict[str, Shape] = {}
+        """Fields that had no content each time, so that a column for it has no type yet."""
+
+    def read(self, values: Sequence[bytes], schema: TableSchema) -> pa.StructArray | None:
+        """Returns a row for each value; None if one of them is unusual.
+
+        Each value becomes `{"v": value}`. So none can end early or be two without an error or another number of rows.
+        """
+        fields = [
+            column.with_name(source_name(column.name)) for column in arrow_schema(schema) if source_name(column.name)
+        ]
+        expected = _with_empty(pa.struct([_readable(column) for column in fields]), self._empty)
+        if not len(expected):
+            return None
+        data = b"".join((b'{"v":', b'}\n{"v":'.join(values), b"}"))
+        options = arrow_json.ParseOptions(
+            explicit_schema=pa.schema([("v", expected)]), unexpected_field_behavior="error"
+        )
+        try:
+            data.decode()  # Arrow takes any bytes for text
+            block = arrow_json.ReadOptions(use_threads=False, block_size=len(data) + 1)
+            rows = arrow_json.read_json(pa.BufferReader(data), block, options)["v"].combine_chunks()
+            if len(rows) != len(values) or not _is_exact(rows) or _has_rounded_fraction(data, expected):
+                return None
+            names = [column_name(column.name) for column in rows.type]
+            return projected(pa.StructArray.from_arrays(rows.flatten(), names, mask=rows.is_null()), value_type(schema))
+        except (pa.ArrowException, UnicodeDecodeError):
+            return None
+
+    def learn(
+        self, unusual: Iterable[dict[str, Any]], objects: Iterable[dict[str, Any]], schema: TableSchema
+    ) -> TableSchema:
+        """Returns the schema with columns for new fields, and for new types of numbers. `unusual` are the parts of the
+        objects that have no place yet."""
+        grown = self._learned(unusual, schema)
+        return self._learned(objects, schema) if has_renewed(schema, grown) else grown
+
+    def _learned(self, objects: Iterable[dict[str, Any]], schema: TableSchema) -> TableSchema:
+        shape: dict[str, Shape] = {}
+        for document in objects:
+            _joined(shape, _shape(document, DEEPEST))
+        _joined(self._empty, _unsettled(shape))
+        if _size(self._empty) > MOST_COLUMNS:
+            self._empty = {}  # Arrow gets slow with so many
+        schema = self._extended(schema, shape)
+        return self._extended(schema, _numbers(shape))  # other values of a field must not hide its numbers
+
+    def _extended(self, schema: TableSchema, shape: dict[str, Shape]) -> TableSchema:
+        fields = [column.with_name(column_name(column.name)) for column in _fields(shape)]
+        return extended(schema, pa.struct(fields), siblings=False, types=self._types)
+
+
+def _shape(value: Any, levels: int) -> Shape:
+    """Returns the type of a value. What is still empty in it has the type null."""
+    match value:
+        case None:
+            return _UNKNOWN
+        case str() | int() | float():
+            return simple(value)
+        case Narrowed():
+            return _shape(value.written, levels)
+        case dict() if levels:
+            return {name: _shape(part, levels - 1) for name, part in value.items() if is_unicode(name)}
+        case list():
+            kind: Shape = _UNKNOWN
+            for part in value:
+                other = _shape(part, levels)
+                kind = _joined(kind, other)
+                if not _covers(kind, other):
+                    return pa.string()
+            return [kind]
+    return pa.string()
+
+
+def _joined(first: Shape, other: Shape) -> Shape:
+    """Returns a shape for the values of both; the first one if there is none. Objects grow in place."""
+    if first == _UNKNOWN:
+        return other
+    if isinstance(first, Simple) and (isinstance(other, Simple) or other == pa.string()):
+        return first.joined(other if isinstance(other, Simple) else TEXT)
+    if isinstance(first, dict) and isinstance(other, dict):
+        for name, part in other.items():
+            first[name] = _joined(first.get(name, _UNKNOWN), part)
+    elif isinstance(first, list) and isinstance(other, list):
+        return [_joined(first[0], other[0])]
+    elif not _has_content(first) and _has_content(other):
+        return other  # PHP writes an empty object as a list
+    return first
+
+
+def _covers(kind: Shape, part: Shape) -> bool:
+    """Returns True if `kind` has place for each value of the shape `part`, from which it was joined."""
+    if kind is part or part == _UNKNOWN:
+        return True
+    if isinstance(kind, Simple) and isinstance(part, Simple):
+        return kind.has_one_type
+    if isinstance(kind, dict) and isinstance(part, dict):
+        return all(_covers(kind[name], inner) for name, inner in part.items())
+    if isinstance(kind, list) and isinstance(part, list):
+        return _covers(kind[0], part[0])
+    return kind == part
+
+
+def _numbers(shape: Any) -> Any:
+    """Returns a shape without the texts and booleans of fields that have numbers, too."""
+    if isinstance(shape, dict):
+        return {name: _numbers(part) for name, part in shape.items()}
+    if isinstance(shape, list):
+        return [_numbers(shape[0])]
+    return shape.only_numbers if isinstance(shape, Simple) else shape
+
+
+def _has_content(shape: Shape) -> bool:
+    if isinstance(shape, dict):
+        return any(map(_has_content, shape.values()))
+    return _has_content(shape[0]) if isinstance(shape, list) else shape != _UNKNOWN
+
+
+def _fields(shape: dict[str, Shape]) -> list[pa.Field]:
+    """Returns the columns for an object's fields. A field that was null each time has none."""
+    return [
+        pa.field(name, _settled(part), metadata=None if _has_content(part) else NO_CONTENT)
+        for name, part in shape.items()
+        if part != _UNKNOWN
+    ]
+
+
+def _settled(shape: Shape) -> pa.DataType:
+    """Returns the type of a column. Without content, lists have texts, and objects are text."""
+    if isinstance(shape, list):
+        return pa.list_(_settled(shape[0]))
+    if isinstance(shape, dict):
+        return pa.struct(_fields(shape)) if _has_content(shape) else pa.string()
+    return shape.column if isinstance(shape, Simple) else pa.string() if shape == _UNKNOWN else shape
+
+
+def _unsettled(shape: dict[str, Shape]) -> dict[str, Shape]:
+    """Returns the parts of an object that are empty, with those around them."""
+    empty: dict[str, Shape] = {}
+    for name, part in shape.items():
+        if not _has_content(part):
+            empty[name] = part
+        elif isinstance(part, dict) and (inner := _unsettled(part)):
+            empty[name] = inner
+    return empty
+
+
+def _size(shape: Shape) -> int:
+    parts = shape.values() if isinstance(shape, dict) else shape if isinstance(shape, list) else ()
+    return 1 + sum(map(_size, parts))
+
+
+def _arrow(shape: Shape) -> pa.DataType:
+    if isinstance(shape, dict):
+        return _with_empty(pa.struct([]), shape)
+    if isinstance(shape, list):
+        return pa.list_(_arrow(shape[0]))
+    return shape.column if isinstance(shape, Simple) else shape
+
+
+def _with_empty(kind: pa.DataType, empty: Shape) -> pa.DataType:
+    """Adds fields without content to those that have columns."""
+    if pa.types.is_null(kind):
+        return _arrow(empty)
+    if isinstance(empty, list) and pa.types.is_list(kind):
+        return pa.list_(_with_empty(kind.value_type, empty[0]))
+    if not isinstance(empty, dict) or not pa.types.is_struct(kind):
+        return kind
+    fields = {part.name: part.type for part in kind}
+    for name, part in empty.items():
+        fields[name] = _with_empty(fields[name], part) if name in fields else _arrow(part)
+    return pa.struct(list(fields.items()))
+
+
+def _readable(field: pa.Field) -> pa.Field:
+    """Returns the type that Arrow's reader takes for a column, which `projected` casts.
+
+    The reader knows no dates, and does not notice numbers that are too large for a decimal.
+    """
+    if has_no_content(field):
+        return pa.field(field.name, pa.list_(pa.null()) if pa.types.is_list(field.type) else pa.struct([]))
+    return pa.field(field.name, _readable_type(field.type))
+
+
+def _readable_type(kind: pa.DataType) -> pa.DataType:
+    if pa.types.is_struct(kind):
+        return pa.struct([_readable(column) for column in kind])
+    if pa.types.is_list(kind):
+        return pa.list_(_readable_type(kind.value_type))
+    if pa.types.is_date(kind):
+        return pa.string()
+    return pa.decimal256(76, kind.scale) if pa.types.is_decimal(kind) else kind
+
+
+def _has_rounded_fraction(data: bytes, kind: pa.DataType) -> bool:
+    """Returns True if JSON may have a fraction that lost digits in a column of doubles.
+
+    Most long fractions are printed doubles. Arrow finds those by printing them again.
+    """
+    if not any(pa.types.is_floating(leaf.type) for _, leaf in leaves(kind)):
+        return False
+    zeros = data.translate(_AS_ZEROS)
+    if b"0" * _LONG_NUMBER not in zeros:
+        return False
+    in_number = np.frombuffer(zeros, np.uint8) == ord("0")
+    runs = (np.flatnonzero(in_number[1:] != in_number[:-1]) + 1).reshape(-1, 2)  # braces begin and end the data
+    bounds = runs[runs[:, 1] - runs[:, 0] >= _LONG_NUMBER].ravel()
+    pieces = pa.LargeStringArray.from_buffers(len(bounds) - 1, pa.py_buffer(bounds), pa.py_buffer(data))
+    texts = pieces.take(np.arange(0, len(pieces), 2)).cast(pa.string())
+    texts = texts.filter(compute.match_substring_regex(texts, _FRACTION))
+    printed = texts.cast(pa.float64()).cast(pa.string())
+    return any(map(double_rounds, texts.filter(compute.not_equal(texts, printed)).to_pylist()))
+
+
+def _is_exact(array: pa.Array) -> bool:
+    """Returns False if whole numbers may have lost digits, because columns with fractions have them, too."""
+    if pa.types.is_struct(array.type):
+        return all(map(_is_exact, array.flatten()))
+    if pa.types.is_list(array.type):
+        return _is_exact(array.flatten())
+    if not pa.types.is_floating(array.type):
+        return True
+    ends = compute.min_max(array)
+    return all(end.as_py() is None or abs(end.as_py()) < EXACT_FLOAT for end in ends.values())

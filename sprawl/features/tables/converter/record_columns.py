@@ -1,0 +1,197 @@
+"""Reads the committed records of fetched batches as columns, without an object for each record."""
+
+from __future__ import annotations
+
+from bisect import bisect_left
+from collections.abc import Collection, Iterator
+from dataclasses import dataclass, field
+from typing import Final
+
+from sprawl.broker.reading.batches import BatchPiece, StoredBatches, damaged
+from sprawl.broker.reading.left_out import LeftOut
+from sprawl_protocol.batches import BatchHeader, headers
+from sprawl_protocol.contents_in_columns import Column, UnusualError, column_of, read_piece
+from sprawl_protocol.errors import ProtocolError
+from sprawl_protocol.primitives import Buffer
+from sprawl_protocol.records import read_record_headers
+from sprawl_protocol.transaction_markers import ReadCommitted
+
+RecordHeaders = list[tuple[str, bytes | None]]
+_AT_ONCE: Final = 10_000
+"""Records that are converted together. More need more memory, and are no faster."""
+_BYTES_AT_ONCE: Final = 8 * 1024 * 1024
+_FEW: Final = 20
+"""Columns take longer than a loop for batches of so many records."""
+
+
+@dataclass(slots=True)
+class RecordColumns:
+    """Records of one partition, in order."""
+
+    offsets: list[int] = field(default_factory=list)
+    timestamps: list[int] = field(default_factory=list)
+    keys: list[bytes | None] = field(default_factory=list)
+    values: list[bytes | None] = field(default_factory=list)
+    headers: dict[int, RecordHeaders] = field(default_factory=dict)
+    """By the record's index; only those with headers."""
+    size: int = 0
+    """Bytes of the batches that they came from, without compression."""
+    problem: str = ""
+    """Reason why a record or a batch cannot be read. The stored batch is the only value then."""
+
+    def __len__(self) -> int:
+        return len(self.values)
+
+    @property
+    def is_full(self) -> bool:
+        return len(self) >= _AT_ONCE or self.size >= _BYTES_AT_ONCE
+
+    def split(self, middle: int) -> tuple[RecordColumns, RecordColumns]:
+        first = {at: record_headers for at, record_headers in self.headers.items() if at < middle}
+        second = {at - middle: record_headers for at, record_headers in self.headers.items() if at >= middle}
+        size = self.size * middle // max(len(self), 1)
+        return (
+            RecordColumns(
+                self.offsets[:middle], self.timestamps[:middle], self.keys[:middle], self.values[:middle], first, size
+            ),
+            RecordColumns(
+                self.offsets[middle:],
+                self.timestamps[middle:],
+                self.keys[middle:],
+                self.values[middle:],
+                second,
+                self.size - size,
+            ),
+        )
+
+    def with_keys(self, keys: Collection[bytes]) -> RecordColumns:
+        kept = [at for at, key in enumerate(self.keys) if key in keys]
+        return RecordColumns(
+            [self.offsets[at] for at in kept],
+            [self.timestamps[at] for at in kept],
+            [self.keys[at] for at in kept],
+            [self.values[at] for at in kept],
+            {place: self.headers[at] for place, at in enumerate(kept) if at in self.headers},
+            self.size * len(kept) // max(len(self), 1),
+        )
+
+    def extend(self, more: RecordColumns) -> None:
+        self.headers.update({len(self) + at: record_headers for at, record_headers in more.headers.items()})
+        self.offsets += more.offsets
+        self.timestamps += more.timestamps
+        self.keys += more.keys
+        self.values += more.values
+        self.size += more.size
+
+
+def committed_records(
+    batches: StoredBatches, committed: ReadCommitted, keys: Collection[bytes] = ()
+) -> Iterator[RecordColumns]:
+    """Yields the records, some thousand at a time. With `keys`, only those with these keys.
+
+    Raises `ProtocolError` for broken headers.
+    """
+    records = RecordColumns()
+    following = batches.start
+    for piece in batches.pieces(committed):
+        if piece.next_offset <= following:  # the rest of a damaged batch
+            continue
+        left_out = piece if isinstance(piece, LeftOut) else None
+        if isinstance(piece, BatchPiece) and (not keys or piece.may_have(keys)):
+            following = max(following, piece.header.base_offset)
+            try:
+                for some in _columns(piece, following, batches.end):
+                    following = some.offsets[-1] + 1
+                    records.extend(some.with_keys(keys) if keys else some)
+                    if records.is_full:
+                        yield records
+                        records = RecordColumns()
+            except (ProtocolError, MemoryError) as problem:
+                left_out = damaged(piece.header, following, problem)
+        if left_out is not None and left_out.offset < batches.end:
+            if len(records):
+                yield records
+                records = RecordColumns()
+            following = left_out.next_offset
+            yield _unreadable(batches.batches, left_out)
+    if len(records):
+        yield records
+
+
+def _unreadable(batches: Buffer, record: LeftOut) -> RecordColumns:
+    at, header = next((at, header) for at, header in headers(batches) if header.next_offset > record.offset)
+    data = bytes(batches[at : at + header.size])
+    key = None if record.beginning is None else _bytes(record.beginning.key)
+    return RecordColumns([record.offset], [record.timestamp], [key], [data], size=len(data), problem=record.problem)
+
+
+def _columns(piece: BatchPiece, start: int, end: int) -> Iterator[RecordColumns]:
+    """Yields the piece's records from `start` up to `end`. Raises `ProtocolError`."""
+    for records in _all_columns(piece):
+        if records.offsets and records.offsets[0] < start:
+            _, records = records.split(bisect_left(records.offsets, start))
+        if records.offsets and records.offsets[-1] >= end:
+            records, _ = records.split(bisect_left(records.offsets, end))
+        if records.offsets:
+            start = records.offsets[-1] + 1
+            yield records
+
+
+def _all_columns(piece: BatchPiece) -> Iterator[RecordColumns]:
+    """What columns cannot read is left to the loop, which is slower, and begins with the first record again."""
+    if piece.count > _FEW:
+        content = bytes(piece.content)
+        place, left = 0, piece.count
+        try:
+            while left:
+                place, some = _read_piece(content, place, left, piece.header)
+                left -= len(some)
+                yield some
+            if place == len(content):
+                return
+        except UnusualError:
+            pass
+    records = RecordColumns(size=len(piece.content))
+    for record in piece.records():
+        if record.headers:
+            records.headers[len(records)] = [(name, _bytes(value)) for name, value in record.headers]
+        records.offsets.append(record.offset)
+        records.timestamps.append(record.timestamp)
+        records.keys.append(_bytes(record.key))
+        records.values.append(_bytes(record.value))
+    yield records
+
+
+def _read_piece(content: bytes, place: int, count: int, header: BatchHeader) -> tuple[int, RecordColumns]:
+    """Returns where the piece ends, and its records. Raises `UnusualError`."""
+    piece = read_piece(column_of(content), place, count)
+    headers: dict[int, RecordHeaders] = {}
+    with_headers = piece.headers.nonzero()[0]
+    if len(with_headers):
+        view, behind_values = memoryview(content), piece.values + piece.value_sizes.clip(0)
+        for at, begin in zip(with_headers.tolist(), behind_values[with_headers].tolist(), strict=True):
+            record_headers, _ = read_record_headers(view, begin, len(content))
+            headers[at] = [(name, _bytes(value)) for name, value in record_headers]
+    timestamps = piece.times + header.base_timestamp
+    if header.log_append_time:
+        timestamps[:] = header.max_timestamp
+    return piece.end, RecordColumns(
+        (piece.offsets + header.base_offset).tolist(),
+        timestamps.tolist(),
+        _slices(content, piece.keys, piece.key_sizes),
+        _slices(content, piece.values, piece.value_sizes),
+        headers,
+        size=piece.end - place,
+    )
+
+
+def _slices(content: bytes, begins: Column, sizes: Column) -> list[bytes | None]:
+    places = zip(begins.tolist(), (begins + sizes).tolist(), strict=True)
+    slices: list[bytes | None] = [content[begin:end] for begin, end in places]
+    for at in (sizes < 0).nonzero()[0].tolist():
+        slices[at] = None
+    return slices
+
+
+def _bytes(data: Buffer | None) -> bytes | None:
+    return None if data is None else bytes(data)

@@ -1,0 +1,232 @@
+"""Reads values that name a schema, as the newest version of that schema sees them.
+
+The writer asks the registry for schemas that are missing here. Each row names its schema in `kafka.schema`, and the
+table names the version that has read the rows of each schema. So rows can follow a later version.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass
+from typing import Any, Final
+from uuid import UUID
+
+import pyarrow as pa
+
+from sprawl.base.schemas.errors import NotFramed, SchemaError, UnknownSchema
+from sprawl.base.schemas.framing import Framed, RecordPart, SchemaId, unframe
+from sprawl.features.tables.conversion import KnownSchema
+from sprawl.features.tables.converter.avro_values import AvroValues
+from sprawl.features.tables.converter.fitting import Fitter, typed_fitter
+from sprawl.features.tables.converter.json_schema_values import JsonSchemaValues
+from sprawl.features.tables.converter.protobuf_values import ProtobufValues
+from sprawl.features.tables.converter.record_columns import RecordColumns
+from sprawl.features.tables.converter.resolution import Resolution, Resolver
+from sprawl.features.tables.converter.schema import (
+    NO_TYPES,
+    chosen_type,
+    column_name,
+    in_order_of,
+    is_column_of,
+    leaves,
+    placed,
+    split_fields,
+    type_at,
+    value_type,
+    with_joined_numbers,
+    without_columns,
+)
+from sprawl.features.tables.table_columns import TableSchema, readers_of, with_readers
+
+_MARKS: Final = (b"\0", b"\1")
+"""First byte of values that name their schema."""
+_FIRST_MESSAGE: Final = b"\0"
+"""Indexes of the first message of a Protobuf schema."""
+SchemaReader = AvroValues | ProtobufValues | JsonSchemaValues
+
+
+@dataclass(frozen=True, slots=True, eq=False)
+class SchemaView:
+    """The values of one schema as a version of it sees them."""
+
+    writer: str
+    """Id of the schema, with the name of a Protobuf message behind `#`."""
+    reader: str
+    resolution: Resolution
+    reader_shape: pa.StructType
+    """The reader's own fields. They get their columns first, so that older types cannot take their names."""
+    is_json: bool
+
+    @property
+    def shape(self) -> pa.StructType:
+        return self.resolution.column
+
+
+class SchemaValues:
+    def __init__(self, types: Mapping[str, pa.DataType] = NO_TYPES) -> None:
+        """`types` are chosen for some fields, by their paths."""
+        self._types = types
+        self._readers: dict[SchemaId, SchemaReader | SchemaError] = {}
+        self._newest: dict[str, str] = {}
+        """The newest version of each schema."""
+        self._views: dict[tuple[str, str], SchemaView | None] = {}
+        self._extended: dict[SchemaView, TableSchema] = {}
+        """The table's last schema that is known to have the columns of each view."""
+        self._fitters: dict[SchemaView, tuple[TableSchema, Fitter]] = {}
+
+    def know(self, schema: KnownSchema) -> None:
+        number = _schema_id(schema.name)
+        if isinstance(self._readers.get(number, SchemaError()), SchemaError):
+            self._readers[number] = _reader(schema)
+            self._views.clear()
+        if schema.newest:
+            self._newest[schema.name] = schema.newest
+
+    def missing(self, records: RecordColumns, schema: int | None = None) -> set[str]:
+        """Returns the names of schemas that records have and this object lacks."""
+        framed = (framed_value(records, at, schema) for at in range(len(records)))
+        return set(map(str, {value.schema for value in framed if value is not None} - self._readers.keys()))
+
+    def read(self, framed: Framed) -> tuple[dict[str, Any], SchemaView]:
+        """Returns a value as the newest version sees it. Raises `SchemaError`."""
+        reader = self._readers[framed.schema]
+        if isinstance(reader, SchemaError):
+            raise type(reader)(str(reader))
+        value, message = reader.read(framed)
+        name = str(framed.schema)
+        view = self.view(f"{name}#{message}" if message else name, self._newest.get(name, name))
+        assert view is not None, "the schema has read the value"
+        return view.resolution.forward(value), view
+
+    def view(self, writer: str, reader: str) -> SchemaView | None:
+        """Returns None if the writer's schema is not known. A reader that cannot read it leaves its values alone."""
+        if (writer, reader) not in self._views:
+            self._views[writer, reader] = self._new_view(writer, reader)
+        return self._views[writer, reader]
+
+    def views(self, schema: TableSchema) -> Iterator[SchemaView]:
+        """Yields the views in which the table has its rows."""
+        for writer, reader in readers_of(schema.columns).items():
+            if view := self.view(writer, reader):
+                yield view
+
+    def settled(self, schema: TableSchema) -> TableSchema:
+        """Returns the table's schema for the newest versions. It has renewed columns if rows must change."""
+        recorded = readers_of(schema.columns)
+        newest = dict(recorded)
+        outdated = set(self._misplaced_columns(schema))
+        rows_change = False
+        for before in self.views(schema):
+            reader = self._newest.setdefault(before.writer.partition("#")[0], before.reader)
+            after = self.view(before.writer, reader) or before
+            newest[before.writer] = after.reader
+            if after.resolution.effect != before.resolution.effect:
+                rows_change = True
+                outdated.update(_outdated_columns(self.places(schema, before), before, after))
+        if newest == recorded and not outdated:
+            return schema
+        changed = with_readers(without_columns(schema, outdated), newest, renew=rows_change)
+        for view in self.views(changed):
+            changed = self.extend(changed, view)
+        return in_order_of(changed, schema)
+
+    def extend(self, schema: TableSchema, view: SchemaView) -> TableSchema:
+        """Returns the table's schema with columns for the view."""
+        if self._extended.get(view) is not schema:
+            if not readers_of(schema.columns):
+                schema = with_joined_numbers(schema, view.shape)
+            schema = with_readers(schema, {**readers_of(schema.columns), view.writer: view.reader})
+            for shape in (view.reader_shape, view.shape):
+                schema, _ = placed(schema, _with_column_names(shape), siblings=True, types=self._types)
+            self._extended[view] = schema
+        return schema
+
+    def fit(self, value: dict[str, Any], view: SchemaView, schema: TableSchema) -> tuple[Any, Any]:
+        """Returns the row, by columns, and what has no place in it."""
+        known = self._fitters.get(view)
+        if known is None or known[0] is not schema:
+            known = self._fitters[view] = schema, typed_fitter(schema, view.shape, self.places(schema, view))
+        return known[1](value)
+
+    def places(self, schema: TableSchema, view: SchemaView) -> Mapping[str, str]:
+        """Returns the column of each field, as `placed` does."""
+        return placed(schema, _with_column_names(view.shape), siblings=True, types=self._types)[1]
+
+    def _misplaced_columns(self, schema: TableSchema) -> Iterator[str]:
+        """Yields the columns in which earlier releases have decimals as text, or values beside their chosen column."""
+        columns = value_type(schema)
+        shapes = [_with_column_names(view.shape) for view in self.views(schema)]
+
+        def types_at(path: Sequence[str]) -> list[pa.DataType]:
+            return [kind for shape in shapes if (kind := type_at(shape, path)) is not None]
+
+        decimals = {path for shape in shapes for path, field in leaves(shape) if pa.types.is_decimal(field.type)}
+        for path, column in leaves(columns):
+            if not types_at(path):  # after a way back, text is beside the decimals
+                alike = (field for field in decimals if len(field) == len(path) and all(map(is_column_of, path, field)))
+                path = next(alike, path)
+            is_text = pa.types.is_string(column.type) and chosen_type(self._types, ".".join(path)) is None
+            if is_text and (wanted := types_at(path)) and all(map(pa.types.is_decimal, wanted)):
+                yield path[0]
+                yield from (name for name in columns.names if is_column_of(name, path[0]) and not types_at([name]))
+        for field, other in split_fields(columns):
+            if field in self._types and types_at(field.split(".")) and not types_at(other.split(".")):
+                yield other.partition(".")[0]
+
+    def _new_view(self, writer: str, reader: str) -> SchemaView | None:
+        name, _, message = writer.partition("#")
+        source = self._readers.get(_schema_id(name))
+        target = self._readers.get(_schema_id(reader))
+        if source is None or isinstance(source, SchemaError) or (written := source.type_of(message)) is None:
+            return None
+        is_json = isinstance(source, JsonSchemaValues)
+        wanted = target.type_of(message) if isinstance(target, type(source)) else None
+        if wanted is not None and (resolution := Resolver(source.resolve_scalars).resolve(written, wanted)):
+            return SchemaView(writer, reader, resolution, wanted.column, is_json)
+        return SchemaView(writer, reader, Resolution(written.column), written.column, is_json)
+
+
+def framed_value(records: RecordColumns, at: int, schema: int | None = None) -> Framed | None:
+    """Returns None for a value without a schema. `schema` is the one that all values have."""
+    value = records.values[at]
+    if schema is not None:
+        return None if value is None else Framed(schema, value, _FIRST_MESSAGE)
+    if value is None or (at not in records.headers and value[:1] not in _MARKS):
+        return None
+    try:
+        return unframe(RecordPart.VALUE, value, records.headers.get(at, ()))
+    except NotFramed:
+        return None
+
+
+def _outdated_columns(places: Mapping[str, str], before: SchemaView, after: SchemaView) -> Iterator[str]:
+    """Yields the columns of fields that have got another name or type."""
+    types = {field.name: field.type for field in after.shape}
+    for field in before.shape:
+        if types.get(field.name) != field.type and column_name(field.name) in places:
+            yield places[column_name(field.name)]
+
+
+def _with_column_names(shape: pa.StructType) -> pa.StructType:
+    return pa.struct([field.with_name(column_name(field.name)) for field in shape])
+
+
+def _schema_id(name: str) -> SchemaId:
+    return int(name) if name.isdecimal() else UUID(name)
+
+
+def _reader(schema: KnownSchema) -> SchemaReader | SchemaError:
+    try:
+        match schema.kind:
+            case "AVRO":
+                return AvroValues(schema.text, list(schema.references.values()))
+            case "PROTOBUF":
+                return ProtobufValues(schema.text, schema.references)
+            case "JSON":
+                return JsonSchemaValues(schema.text, schema.references)
+    except SchemaError as problem:
+        return problem
+    except Exception as problem:  # noqa: BLE001 - each further process would end by this schema, too
+        return SchemaError(f"it has no columns: {problem!r}")
+    kind = UnknownSchema if schema.is_unknown else SchemaError
+    return kind(schema.problem or f"schemas of type {schema.kind} are not known")

@@ -1,0 +1,91 @@
+"""Finds the tombstones in a table's files, and the rows that they erase. Runs in the converter.
+
+A tombstone erases the older rows of its key in all partitions, by the rule in `broker/reading/key_order.py`. Otherwise
+a row in a former partition of the key would become current again when the tombstone leaves.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from typing import Final
+
+import pyarrow as pa
+from pyarrow import parquet
+
+from sprawl.base.runtime import Buffer
+from sprawl.broker.reading.key_order import KeyRank
+from sprawl.features.tables.conversion import TombstoneCounts
+from sprawl.features.tables.table_columns import KAFKA
+
+_COLUMNS: Final = [f"{KAFKA}.{name}" for name in ("partition", "offset", "key", "timestamp", "tombstone")]
+_FULL_BYTES: Final = 128 * 1024 * 1024
+_BYTES_PER_KEY: Final = 400
+"""Memory of an entry, besides the bytes of its key."""
+
+
+class NotedTombstones:
+    def __init__(self) -> None:
+        self._offsets: dict[tuple[int, bytes | None], int] = {}
+        """Offset of the last erased row, by partition and key."""
+        self._ranks: dict[bytes | None, KeyRank] = {}
+        """Rank of each key's newest tombstone."""
+        self._size = 0
+
+    @property
+    def is_full(self) -> bool:
+        return self._size >= _FULL_BYTES
+
+    def note(self, content: Buffer, ends: Sequence[int]) -> TombstoneCounts:
+        """Notes the tombstones of a Parquet file that lie before the `ends` of their partitions."""
+        noted = later = 0
+        for kafka in _kafka_columns(content):
+            for rank, key, offset in _ranked(kafka.filter(kafka.field("tombstone"))):
+                if key is None:
+                    continue
+                if rank.partition >= len(ends) or offset >= ends[rank.partition]:
+                    later += 1
+                    continue
+                self._erase_up_to(rank.partition, key, offset)
+                self._ranks[key] = max(rank, self._ranks.get(key, rank))
+                self._size += _BYTES_PER_KEY + len(key)
+                noted += 1
+        return TombstoneCounts(noted, later, self.is_full)
+
+    def note_older_rows(self, content: Buffer) -> bool:
+        """Extends the tombstones to other partitions. Returns True if the file has rows of their keys."""
+        has_keys = False
+        for kafka in _kafka_columns(content):
+            is_noted = pa.array([key in self._ranks for key in kafka.field("key").to_pylist()], pa.bool_())
+            for rank, key, offset in _ranked(kafka.filter(is_noted)):
+                has_keys = True
+                if rank.partition != self._ranks[key].partition and rank < self._ranks[key]:
+                    self._erase_up_to(rank.partition, key, offset)
+        return has_keys
+
+    def _erase_up_to(self, partition: int, key: bytes | None, offset: int) -> None:
+        self._offsets[partition, key] = max(offset, self._offsets.get((partition, key), offset))
+
+    def erase_rows_of(self, content: Buffer) -> bool:
+        """Returns True if a Parquet file has rows that must go."""
+        return not all(all(self._stay(kafka)) for kafka in _kafka_columns(content))
+
+    def kept(self, rows: pa.StructArray) -> pa.StructArray:
+        return rows.filter(pa.array(self._stay(rows.field(KAFKA)), pa.bool_()))
+
+    def _stay(self, kafka: pa.StructArray) -> list[bool]:
+        return [offset > self._offsets.get((partition, key), -1) for partition, key, offset in _places(kafka)]
+
+
+def _kafka_columns(content: Buffer) -> Iterator[pa.StructArray]:
+    for batch in parquet.ParquetFile(pa.BufferReader(content)).iter_batches(columns=_COLUMNS):
+        yield batch.column(KAFKA)
+
+
+def _places(kafka: pa.StructArray) -> Iterator[tuple[int, bytes | None, int]]:
+    return zip(*(kafka.field(name).to_pylist() for name in ("partition", "key", "offset")), strict=True)
+
+
+def _ranked(kafka: pa.StructArray) -> Iterator[tuple[KeyRank, bytes | None, int]]:
+    times = kafka.field("timestamp").cast(pa.int64()).fill_null(-1).to_pylist()
+    for time, (partition, key, offset) in zip(times, _places(kafka), strict=True):
+        yield KeyRank(time, partition), key, offset

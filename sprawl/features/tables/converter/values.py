@@ -1,0 +1,245 @@
+"""Turns the values of records into columns, by the table's mode."""
+
+from __future__ import annotations
+
+import json
+from collections import Counter
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field
+from typing import Any, Final
+
+import pyarrow as pa
+
+from sprawl.base.schemas.errors import SchemaError, UnknownSchema
+from sprawl.base.schemas.exact_json import exact_number
+from sprawl.features.tables.conversion import TableMode
+from sprawl.features.tables.converter.arrays import from_rows
+from sprawl.features.tables.converter.commonest_fields import with_commonest_fields
+from sprawl.features.tables.converter.field_kinds import FieldKinds
+from sprawl.features.tables.converter.fitting import NOTHING, as_text, content_of, fitter, has_content, paths_of
+from sprawl.features.tables.converter.json_values import JsonColumns
+from sprawl.features.tables.converter.record_columns import RecordColumns
+from sprawl.features.tables.converter.schema import (
+    NO_TYPES,
+    column_name,
+    extended,
+    in_order_of,
+    value_type,
+    with_rest,
+    without_columns,
+)
+from sprawl.features.tables.converter.schema_values import SchemaValues, SchemaView, framed_value
+from sprawl.features.tables.converter.time_units import TimeUnits
+from sprawl.features.tables.table_columns import REST, TableSchema, has_renewed
+
+FEW_VALUES: Final = 50
+"""So many are read faster one by one: Arrow takes 0.7 ms to begin."""
+_RARE_FIELDS: Final = 10_000
+"""Further fields that are counted within one call, before the rarest are forgotten."""
+_SEARCHED: Final = 500
+"""Fewer values are read one by one if one of them is unusual."""
+
+
+@dataclass(frozen=True, slots=True)
+class ConvertedValues:
+    schema: TableSchema
+    rows: pa.StructArray
+    """A row for each value, also for invalid ones."""
+    plain: Mapping[int, bytes] = field(default_factory=dict)
+    """Values without columns, by index."""
+    invalid: Mapping[int, str] = field(default_factory=dict)
+    """Reasons by index."""
+    unusual: int = 0
+    """Number of values that cannot be read together with others."""
+    rest: Mapping[str, int] = field(default_factory=dict)
+    """Number of values that have no place in their columns, by field."""
+    writers: Mapping[int, str] = field(default_factory=dict)
+    """Names of the values' schemas, by index."""
+    documents: Sequence[dict[str, Any] | pa.StructArray] = ()
+    """The values in JSON, whose kinds are counted: single ones, and those that were read together."""
+
+    def followed_by(self, other: ConvertedValues) -> ConvertedValues:
+        """Returns both. They must have the same schema."""
+        before = len(self.rows)
+        return ConvertedValues(
+            self.schema,
+            pa.concat_arrays([self.rows, other.rows]),
+            {**self.plain, **{before + at: content for at, content in other.plain.items()}},
+            {**self.invalid, **{before + at: content for at, content in other.invalid.items()}},
+            self.unusual + other.unusual,
+            Counter(self.rest) + Counter(other.rest),
+            {**self.writers, **{before + at: name for at, name in other.writers.items()}},
+            [*self.documents, *other.documents],
+        )
+
+
+class ValueColumns:
+    def __init__(
+        self, mode: TableMode, types: Mapping[str, pa.DataType] = NO_TYPES, kinds: str = "", *, has_registry: bool
+    ) -> None:
+        """`types` are chosen for some fields, by their paths. `kinds` are the table's stored `FieldKinds`."""
+        self.kinds = FieldKinds(kinds)
+        self._types = types
+        self.has_registry = has_registry and mode not in (TableMode.JSON, TableMode.KEY_VALUE)
+        """False if values have no schemas."""
+        self.schema: int | None = None
+        """Id of the schema that all values have; None if each names its own."""
+        self.schemas = SchemaValues(types)
+        self._mode = mode
+        self._json = JsonColumns(types)
+        self._few_are_unusual = False
+        """True if the last records had few unusual values, so that it pays to look for them."""
+
+    def learn(self, objects: Sequence[dict[str, Any]], schema: TableSchema) -> TableSchema:
+        """Returns the schema with columns for all fields of JSON objects."""
+        return self._json.learn(objects, objects, schema)
+
+    def settled(self, schema: TableSchema) -> TableSchema:
+        """Returns the schema with the types that all values of JSON demand."""
+        fixed = {column_name(field.name) for view in self.schemas.views(schema) for field in view.shape}
+        schema = with_commonest_fields(schema, self.kinds.root, self._types, fixed)
+        columns = self.kinds.outdated(schema, self._types, fixed)
+        if not columns:
+            return schema
+        remaining = without_columns(schema, {column.name for column in columns})
+        settled = extended(remaining, pa.struct(columns), siblings=False, types=self._types)
+        has_room = len(settled.columns) == len(remaining.columns) + len(columns)
+        return in_order_of(settled, schema) if has_room else schema
+
+    def convert(self, records: RecordColumns, schema: TableSchema) -> ConvertedValues:
+        converted = self._together(records, schema)
+        if converted is None and self._few_are_unusual:
+            converted = self._in_halves(records, schema)
+        if converted is None:
+            converted = self._one_by_one(records, schema)
+        self._few_are_unusual = converted.unusual * _SEARCHED <= len(records)
+        for document in converted.documents:
+            if isinstance(document, dict):
+                self.kinds.add(document)
+                self.kinds.forget_rare_fields(converted.schema, tolerated=_RARE_FIELDS)
+            else:
+                self.kinds.add_rows(document)
+        self.kinds.forget_rare_fields(converted.schema)
+        return converted
+
+    def _in_halves(self, records: RecordColumns, schema: TableSchema) -> ConvertedValues | None:
+        """Reads unusual values one by one, and the others together. Returns None if the schema needs a new column,
+        because its type depends on all values."""
+        if len(records) < _SEARCHED:
+            few = self._one_by_one(records, schema)
+            return few if few.schema is schema else None
+        halves = []
+        for half in records.split(len(records) // 2):
+            converted = self._together(half, schema) or self._in_halves(half, schema)
+            if converted is None:
+                return None
+            halves.append(converted)
+        return halves[0].followed_by(halves[1])
+
+    def _together(self, records: RecordColumns, schema: TableSchema) -> ConvertedValues | None:
+        """Returns None if a value is unusual."""
+        values = records.values
+        if self._mode in (TableMode.AUTO, TableMode.JSON) and len(values) > FEW_VALUES:
+            tombstones = values.count(None)
+            texts = [b"null" if value is None else value for value in values] if tombstones else values
+            rows = self._json.read(texts, schema)  # type: ignore[arg-type]
+            if rows is not None and (rows.null_count == tombstones or self._mode is TableMode.JSON):
+                return ConvertedValues(schema, rows, documents=[rows])
+        return None
+
+    def _one_by_one(self, records: RecordColumns, schema: TableSchema) -> ConvertedValues:
+        rows: list[dict[str, Any]] = [{} for _ in records.values]
+        objects: dict[int, dict[str, Any]] = {}
+        typed: dict[int, tuple[dict[str, Any], SchemaView]] = {}
+        plain: dict[int, bytes] = {}
+        invalid: dict[int, str] = {}
+        for at, value in enumerate(records.values):
+            if value is None:
+                continue
+            framed = framed_value(records, at, self.schema) if self.has_registry else None
+            if framed is not None:
+                try:
+                    typed[at] = self.schemas.read(framed)
+                    schema = self.schemas.extend(schema, typed[at][1])
+                except SchemaError as problem:
+                    if isinstance(problem, UnknownSchema) and self._mode is TableMode.AUTO:
+                        plain[at] = value
+                        continue
+                    invalid[at] = f"schema {framed.schema}: {problem}"
+                continue
+            document, reason = self._document(value)
+            if reason:
+                invalid[at] = reason
+            elif isinstance(document, dict):
+                objects[at] = document
+            elif self._mode is TableMode.JSON:
+                rows[at][REST] = None if document is None else as_text(document)
+            else:
+                plain[at] = value
+        lefts: dict[int, Any] = {}
+        schema = self._add_objects(objects, rows, lefts, schema)
+        for at, fitted in self.fit_typed(typed, schema).items():
+            rows[at], lefts[at] = fitted
+        counts: Counter[str] = Counter()
+        for at, left in lefts.items():
+            if left is not NOTHING and has_content(left):
+                content = content_of(left)
+                counts.update(paths_of(content))
+                rows[at][REST] = as_text(content)
+        rests = sum(REST in row for row in rows)
+        if rests:
+            schema = with_rest(schema)
+        unusual = rests + len(typed) + len(plain) + len(invalid)
+        writers = {at: view.writer for at, (_, view) in typed.items()}
+        documents = [*objects.values(), *(fields for fields, view in typed.values() if view.is_json)]
+        array = from_rows(rows, value_type(schema))
+        return ConvertedValues(schema, array, plain, invalid, unusual, counts, writers, documents)
+
+    def fit_typed(
+        self, typed: Mapping[int, tuple[dict[str, Any], SchemaView]], schema: TableSchema
+    ) -> dict[int, tuple[Any, Any]]:
+        """Returns the row of each value with a schema, and the part that has no place in the row."""
+        values: Sequence[dict[str, Any]] = [fields for fields, _ in typed.values()]
+        if self._types and typed:
+            values = TimeUnits(schema, self.kinds, only=self._types).with_times(values)
+        return {
+            at: self.schemas.fit(fields, view, schema)
+            for fields, (at, (_, view)) in zip(values, typed.items(), strict=True)
+        }
+
+    def _document(self, value: bytes) -> tuple[Any, str]:
+        """Returns the JSON of a value without a schema, or the reason why it is invalid."""
+        if self._mode is TableMode.VALUE_SCHEMA_ID_PREFIX:
+            return None, "it names no schema"
+        if self._mode is TableMode.KEY_VALUE:
+            return None, ""
+        try:
+            return json.loads(value, parse_float=exact_number), ""
+        except (ValueError, RecursionError) as problem:
+            return None, f"no JSON: {problem}" if self._mode is TableMode.JSON else ""
+
+    def _add_objects(
+        self,
+        objects: Mapping[int, dict[str, Any]],
+        rows: list[dict[str, Any]],
+        lefts: dict[int, Any],
+        schema: TableSchema,
+    ) -> TableSchema:
+        """Fits objects into rows, and notes what is left of them. Those with new fields are fitted again, once there
+        are columns for them."""
+        fitted = self._fitted(objects, schema)
+        unusual = {at: objects[at] for at, (_, left) in fitted.items() if left is not NOTHING}
+        if unusual:
+            grown = self._json.learn([fitted[at][1] for at in unusual], objects.values(), schema)
+            if grown is not schema:
+                fitted.update(self._fitted(objects if has_renewed(schema, grown) else unusual, grown))
+                schema = grown
+        for at, (row, left) in fitted.items():
+            rows[at], lefts[at] = row, left
+        return schema
+
+    def _fitted(self, objects: Mapping[int, dict[str, Any]], schema: TableSchema) -> dict[int, tuple[Any, Any]]:
+        if not objects:
+            return {}
+        documents = TimeUnits(schema, self.kinds).with_times(list(objects.values()))
+        return dict(zip(objects, map(fitter(schema), documents), strict=True))

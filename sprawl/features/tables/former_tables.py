@@ -1,0 +1,43 @@
+"""Finds the tables that a cluster wrote before its recovery or restore, and no longer knows.
+
+No sweep deletes a whole table, so these stay. They may have the last copy of lost records.
+"""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator, Container
+from typing import Final
+
+from sprawl.base.objects.deletion import without_history
+from sprawl.base.runtime import Runtime
+from sprawl.features.tables.iceberg.table_store import TableStore, location
+from sprawl.features.tables.iceberg.topic_table import TOPIC_ID, Lake
+
+_ROOT: Final = "topics/"
+
+
+async def former_tables(
+    store: TableStore, url: str, runtime: Runtime, topic_ids: Container[str], recovered_ms: int
+) -> dict[str, str]:
+    """Returns the location of each such table by its name. `topic_ids`: of the topics that have a table now.
+
+    Raises `StoreError`."""
+    lake = Lake(store, location(url), runtime, confirm=without_history)
+    locations = {}
+    async for name in table_names(store):
+        table = lake.table(_ROOT + name)
+        version = await table.newest()
+        if version is None or version.content["properties"].get(TOPIC_ID) in topic_ids:
+            continue
+        if version.content["last-updated-ms"] < recovered_ms:
+            locations[name] = table.location
+    return locations
+
+
+async def table_names(store: TableStore) -> AsyncIterator[str]:
+    """Lists one object of each table. Raises `StoreError`."""
+    after = None
+    while objects := (await store.list(_ROOT, after=after, limit=1)).objects:
+        name, slash, _ = objects[0].key.removeprefix(_ROOT).partition("/")
+        yield name
+        after = f"{_ROOT}{name}0" if slash else objects[0].key  # "0" follows "/"

@@ -1,0 +1,38 @@
+"""Encodes and decodes a table's metadata in short turns: thousands of snapshots would hold up the event loop."""
+
+from __future__ import annotations
+
+import json
+from asyncio.tasks import sleep
+from collections.abc import Mapping
+from typing import Any, Final
+
+from sprawl.base.runtime.turns import TURN, in_turns
+
+_SNAPSHOTS: Final = ', "snapshots": ['
+"""Begins the last part of the metadata. Text in other parts cannot look so, because its quotes have backslashes."""
+
+
+def joined(others: Mapping[str, Any], snapshots: list[str]) -> str:
+    """Returns metadata with these encoded snapshots."""
+    return f"{json.dumps(others)[:-1]}{_SNAPSHOTS}{', '.join(snapshots)}]}}"
+
+
+async def encoded(metadata: Mapping[str, Any]) -> str:
+    others = {name: each for name, each in metadata.items() if name != "snapshots"}
+    return joined(others, [json.dumps(each) async for each in in_turns(metadata["snapshots"])])
+
+
+async def decoded(data: bytes) -> dict[str, Any]:
+    text = data.decode()
+    head, separator, tail = text.partition(_SNAPSHOTS)
+    if not separator:
+        return dict(json.loads(text))
+    decoder, place, snapshots = json.JSONDecoder(), 0, []
+    while tail[place] != "]":
+        found, place = decoder.raw_decode(tail, place)
+        snapshots.append(found)
+        place += 2 if tail[place] == "," else 0
+        if len(snapshots) % TURN == 0:
+            await sleep(0)
+    return {**json.loads(f"{head}}}"), "snapshots": snapshots}

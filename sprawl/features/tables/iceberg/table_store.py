@@ -1,0 +1,179 @@
+"""Places for tables: a bucket, or a directory whose files have nothing but their content.
+
+Directories of the cloud tier (`sprawl.base.objects.directory`) are no place for tables, because other programs cannot
+read their files: each ends with a trailer.
+"""
+
+from __future__ import annotations
+
+import posixpath
+import re
+from asyncio.tasks import sleep
+from collections.abc import Awaitable, Callable, Sequence
+from typing import Final, TypeVar
+from urllib.parse import urlsplit
+
+from crc32c import crc32c as checksum
+
+from sprawl.base.config.broker import BrokerConfig
+from sprawl.base.objects.contract import Content, ListedObject, ObjectInfo, Page
+from sprawl.base.objects.directory import translated
+from sprawl.base.objects.errors import NotFound, PreconditionFailed
+from sprawl.base.objects.opening import open_store
+from sprawl.base.objects.probe import check_conditions
+from sprawl.base.objects.store import ObjectStore
+from sprawl.base.objects.urls import DirectoryAt, azure_lake_host, parse_url
+from sprawl.base.runtime import Buffer, Runtime
+
+R = TypeVar("R")
+OpenStore = Callable[[str, Runtime], Awaitable[ObjectStore]]
+_OF_AWS: Final = re.compile(r".*\.amazonaws\.com(\.cn)?")
+_LOCK: Final = ".lock"
+_LOCK_PAUSE: Final = 0.01
+
+
+async def open_table_store(url: str, runtime: Runtime, opened: OpenStore = open_store) -> TableStore:
+    """`opened` opens a bucket: `open_store_here` is for commands, whose event loop may block. Raises `BadUrl`,
+    `StoreError`: `Unsupported` if two writers could overwrite each other's versions of a table."""
+    place = parse_url(url)
+    if isinstance(place, DirectoryAt):
+        return TableDirectory(place.path, runtime)
+    store = await opened(url, runtime)
+    try:
+        await check_conditions(store, runtime.token_bytes(8).hex())
+    except BaseException:
+        await store.close()
+        raise
+    return store
+
+
+def url_of_tables(config: BrokerConfig, runtime: Runtime) -> str:
+    return config.table_url or f"file://{runtime.files.absolute(config.data_dir)}/tables"
+
+
+def location(url: str) -> str:
+    """Returns the place as Iceberg's readers know it. Some need a scheme also for files.
+
+    Raises `BadUrl`, `StoreError`."""
+    place = parse_url(url)
+    if isinstance(place, DirectoryAt):
+        return f"file://{place.path}"
+    if place.scheme == "az":
+        return f"abfss://{place.bucket}@{azure_lake_host(place)}/{place.prefix}".rstrip("/")
+    return f"{place.scheme}://{place.bucket}/{place.prefix}".rstrip("/")
+
+
+async def reader_settings(store: TableStore) -> dict[str, str]:
+    """Returns what Iceberg's readers need to find the bucket, without secrets. Raises `StoreError`."""
+    place = await store.place() if isinstance(store, ObjectStore) else None
+    if place is None:
+        return {}
+    endpoint, region = place
+    found = {"s3.region": region, "client.region": region} if region else {}
+    if _OF_AWS.fullmatch(urlsplit(endpoint).hostname or ""):
+        return found  # readers find it by the region
+    return {**found, "s3.endpoint": endpoint, "s3.path-style-access": "true"}
+
+
+class TableDirectory:
+    """Conditional puts hold a lock, so that they exclude each other in all processes of a machine."""
+
+    def __init__(self, root: str, runtime: Runtime) -> None:
+        self._root = root
+        self._runtime = runtime
+        self._files = runtime.files
+
+    @property
+    def url(self) -> str:
+        return f"file://{self._root}"
+
+    async def put(self, key: str, data: Buffer, *, if_absent: bool = False, if_match: str | None = None) -> ObjectInfo:
+        path = await self.path(key)
+
+        def write() -> ObjectInfo:
+            there = self._files.exists(path)
+            if if_absent and there:
+                raise PreconditionFailed(f"{key} already exists in {self.url}")
+            if if_match is not None and (not there or self._info(key).etag != if_match):
+                raise PreconditionFailed(f"{key} in {self.url} was changed since")
+            self._files.write_atomic(path, data)
+            if if_absent or if_match is not None:
+                return self._info(key, data)
+            # The checksum of a large file would hold up the event loop, and nobody replaces it.
+            return ObjectInfo(key, len(data), "", self._files.modified_ms(path))
+
+        with translated(self.url, key):
+            if if_absent or if_match is not None:
+                return await self._locked(write)
+            return await self._runtime.in_thread(write)
+
+    async def path(self, key: str) -> str:
+        """Returns where other processes may store the object."""
+        path = f"{self._root}/{key}"
+        with translated(self.url, key):
+            await self._runtime.in_thread(lambda: self._files.make_dirs(posixpath.dirname(path)))
+        return path
+
+    async def get(self, key: str) -> Content:
+        with translated(self.url, key):
+            try:
+                return await self._runtime.in_disk_thread(lambda: self._files.read_bytes(f"{self._root}/{key}"))
+            except FileNotFoundError:
+                raise NotFound(f"{key} in {self.url}") from None
+
+    async def head(self, key: str) -> ObjectInfo:
+        with translated(self.url, key):
+            try:
+                return await self._runtime.in_thread(lambda: self._info(key))
+            except FileNotFoundError:
+                raise NotFound(f"{key} in {self.url}") from None
+
+    async def list(self, prefix: str = "", *, after: str | None = None, limit: int = 1000) -> Page:
+        """Returns the files of one directory: `prefix` ends with a slash."""
+
+        def find() -> Page:
+            directory = f"{self._root}/{prefix}"
+            names = self._files.list(directory) if self._files.exists(directory) else []
+            found = [
+                f"{prefix}{name}" for name in names if not name.startswith(".") and f"{prefix}{name}" > (after or "")
+            ]
+            objects = tuple(
+                ListedObject(each, 0, self._files.modified_ms(f"{self._root}/{each}")) for each in found[:limit]
+            )
+            return Page(objects, found[limit - 1] if len(found) > limit else None)
+
+        with translated(self.url, prefix):
+            return await self._runtime.in_thread(find)
+
+    async def delete_many(self, keys: Sequence[str]) -> None:
+        def remove() -> None:
+            for key in keys:
+                if self._files.exists(f"{self._root}/{key}"):
+                    self._files.remove(f"{self._root}/{key}")
+
+        with translated(self.url, ""):
+            await self._runtime.in_thread(remove)
+
+    async def close(self) -> None:
+        return None
+
+    def _info(self, key: str, data: Buffer | None = None) -> ObjectInfo:
+        """Reads the file unless its content is given: only small ones are asked for."""
+        path = f"{self._root}/{key}"
+        data = self._files.read_bytes(path) if data is None else data
+        return ObjectInfo(key, len(data), f"{checksum(data):08x}", self._files.modified_ms(path))
+
+    async def _locked(self, change: Callable[[], R]) -> R:
+        while True:
+            try:
+                release = await self._runtime.in_thread(lambda: self._files.lock(f"{self._root}/{_LOCK}"))
+            except BlockingIOError:
+                await sleep(_LOCK_PAUSE * (0.5 + self._runtime.rng.random()))
+                continue
+            try:
+                return await self._runtime.in_thread(change)
+            finally:
+                release()
+
+
+TableStore = ObjectStore | TableDirectory

@@ -1,0 +1,164 @@
+"""The table of a topic, and the table of its invalid records beside it.
+
+Each commit names its files with invalid records. This writer or the next one adds them to the table of invalid records,
+before it changes the topic's table again. So they are there exactly once, too.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Callable, Sequence
+from functools import lru_cache
+from typing import Final
+from uuid import UUID
+
+from sprawl.base.objects.deletion import ConfirmHistory
+from sprawl.base.runtime import Runtime
+from sprawl.features.tables.conversion import data_files
+from sprawl.features.tables.iceberg.lake_table import KnownManifests, LakeTable, TableChange
+from sprawl.features.tables.iceberg.manifests import ManifestEntry
+from sprawl.features.tables.iceberg.table_metadata import INVALID, Positions, TableVersion
+from sprawl.features.tables.iceberg.table_store import TableStore
+from sprawl.features.tables.table_columns import INVALID_RECORDS, NEW_TABLE, TableSchema
+
+TOPIC_ID: Final = "sprawl.topic.id"
+_ID_DIGITS: Final = 8
+_REMEMBERED: Final = 64
+"""Places whose manifests stay known, four for each topic. Each query opens its tables anew."""
+
+
+class TopicTable:
+    def __init__(self, rows: LakeTable, invalid: LakeTable) -> None:
+        self.rows = rows
+        self.invalid = invalid
+        self._sweeps: int | None = None
+        """Number of sweeps before this writer stored any file, and its own. None before its first look."""
+
+    async def settled(self) -> TableVersion:
+        """Returns the newest version, after its invalid records have got to their table. Raises `StoreError`."""
+        while True:
+            newest = await self.rows.newest()
+            assert newest is not None, "it was created when it was opened"
+            if self._sweeps is None:
+                self._sweeps = newest.sweeps
+            if INVALID not in newest.summary or await self._add_invalid(newest):
+                return newest
+
+    async def newest_invalid(self) -> TableVersion:
+        """Returns the newest version of the table of invalid records. Queries find it also if there are none.
+
+        Raises `StoreError`.
+        """
+        return await _created(self.invalid, INVALID_RECORDS, {})
+
+    async def change(self, change: TableChange) -> TableVersion | None:
+        """Returns the new version; None if another writer has changed the rows in question, or may have deleted the
+        new files. Raises `StoreError`."""
+        while (base := await self.settled()).positions == change.start and await self._has(base, change.removed):
+            if base.sweeps != self._sweeps:
+                return None
+            if (version := await self.rows.add(base, change)) is not None:
+                if change.invalid:
+                    await self._add_invalid(version)
+                return version
+        return None
+
+    async def sweep(self) -> bool:
+        """Deletes all data files that no snapshot names. Returns False if another writer was quicker.
+
+        Another writer may be about to commit some of the files. So both tables get a version first that stops it.
+        Raises `StoreError`.
+        """
+        rows, invalid = await self.settled(), await self.newest_invalid()
+        keys = await self.rows.unused_files(rows) + await self.invalid.unused_files(invalid)
+        if not keys:
+            return True
+        if not (await self.rows.announce_sweep(rows) and await self.invalid.announce_sweep(invalid)):
+            return False
+        self._sweeps = rows.sweeps + 1
+        await self.rows.delete_files(keys)
+        return True
+
+    async def delete(self) -> None:
+        """Raises `StoreError`."""
+        await self.invalid.delete()
+        await self.rows.delete()
+
+    async def _has(self, version: TableVersion, files: Sequence[ManifestEntry]) -> bool:
+        """Returns False if another writer has merged some of the files."""
+        return not files or {each.file.path for each in files} <= {
+            each.file.path for each in await self.rows.files(version)
+        }
+
+    async def _add_invalid(self, version: TableVersion) -> bool:
+        """Returns False if there is a later version, whose writer has added them. They may be lost records by now."""
+        while _is_ahead(version.positions, (table := await self.newest_invalid()).positions):
+            newest = await self.rows.newest()
+            if newest is None or newest.number > version.number:
+                return False
+            files = data_files(json.loads(version.summary[INVALID]))
+            await self.invalid.add(table, TableChange(table.positions, version.positions, INVALID_RECORDS, files))
+        return True
+
+
+class Lake:
+    """The place of all tables."""
+
+    def __init__(self, store: TableStore, location: str, runtime: Runtime, *, confirm: ConfirmHistory) -> None:
+        """`location` is the store as readers of tables know it."""
+        self.store = store
+        self._confirm = confirm
+        self._location = location
+        self._runtime = runtime
+        self._known: Callable[[str], KnownManifests] = lru_cache(_REMEMBERED)(lambda _: {})
+
+    async def open(self, topic: str, topic_id: UUID | None) -> TopicTable:
+        """Opens the table of a topic, or creates it. A later topic of the same name gets a table of its own.
+
+        Raises `StoreError`.
+        """
+        if (existing := await self.find(topic, topic_id)) is not None:
+            return existing  # a place before it may be free by now
+        known = str(topic_id or "")
+        for table in self._places(topic, known):
+            if _is_of(await _created(table.rows, NEW_TABLE, {TOPIC_ID: known}), known):
+                break
+        return table
+
+    async def find(self, topic: str, topic_id: UUID | None) -> TopicTable | None:
+        """Raises `StoreError`."""
+        known = str(topic_id or "")
+        for table in self._places(topic, known):
+            if _is_of(await table.rows.newest(), known):
+                return table
+        return None
+
+    async def delete(self, topic: str, topic_id: UUID) -> None:
+        """Deletes the table of a deleted topic, if it is still there. Raises `StoreError`."""
+        for table in self._places(topic, str(topic_id)):
+            if _is_of(await table.rows.newest(), str(topic_id)):
+                await table.delete()
+
+    def table(self, place: str) -> LakeTable:
+        return LakeTable(
+            self.store, place, f"{self._location}/{place}", self._runtime, self._known(place), confirm=self._confirm
+        )
+
+    def _places(self, topic: str, topic_id: str) -> list[TopicTable]:
+        """Returns the places where the table of a topic may be."""
+        names = (topic, f"{topic}-{topic_id[:_ID_DIGITS]}")
+        return [TopicTable(self.table(f"topics/{each}"), self.table(f"invalid/{each}")) for each in names]
+
+
+async def _created(table: LakeTable, schema: TableSchema, properties: dict[str, str]) -> TableVersion:
+    return await table.newest() or await table.create(schema, properties)
+
+
+def _is_of(version: TableVersion | None, topic_id: str) -> bool:
+    return version is not None and version.content["properties"].get(TOPIC_ID) == topic_id
+
+
+def _is_ahead(positions: Positions, others: Positions) -> bool:
+    return any(
+        partition not in others or each.offset > others[partition].offset for partition, each in positions.items()
+    )

@@ -1,0 +1,269 @@
+"""Writes the tables of the topics whose first partition this node leads.
+
+So each topic has one writer. After a change of leaders there may be two for a moment, which a table tolerates.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from asyncio.tasks import sleep
+from collections.abc import Awaitable, Callable, Mapping
+from dataclasses import dataclass
+from typing import Final, TypeVar
+from uuid import UUID
+
+from sprawl.base.config.broker import BrokerConfig
+from sprawl.base.config.topics import TopicConfig
+from sprawl.base.objects.deletion import ConfirmHistory
+from sprawl.base.objects.errors import StoreError
+from sprawl.base.runtime import Runtime
+from sprawl.base.runtime.pauses import set_within
+from sprawl.base.runtime.tasks import cancel_all
+from sprawl.base.schemas.compiled import CompiledSchemas
+from sprawl.base.wire.client import ClientError
+from sprawl.cluster.metadata.image import MetadataImage, TopicImage
+from sprawl.cluster.metadata.settings import while_unconfirmed
+from sprawl.features.tables.conversion import TableMode
+from sprawl.features.tables.iceberg.table_store import (
+    TableStore,
+    location,
+    open_table_store,
+    reader_settings,
+    url_of_tables,
+)
+from sprawl.features.tables.iceberg.topic_table import Lake, TopicTable
+from sprawl.features.tables.table_deletions import TableDeletions
+from sprawl.features.tables.writer.converter_process import ConverterProcess
+from sprawl.features.tables.writer.node_requests import GROUP, NodeRequests, topics_with_tables
+from sprawl.features.tables.writer.table_writer import TableWriter, WriterProgress, WriterSettings
+from sprawl.features.tables.writer.topic_reader import LostRecords, TopicReader
+from sprawl_protocol.errors import ApiError
+from sprawl_protocol.message import Response
+
+log = logging.getLogger("sprawl.lake.node_tables")
+R = TypeVar("R", bound=Response)
+
+_LOOK_SECONDS: Final = 1.0
+"""Shortest time between two looks at changed metadata."""
+_CATCH_UP_SECONDS: Final = 10.0
+"""Longest time that a query waits for the newest records."""
+_TURN_BYTES: Final = 512 * 1024
+"""Bytes of a partition that are read in one turn of the event loop. Producers wait for it: 0.1 ms, or 3 ms if each
+batch has one small record. Smaller turns cost more time in all."""
+_AGAIN_AFTER: Final = 600.0
+"""Seconds until a table is looked at again that cannot go on by itself."""
+_HOW_TO_GO_ON: Final = (
+    ". The table stops, because it has rows of these records. To delete them and continue, set "
+    "unclean.leader.election.enable=true on the topic"
+)
+
+
+@dataclass(frozen=True, slots=True)
+class _WantedTable:
+    topic: str
+    id: UUID
+    settings: WriterSettings
+    deleted_with_topic: bool
+
+
+class NodeTables:
+    def __init__(
+        self,
+        config: Callable[[], BrokerConfig],
+        runtime: Runtime,
+        cluster: NodeRequests,
+        schemas: Callable[[], CompiledSchemas],
+        note_event: Callable[[str, str, str], None],
+        ask_node: Callable[[int, str], Awaitable[None]],
+        confirm: ConfirmHistory,
+        open_store: Callable[[str, Runtime], Awaitable[TableStore]] = open_table_store,
+    ) -> None:
+        self._config = config
+        self._runtime = runtime
+        self._cluster = cluster
+        self._schemas = schemas
+        self._note_event = note_event
+        self._ask_node = ask_node
+        self._confirm = confirm
+        self._open_store = open_store
+        self._opening = asyncio.Lock()
+        self._converter = ConverterProcess(runtime)
+        self._apart = ConverterProcess(runtime)
+        """For topics with records that may end it."""
+        self._lake: Lake | None = None
+        self._writing: dict[_WantedTable, asyncio.Task[None]] = {}
+        self._deletions = TableDeletions(config().data_dir, runtime, self._delete)
+        self.writers: dict[str, TableWriter] = {}
+        """By topic."""
+        self._begun = asyncio.Event()
+        """Is set, and replaced, when a writer begins, or pauses."""
+        self._paused: set[str] = set()
+        """Topics whose tables cannot go on now."""
+        self._wanted = asyncio.Event()
+        """Set if a query waits for a writer that has not begun."""
+        self.progress = WriterProgress()
+        """Counts for all tables of this node."""
+
+    @property
+    def url(self) -> str:
+        return url_of_tables(self._config(), self._runtime)
+
+    def lags(self) -> dict[str, tuple[float, float]]:
+        """Returns the seconds for which records wait, and the target, by topic."""
+        now = self._runtime.clock.monotonic()
+        return {
+            topic: (0.0 if each.waiting_since is None else now - each.waiting_since, each.target_seconds)
+            for topic, each in self.writers.items()
+        }
+
+    async def run(self, changed: asyncio.Event) -> None:
+        """Starts and stops writers as topics and leaders change. Metadata that changes sets `changed`."""
+        try:
+            await self._deletions.open()
+            while True:
+                changed.clear()
+                image = self._cluster.image
+                tables = self._tables_of(image)
+                written_here = [each.id for each in self._writing]
+                await self._follow(
+                    frozenset(each for each, leader in tables.items() if leader == self._cluster.node_id)
+                )
+                await self._deletions.follow(
+                    image, {each.id: each.topic for each in tables if each.deleted_with_topic}, written_here
+                )
+                await set_within(self._wanted, _LOOK_SECONDS)
+                self._wanted.clear()
+                await changed.wait()
+        finally:
+            await self._follow(frozenset())
+            await self._deletions.stop()
+            await self._converter.stop()
+            await self._apart.stop()
+            if self._lake is not None:
+                await self._lake.store.close()
+
+    def _tables_of(self, image: MetadataImage) -> dict[_WantedTable, int]:
+        """Returns the tables of all topics, and the nodes that write them."""
+        broker = self._config()
+        return {
+            _wanted(topic, while_unconfirmed(own.in_force(broker), own, broker)): topic.partitions[0].leader
+            for topic, own in topics_with_tables(image)
+        }
+
+    async def _follow(self, wanted: frozenset[_WantedTable]) -> None:
+        gone = {each: self._writing.pop(each) for each in self._writing.keys() - wanted}
+        await cancel_all(gone.values())
+        for each in gone:
+            await self._converter.forget(each.topic)
+            await self._apart.forget(each.topic)
+        for each in wanted - self._writing.keys():
+            self._writing[each] = asyncio.create_task(self._write(each), name=f"table of {each.topic}")
+
+    async def _delete(self, topic: str, number: UUID) -> None:
+        """Raises `StoreError`."""
+        await (await self._opened()).delete(topic, number)
+
+    async def _opened(self) -> Lake:
+        """Raises `StoreError`."""
+        async with self._opening:
+            if self._lake is None:
+                for_readers = location(self.url)
+                store = await self._open_store(self.url, self._runtime)
+                self._lake = Lake(store, for_readers, self._runtime, confirm=self._confirm)
+            return self._lake
+
+    async def table(self, topic: str) -> TopicTable | None:
+        """Returns None for a topic that does not exist. Raises `StoreError`."""
+        found = self._cluster.image.topics.get(topic)
+        if found is None:
+            return None
+        return await (await self._opened()).open(topic, found.id)
+
+    async def reader_settings(self) -> Mapping[str, str]:
+        """Returns what other programs need to find the tables' files. Raises `StoreError`."""
+        return await reader_settings((await self._opened()).store)
+
+    async def catch_up(self, topic: str) -> None:
+        """Returns once the topic's table has the records that are committed now, or after a few seconds."""
+        found = self._cluster.image.topics.get(topic)
+        leader = -1 if found is None else found.partitions[0].leader
+        try:
+            async with asyncio.timeout(_CATCH_UP_SECONDS):
+                if leader in (-1, self._cluster.node_id):
+                    await self.catch_up_here(topic)
+                else:
+                    await self._ask_node(leader, topic)
+        except (TimeoutError, ApiError, ClientError) as problem:
+            log.info("table of %s: a query may lack the newest records: %s", topic, str(problem) or "no answer in time")
+
+    async def catch_up_here(self, topic: str) -> None:
+        """Returns once the table that this node writes has the present records. The caller limits the time, because
+        the writer begins only after this node has heard that it leads the topic. Raises `ApiError`, `ClientError`."""
+        while topic not in self.writers and topic not in self._paused:
+            begun = self._begun
+            self._wanted.set()
+            await begun.wait()
+        if topic not in self._paused:
+            await self.writers[topic].catch_up()
+
+    async def _write(self, wanted: _WantedTable) -> None:
+        while True:
+            try:
+                lake = await self._opened()
+                reader = TopicReader(self._cluster, wanted.topic, _TURN_BYTES, self._cluster.find_in_file)
+                writer = TableWriter(
+                    reader,
+                    lake,
+                    self._converter,
+                    self._runtime,
+                    wanted.settings,
+                    self._schemas(),
+                    self.progress,
+                    self._note_event,
+                    self._apart,
+                )
+                self.writers[wanted.topic] = writer
+                self._note_begun()
+                await writer.run()
+            except (LostRecords, StoreError) as problem:
+                reason = f"{problem}{_HOW_TO_GO_ON if isinstance(problem, LostRecords) else ''}"
+                log.error("table of %s: %s; trying again in %d s", wanted.topic, reason, _AGAIN_AFTER)
+                self._note_event("table", wanted.topic, reason)
+                await self._pause(wanted.topic)
+            except Exception:
+                log.exception("table of %s: failed, trying again in %d s", wanted.topic, _AGAIN_AFTER)
+                await self._pause(wanted.topic)
+            finally:
+                self.writers.pop(wanted.topic, None)
+
+    async def _pause(self, topic: str) -> None:
+        self._paused.add(topic)
+        self._note_begun()
+        try:
+            await sleep(_AGAIN_AFTER)
+        finally:
+            self._paused.remove(topic)
+
+    def _note_begun(self) -> None:
+        self._begun.set()
+        self._begun = asyncio.Event()
+
+
+def _wanted(topic: TopicImage, config: TopicConfig) -> _WantedTable:
+    retention = config.sprawl_table_retention_ms
+    erase_lag = config.sprawl_table_erase_lag_ms
+    settings = WriterSettings(
+        TableMode(config.sprawl_table_mode),
+        config.sprawl_table_target_lag_ms / 1000,
+        GROUP + topic.name,
+        config.sprawl_table_columns,
+        config.retention_ms if retention == -2 else retention,
+        config.sprawl_table_invalid_record_action == "drop",
+        config.unclean_leader_election_enable,
+        config.sprawl_table_history_expire_max__snapshot__age__ms,
+        wait_ms=0,
+        erase_lag_seconds=None if erase_lag < 0 else erase_lag / 1000,
+        strategy=config.value_strategy,
+    )
+    return _WantedTable(topic.name, topic.id, settings, config.sprawl_table_delete)

@@ -1,0 +1,121 @@
+"""The reading half of Iceberg's REST catalog: engines find the tables of topics by name.
+
+A user sees the tables of the topics that he may read. The files themselves need rights in the bucket. Before a node
+answers with a table, it asks for a commit, so that a query also sees the records that were acknowledged before it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Iterable, Mapping
+from dataclasses import dataclass
+from typing import Any, Final
+from urllib.parse import parse_qs, unquote
+
+from sprawl.base.runtime.turns import in_turns
+from sprawl.features.tables.iceberg.table_metadata import TableVersion, until
+from sprawl.features.tables.iceberg.topic_table import TopicTable
+
+NAMESPACES: Final = ("topics", "invalid")
+_READS: Final = (
+    "GET /v1/{prefix}/namespaces",
+    "GET /v1/{prefix}/namespaces/{namespace}",
+    "GET /v1/{prefix}/namespaces/{namespace}/tables",
+    "GET /v1/{prefix}/namespaces/{namespace}/tables/{table}",
+)
+
+_LEVELS: Final = "\x1f"
+"""Separates the levels of a namespace in a path."""
+_BEFORE_MS: Final = 1000
+"""Longest time between the beginning of a query and its request."""
+
+
+@dataclass(frozen=True, slots=True)
+class CatalogError(Exception):
+    """An answer in place of a result."""
+
+    status: int
+    kind: str
+    """Name of an exception that Iceberg's clients know."""
+    message: str
+
+
+class RestCatalog:
+    def __init__(
+        self,
+        tables: Callable[[str], Awaitable[TopicTable | None]],
+        topics: Iterable[str],
+        may_read: Callable[[str], bool],
+        catch_up: Callable[[str], Awaitable[None]],
+        now_ms: Callable[[], int],
+        reader_settings: Callable[[], Awaitable[Mapping[str, str]]],
+    ) -> None:
+        """`topics` are those with tables that the user may read, and `may_read` answers for one of them. `catch_up`
+        returns once a topic's table has the present records, or after a few seconds. `now_ms` returns the time.
+        `reader_settings` tell where the files are. A client's own settings go before them, because it may reach the
+        bucket at another address."""
+        self._reader_settings = reader_settings
+        self._now_ms = now_ms
+        self._tables = tables
+        self._topics = topics
+        self._may_read = may_read
+        self._catch_up = catch_up
+
+    async def answer(self, method: str, path: str, query: str = "") -> Mapping[str, Any]:
+        """`path` begins after `/v1/`. Raises `CatalogError`, `StoreError`."""
+        if method not in ("GET", "HEAD"):
+            raise CatalogError(403, "ForbiddenException", "tables of topics are written by the cluster only")
+        match [unquote(part) for part in path.strip("/").split("/")]:
+            case ["config"]:
+                return {"defaults": await self._reader_settings(), "overrides": {}, "endpoints": list(_READS)}
+            case ["namespaces"]:
+                [parent] = parse_qs(query).get("parent", [""])[:1]
+                # Engines walk the tree of namespaces. These have none below them.
+                return {"namespaces": [] if parent and _known(parent) else [[part] for part in NAMESPACES]}
+            case ["namespaces", name]:
+                return {"namespace": [_known(name)], "properties": {}}
+            case ["namespaces", name, "tables"]:
+                _known(name)
+                topics = sorted([part async for part in in_turns(self._topics)])
+                return {"identifiers": [{"namespace": [name], "name": part} for part in topics]}
+            case ["namespaces", name, "tables", topic]:
+                name, *parts = name.split(_LEVELS)  # clients take the dots of a topic's name for levels of namespaces
+                topic = ".".join([*parts, topic])
+                return await self._table(name, topic, only_newest="refs" in parse_qs(query).get("snapshots", ()))
+        raise CatalogError(404, "NoSuchEndpointException", f"there is no {path}")
+
+    async def _table(self, namespace: str, topic: str, *, only_newest: bool) -> Mapping[str, Any]:
+        """Spark asks for `topics.orders.snapshots` as for a table, and takes only a missing table for a part of one."""
+        asked_ms = self._now_ms()
+        if namespace in NAMESPACES and self._may_read(topic):
+            await self._catch_up(topic)
+            tables = await self._tables(topic)
+            table = None if tables is None else tables.rows if namespace == NAMESPACES[0] else tables.invalid
+            version = None if table is None else await table.newest()
+            if table is not None and version is not None:
+                content = version.content if not only_newest else {**version.content, "snapshots": _newest(version)}
+                return {
+                    "metadata-location": f"{table.location}/metadata/v{version.number}.metadata.json",
+                    "metadata": _as_of(content, asked_ms - _BEFORE_MS),
+                    "config": {},
+                }
+        raise CatalogError(
+            404, "NoSuchTableException", f"there is no table {namespace}.{topic}, or you may not read it"
+        )
+
+
+def _newest(version: TableVersion) -> list[Mapping[str, Any]]:
+    return [] if version.snapshot is None else [version.snapshot]
+
+
+def _as_of(content: Mapping[str, Any], latest_ms: int) -> Mapping[str, Any]:
+    """Returns the metadata with no snapshot later than this time.
+
+    DuckDB reads the snapshot of the time at which the query began. It would miss the one that was made for the query.
+    """
+    return {**content, **{part: until(latest_ms, content[part]) for part in ("snapshots", "snapshot-log")}}
+
+
+def _known(namespace: str) -> str:
+    if namespace not in NAMESPACES:
+        raise CatalogError(404, "NoSuchNamespaceException", f"there is no namespace {namespace}: use topics or invalid")
+    return namespace

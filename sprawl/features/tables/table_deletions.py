@@ -1,0 +1,104 @@
+"""Deletes the tables of deleted topics, also if the store is down at first, or all nodes stop meanwhile.
+
+Each node stores a list of the tables that go with their topics. A table leaves the list once it is deleted, or if its
+topic shall have no table any more.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import logging
+from asyncio.tasks import sleep
+from collections.abc import Awaitable, Callable, Collection, Mapping
+from functools import partial
+from typing import Final
+from uuid import UUID
+
+from sprawl.base.config.tables import TABLES_FILE
+from sprawl.base.objects.errors import StoreError
+from sprawl.base.runtime import Runtime
+from sprawl.base.runtime.tasks import cancel_all, restarting
+from sprawl.cluster.metadata.image import MetadataImage
+from sprawl.cluster.metadata.recoveries import last_recovery_id
+
+log = logging.getLogger("sprawl.lake.table_deletions")
+
+_AGAIN_AFTER: Final = 600.0
+_LATER: Final = 60.0
+"""Seconds in which a node looks for the table of a deleted topic that another node wrote. That node may be down."""
+
+
+class TableDeletions:
+    def __init__(self, directory: str, runtime: Runtime, delete: Callable[[str, UUID], Awaitable[None]]) -> None:
+        """`delete` deletes the table of a topic, if it is still there, or raises `StoreError`."""
+        self._path = f"{directory}/{TABLES_FILE}"
+        self._runtime = runtime
+        self._delete = delete
+        self._known: dict[UUID, str] = {}
+        """Topics by id."""
+        self._wanted: Collection[UUID] = ()
+        """Live topics with a table. A deleted one may be among them again, after an undeletion."""
+        self._cluster = ""
+        self._offset = -1
+        """Offset of the metadata that had all these topics. Older metadata may lack some that exist."""
+        self._running: dict[UUID, asyncio.Task[None]] = {}
+        self._writing = asyncio.Lock()
+
+    async def open(self) -> None:
+        """Reads the list of the last run."""
+        files = self._runtime.files
+        try:
+            if files.exists(self._path):
+                found = json.loads(await self._runtime.in_thread(lambda: files.read_bytes(self._path)))
+                self._known = {UUID(number): topic for number, topic in found["topics"].items()}
+                self._cluster, self._offset = found["cluster"], found["offset"]
+        except (OSError, ValueError, LookupError, TypeError, AttributeError) as problem:
+            log.warning("%s cannot be read: %s; tables of topics deleted before may stay", self._path, problem)
+
+    async def follow(self, image: MetadataImage, tables: Mapping[UUID, str], written_here: Collection[UUID]) -> None:
+        """Begins to delete the tables of topics that are gone. `tables` are those that go with their topics."""
+        cluster = image.cluster_id + last_recovery_id(image)
+        if self._known and cluster != self._cluster:
+            self._known = {}  # tables may be all that is left of another cluster, or of topics that a recovery lost
+        elif image.offset < self._offset:
+            return
+        self._cluster = cluster
+        self._wanted = frozenset(tables)
+        gone = {number: topic for number, topic in self._known.items() if number not in image.topics_by_id}
+        for number, topic in gone.items():
+            if number not in self._running:
+                pause = 0.0 if number in written_here else self._runtime.rng.uniform(0.1, 1.0) * _LATER
+                task = restarting(partial(self._run, number, topic, pause), f"deletion of the table of {topic}")
+                self._running[number] = task
+        await self._store({**tables, **gone}, image.offset)
+
+    async def stop(self) -> None:
+        await cancel_all(self._running.values())
+
+    async def _run(self, number: UUID, topic: str, pause: float) -> None:
+        while True:
+            await sleep(pause)
+            if number in self._wanted:
+                del self._running[number]
+                return
+            try:
+                await self._delete(topic, number)
+                break
+            except StoreError as problem:
+                pause = _AGAIN_AFTER
+                log.warning("table of %s: not deleted with its topic: %s; trying again", topic, problem)
+        await self._store({each: name for each, name in self._known.items() if each != number}, self._offset)
+        del self._running[number]
+
+    async def _store(self, known: dict[UUID, str], offset: int) -> None:
+        if known == self._known:
+            return
+        self._known, self._offset = known, offset
+        async with self._writing:
+            topics = {str(number): topic for number, topic in self._known.items()}
+            content = json.dumps({"cluster": self._cluster, "offset": self._offset, "topics": topics}).encode()
+            try:
+                await self._runtime.in_thread(lambda: self._runtime.files.write_atomic(self._path, content))
+            except OSError as problem:
+                log.warning("%s: %s; a table may outlive its topic if all nodes stop", self._path, problem)

@@ -1,0 +1,102 @@
+"""Decides when a table writer commits the records that it has read, and which queries can go on then.
+
+A commit costs a few objects in the store, so records wait for each other until the target lag has passed.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+from typing import Final, Generic, TypeVar
+
+from sprawl.features.tables.conversion import TakeRecords
+from sprawl.features.tables.iceberg.table_metadata import Gap, Position, Positions
+from sprawl_protocol.batches import headers
+
+Q = TypeVar("Q")
+Ends = Mapping[int, int]
+"""Offsets behind the last record that counts, by partition."""
+
+_BETWEEN_QUERIES: Final = 5.0
+"""Shortest time in seconds between two commits for queries."""
+_NOWHERE: Final = Position(0, -1)
+"""The beginning of a partition."""
+
+
+@dataclass(slots=True)
+class UnwrittenBatch:
+    """Records that the converter has, and that the table lacks."""
+
+    positions: Mapping[int, Position]
+    began: float
+    """Time of its first record."""
+    rows: int = 0
+    is_full: bool = False
+    """The converter has no place for more records."""
+    gaps: list[Gap] = field(default_factory=list)
+    taking: TakeRecords | None = None
+    """Records that the converter has not answered for yet."""
+    is_suspect: bool = False
+    """A record of this batch may end the converter. So the records before it are committed first."""
+    start: Mapping[int, Position] = field(init=False)
+
+    def __post_init__(self) -> None:
+        self.start = self.positions
+
+    @property
+    def has_news(self) -> bool:
+        """Returns True if a commit has something to say."""
+        return bool(self.rows or self.gaps)
+
+    def offsets(self) -> dict[int, range]:
+        """Returns the offsets of all its records, by partition."""
+        ends = {partition: each.offset for partition, each in self.positions.items()}
+        if self.taking is not None:
+            file, batches = self.taking.file, self.taking.batches
+            last = max((each.next_offset for _, each in headers(batches)), default=0) if file is None else file.end
+            ends[self.taking.partition] = last if self.taking.end is None else min(last, self.taking.end)
+        found = {partition: range(self.start.get(partition, _NOWHERE).offset, end) for partition, end in ends.items()}
+        return {partition: each for partition, each in found.items() if each}
+
+
+class CommitSchedule(Generic[Q]):
+    """`Q` is whatever waits for records, such as a future."""
+
+    def __init__(self, lag_seconds: float) -> None:
+        self._lag_seconds = lag_seconds
+        self._queries: list[tuple[Ends, Q]] = []
+        self._last_for_query = -math.inf
+
+    @property
+    def has_queries(self) -> bool:
+        return bool(self._queries)
+
+    def add_query(self, query: Q, ends: Ends) -> None:
+        """The query waits until the table has the records before `ends`."""
+        self._queries.append((ends, query))
+
+    def is_due(self, batch: UnwrittenBatch, now: float) -> bool:
+        if not batch.has_news:
+            return False
+        is_late = now >= batch.began + self._lag_seconds
+        return is_late or batch.is_full or batch.is_suspect or self._is_wanted(batch.positions, now)
+
+    def note_commit(self, batch: UnwrittenBatch, now: float) -> None:
+        if self._is_wanted(batch.positions, now):
+            self._last_for_query = now
+
+    def answered(self, committed: Positions) -> list[Q]:
+        """Returns the queries whose records are in the table, and forgets them."""
+        found = [query for ends, query in self._queries if has_reached(committed, ends)]
+        self._queries = [each for each in self._queries if not has_reached(committed, each[0])]
+        return found
+
+    def _is_wanted(self, positions: Positions, now: float) -> bool:
+        """Returns True if all records of a query were read."""
+        is_late = now >= self._last_for_query + _BETWEEN_QUERIES
+        return is_late and any(has_reached(positions, ends) for ends, _ in self._queries)
+
+
+def has_reached(positions: Positions, ends: Ends) -> bool:
+    return all(partition in positions and positions[partition].offset >= end for partition, end in ends.items())

@@ -1,0 +1,126 @@
+"""Removes the rows of keys with a tombstone from all files of a topic's table.
+
+`erase` writes files again without these rows, and commits a snapshot without any earlier ones. `sweep` later deletes
+the files that no snapshot names, so that running queries can end. The tombstones leave together with their rows.
+So the table itself shows the remaining work, and the next writer completes it after a crash.
+"""
+
+from __future__ import annotations
+
+import logging
+import math
+from collections.abc import Sequence
+from typing import Final
+
+from sprawl.base.runtime import Clock
+from sprawl.features.tables.conversion import (
+    EraseRows,
+    Files,
+    FinishMerge,
+    ForgetTombstones,
+    NoteOlderRows,
+    NoteTombstones,
+    SeenFile,
+    TakenRecords,
+    TombstoneCounts,
+)
+from sprawl.features.tables.iceberg.lake_table import LakeTable, TableChange
+from sprawl.features.tables.iceberg.table_metadata import TableVersion
+from sprawl.features.tables.iceberg.topic_table import TopicTable
+from sprawl.features.tables.writer.table_files import AskConverter, TableFiles
+
+log = logging.getLogger("sprawl.lake.erasure")
+
+_RUNS_PER_LAG: Final = 3
+"""One run erases, and the next one sweeps. The last third of the time is for the work itself."""
+
+
+class TableErasure:
+    """All methods raise `StoreError`, and `OSError` if the converter's process ended. They return None if another
+    writer was quicker."""
+
+    def __init__(self, ask: AskConverter, clock: Clock, lag_seconds: float) -> None:
+        self._ask = ask
+        self._files = TableFiles(ask)
+        self._clock = clock
+        self._interval = lag_seconds / _RUNS_PER_LAG
+        self._without_tombstones: set[str] = set()
+        """Paths of files that need no second look."""
+        self._needs_sweep = True
+        """True at first, because the writer before may have died."""
+        self.due_at = -math.inf
+
+    async def run(self, topic: TopicTable, ends: Sequence[int], *, is_last: bool) -> TableVersion | None:
+        """Returns the newest version. The table has all records before `ends`. `is_last`: no later run will sweep."""
+        began = self._clock.monotonic()
+        if not await self._sweep(topic):
+            return None
+        while True:
+            base = await topic.settled()
+            if not await self._note_tombstones(topic.rows, base, ends):
+                break
+            self._needs_sweep = True
+            if not await self._erase(topic, base):
+                return None
+        if is_last and not await self._sweep(topic):
+            return None
+        self.due_at = began + self._interval
+        return await topic.settled()
+
+    async def _sweep(self, topic: TopicTable) -> bool:
+        self._needs_sweep = self._needs_sweep and not await topic.sweep()
+        return not self._needs_sweep
+
+    async def _note_tombstones(self, table: LakeTable, base: TableVersion, ends: Sequence[int]) -> bool:
+        """Gives the converter as many tombstones as it can hold. Returns False if the table has none."""
+        await self._ask(ForgetTombstones(), TakenRecords)
+        files = [entry.file for entry in await table.files(base)]
+        self._without_tombstones &= {file.path for file in files}
+        has_tombstones = False
+        for file in files:
+            if file.path not in self._without_tombstones:
+                counts = await self._ask(NoteTombstones(ends, await table.read(file)), TombstoneCounts)
+                if not counts.noted and not counts.later:
+                    self._without_tombstones.add(file.path)
+                has_tombstones |= counts.noted > 0
+                if counts.is_full:
+                    break
+        return has_tombstones
+
+    async def _erase(self, topic: TopicTable, base: TableVersion) -> bool:
+        """Begins with the invalid records, because the tombstones leave with the other rows."""
+        invalid = await topic.newest_invalid()
+        suspects = await self._with_noted_keys(topic.rows, base)
+        if invalid.snapshot is not None:
+            suspects |= await self._with_noted_keys(topic.invalid, invalid)
+            change = await self._without_erased(topic.invalid, invalid, suspects)
+            await topic.invalid.newest()  # a commit must follow a look within minutes
+            if await topic.invalid.add(invalid, change) is None:
+                return False
+        version = await topic.change(await self._without_erased(topic.rows, base, suspects))
+        if version is not None:
+            log.info("table at %s: %d rows erased by tombstones", topic.rows.location, base.rows - version.rows)
+        return version is not None
+
+    async def _with_noted_keys(self, table: LakeTable, base: TableVersion) -> set[str]:
+        """Shows all files to the converter before it erases a row. Returns the paths of those with noted keys."""
+        return {
+            entry.file.path
+            for entry in await table.files(base)
+            if not (await self._ask(NoteOlderRows(await table.read(entry.file)), SeenFile)).is_current
+        }
+
+    async def _without_erased(self, table: LakeTable, base: TableVersion, suspects: set[str]) -> TableChange:
+        schema = base.table_schema
+        removed, added = [], []
+        for entry in await table.files(base):
+            if entry.file.path not in suspects:
+                continue
+            seen = await self._ask(EraseRows(schema.columns, schema.last_id, await table.read(entry.file)), SeenFile)
+            if not seen.is_current:
+                removed.append(entry)
+                kept = await self._files.store(table, (await self._ask(FinishMerge(), Files)).rows)
+                added += kept
+                if entry.file.path in self._without_tombstones:
+                    self._without_tombstones.update(file.path for file in kept)
+        return TableChange(base.positions, base.positions, schema, added, removed=removed, erases=True)

@@ -1,0 +1,169 @@
+"""Joins the forecaster's hotspots with the partitions that are far above their topic, and orders them by harm.
+
+Pure functions of the outlook, for a thread. Hotspots on nodes without room come first, and then those with more work.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterator
+from dataclasses import replace
+from statistics import median
+from typing import Final
+from uuid import UUID
+
+import numpy as np
+
+from sprawl.base.contract.hotspots import LEAST_HOT, Hotspot, HotspotSource, LoadCourse, LoadMeasure, LoadRise, NodePeak
+from sprawl.cluster.controller.brokers import setting_of
+from sprawl.cluster.metadata.image import BrokerImage, MetadataImage, TopicIdPartition
+from sprawl.intelligence.balancer.moves import Goal
+from sprawl.intelligence.balancer.projection import Outlook
+from sprawl.intelligence.balancer.service import CAPACITY
+from sprawl.intelligence.balancer.survey import ClusterSurvey, NodeFacts, survey
+from sprawl.intelligence.forecast.grid import Array, Grid
+from sprawl.intelligence.forecast.messages import Expectation, NotedPartition
+from sprawl.intelligence.hotspots.hotspot_texts import has_room
+from sprawl.intelligence.load.present import looking_ahead, unchanged, work_of
+from sprawl.intelligence.load.report import MINUTE_MS
+
+_FAR_ABOVE: Final = 3.0
+"""Traffic from which a partition is hot, as a multiple of the median of its topic's other partitions."""
+_FURTHER_RISE: Final = 1.1
+_FARTHEST_MS: Final = 12 * 60 * MINUTE_MS
+_Rates = dict[TopicIdPartition, float]
+
+
+def ranked(
+    outlook: Outlook | None, expected: Expectation | None, image: MetadataImage, network_bytes: int
+) -> list[Hotspot]:
+    """Returns the hotspots of users' topics without their texts, the most harmful first."""
+    findings = None if expected is None else expected.findings
+    noted = {} if findings is None else {partition.key: partition for partition in findings.hotspots}
+    courses = {} if findings is None else {(row.key, row.course.measure): row.course for row in findings.courses}
+    rates: dict[LoadMeasure, _Rates] = {measure: {} for measure in LoadMeasure}
+    shares: dict[tuple[TopicIdPartition, LoadMeasure], float] = {}
+    peaks: dict[int, NodePeak] = {}
+    if outlook is not None:
+        for measure, traffic in zip(LoadMeasure, _traffic(outlook), strict=True):
+            rates[measure] = dict(zip(outlook.partitions, traffic.round(1).tolist(), strict=True))
+            for key, share in far_above(rates[measure], LEAST_HOT[measure]):
+                shares[key, measure] = round(share, 2)
+                course = courses.get((key, measure))
+                noted.setdefault(key, _without_rise(key, measure, rates[measure][key], outlook.at_ms, course))
+        peaks = expected_peaks(outlook, image, network_bytes, expected) if noted else {}
+    by_harm = []
+    for key, row in noted.items():
+        partition, rise, step = image.partition(*key), row.rise, row.course.peak
+        if partition is None or rise is None or image.topics_by_id[key[0]].internal:
+            continue
+        rises_on = step is not None and (rise.chance is not None or step.median >= _FURTHER_RISE * rise.peak)
+        hotspot = Hotspot(
+            topic=image.topics_by_id[key[0]].name,
+            partition=partition.index,
+            course=row.course,
+            rise=rise,
+            leader=partition.leader,
+            leader_peak=peaks.get(partition.leader) or NodePeak(),
+            proposal="",
+            text="",
+            traffic=rates[row.course.measure].get(key),
+            peak_at=step.at if step is not None and rises_on else None,
+            topic_share=shares.get((key, row.course.measure)),
+        )
+        most = {measure: by_key.get(key, 0.0) for measure, by_key in rates.items()}
+        likely = max(rise.peak, 0.0 if step is None else step.median) * (rise.chance or 1.0)
+        most[row.course.measure] = max(most[row.course.measure], likely)
+        work = float(work_of(np.array(most[LoadMeasure.BYTES]), np.array(most[LoadMeasure.BATCHES])))
+        by_harm.append(((has_room(hotspot.leader_peak), -work), hotspot))
+    return [hotspot for _, hotspot in sorted(by_harm, key=lambda pair: pair[0])]
+
+
+def far_above(rates: _Rates, least: float) -> Iterator[tuple[TopicIdPartition, float]]:
+    """Yields the partitions that are far above the others of their topic, each with its share of the topic."""
+    topics: defaultdict[UUID, _Rates] = defaultdict(dict)
+    for key, rate in rates.items():
+        topics[key[0]][key] = rate
+    for topic in topics.values():
+        if len(topic) > 1:
+            needed, total = max(least, _FAR_ABOVE * median(sorted(topic.values())[:-1])), sum(topic.values())
+            yield from ((key, rate / total) for key, rate in topic.items() if rate >= needed)
+
+
+def _without_rise(
+    key: TopicIdPartition, measure: LoadMeasure, rate: float, now_ms: int, course: LoadCourse | None
+) -> NotedPartition:
+    """A partition without a forecast gets a course of its last minute."""
+    minute_ms = (now_ms // MINUTE_MS - 1) * MINUTE_MS
+    course = course or LoadCourse(measure, HotspotSource.BASELINE, [minute_ms], [rate], [None], [None], [None])
+    hour = [step for step in course.actual if step is not None][-Grid().hour :] or [rate]
+    rise = LoadRise(at=minute_ms, chance=None, reason=None, usual=round(sum(hour) / len(hour), 1), peak=rate)
+    return NotedPartition(key, course, rise)
+
+
+def _traffic(outlook: Outlook) -> tuple[Array, Array]:
+    """Returns the bytes and the batches of each partition."""
+    assert outlook.traffic is not None, "the outlook comes from reports"
+    return outlook.traffic[:2].sum(axis=0), outlook.traffic[2:].sum(axis=0)
+
+
+def expected_peaks(
+    outlook: Outlook, image: MetadataImage, network_bytes: int, expected: Expectation | None = None
+) -> dict[int, NodePeak]:
+    """Returns the highest load of each live node, at present or by the forecast's medians, as the balancer sees it.
+
+    `network_bytes` is the capacity of nodes without a setting in the image. The load of a node is unknown if one
+    of its partitions will have far more traffic than any node had.
+    """
+
+    def facts(broker: BrokerImage) -> NodeFacts:
+        return NodeFacts(True, str(broker.id), 1, setting_of(image, broker.id, CAPACITY, network_bytes), str(broker.id))
+
+    full_at: dict[int, int] = {}
+    if expected is not None:
+        full_at = _full_at(survey(image, _grown(outlook, expected), {}, facts), outlook.at_ms)
+        outlook = looking_ahead(outlook, expected.with_all_steps())
+    present = survey(image, outlook, {}, facts)
+    full, network = (
+        {node: round(max(used), 2) for node, used in _used(present, goal).items()} for goal in (Goal.CPU, Goal.NETWORK)
+    )
+    if outlook.costs is not None:
+        _, rows = (outlook.expected[Goal.CPU].median >= outlook.costs.factor * outlook.costs.reach).nonzero()
+        capped = (image.partition(*outlook.partitions[row]) for row in rows.tolist())
+        beyond = {node for partition in capped if partition is not None for node in partition.replicas}
+        full = {node: peak for node, peak in full.items() if node not in beyond}
+    return {node: NodePeak(full.get(node), network.get(node), full_at.get(node)) for node in present.nodes}
+
+
+def _grown(outlook: Outlook, expected: Expectation) -> Outlook:
+    """Returns an outlook that begins with the present traffic, and ends after one more minute of steady growth."""
+
+    def grown(present: Array, measure: Expectation | None) -> Expectation:
+        growth = {} if measure is None else {measure.partitions[row]: step for row, step in measure.growth.items()}
+        traffic = unchanged(present).median.copy()
+        traffic[-1] += np.array([growth.get(key, 0.0) for key in outlook.partitions]) * 60 / Grid().step_seconds
+        return Expectation(outlook.at_ms, outlook.partitions, traffic, traffic, expected.by)
+
+    size, batches = _traffic(outlook)
+    return looking_ahead(outlook, replace(grown(size, expected), batches=grown(batches, expected.batches)))
+
+
+def _full_at(grown: ClusterSurvey, now_ms: int) -> dict[int, int]:
+    times: dict[int, int] = {}
+    for goal in (Goal.CPU, Goal.NETWORK):
+        for node, (_, now, *_, later) in _used(grown, goal).items():
+            if now < min(later, 1) and (left_ms := round((1 - now) / (later - now) * MINUTE_MS)) <= _FARTHEST_MS:
+                times[node] = min(now_ms + left_ms, times.get(node, now_ms + left_ms))
+    return times
+
+
+def _used(present: ClusterSurvey, goal: Goal) -> dict[int, list[float]]:
+    """Returns the used part of each node: now, and at each horizon."""
+    resource = present.resources.get(goal)
+    if resource is None:
+        return {}
+    horizons = [
+        replace(present, resources={goal: replace(resource, load=load)}).used(goal)
+        for load in (resource.load, *resource.expected.median)
+    ]
+    return {node: [used[node] for used in horizons] for node in horizons[0]}

@@ -1,0 +1,61 @@
+"""Samples the clients and keys of hot partitions on their leader, only while a user asks for hotspots.
+
+Only nodes may ask. The node that answers the user applies rights and masks (`server/api/hotspots.py`).
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from asyncio.tasks import sleep
+from collections.abc import Callable
+from typing import Final
+
+from sprawl.base.contract.hotspots import MOST_HOT, PartitionSample, SamplesQuery
+from sprawl.base.runtime import Runtime
+from sprawl.base.security.access import CLUSTER, Authorizer, Operation, Requester, check_access
+from sprawl.broker.partitions.client_tally import PartitionTally
+from sprawl.broker.partitions.partition import Partition
+from sprawl.broker.reading.key_sample import frequent_keys
+from sprawl_protocol.errors import ApiError, ProtocolError
+
+log = logging.getLogger("sprawl.intelligence.hotspot_samples")
+
+_SAMPLE_SECONDS: Final = 3.0
+_KEPT_SECONDS: Final = 30.0
+
+
+class HotspotSampler:
+    def __init__(self, find: Callable[[str, int], Partition | None], runtime: Runtime, authorizer: Authorizer) -> None:
+        self._find = find
+        self._runtime = runtime
+        self._authorizer = authorizer
+        self._sampling = asyncio.Lock()
+        self._kept: dict[Partition, PartitionSample] = {}
+
+    async def samples(self, requester: Requester, query: SamplesQuery) -> list[PartitionSample | None]:
+        """Returns None for a partition that this node does not lead, or cannot read. Raises `ApiError`."""
+        check_access(self._authorizer, requester, Operation.CLUSTER_ACTION, CLUSTER)
+        async with self._sampling:
+            return await asyncio.gather(*(self._sample(self._find(*name)) for name in query.partitions[:MOST_HOT]))
+
+    async def _sample(self, partition: Partition | None) -> PartitionSample | None:
+        if partition is None or not partition.leading:
+            return None
+        if partition in self._kept:
+            return self._kept[partition]
+        began, records = self._runtime.clock.monotonic(), partition.records_in
+        tally = partition.tally = PartitionTally()
+        try:
+            await sleep(_SAMPLE_SECONDS)
+        finally:
+            partition.tally = None
+        seconds = self._runtime.clock.monotonic() - began
+        try:
+            keys = await frequent_keys(partition, self._runtime.in_thread, partition.records_in - records)
+        except (ApiError, ProtocolError) as problem:
+            log.debug("%s: keys not sampled, the next question tries again: %s", partition, problem)
+            return None
+        sample = self._kept[partition] = PartitionSample(seconds, tally.largest(), tally.written, tally.read, keys)
+        asyncio.get_running_loop().call_later(_KEPT_SECONDS, self._kept.pop, partition, None)
+        return sample

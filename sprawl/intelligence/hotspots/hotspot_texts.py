@@ -1,0 +1,134 @@
+"""The sentences about hotspots, which the command, the screens and the console share."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Final
+
+from sprawl.base.contract.balancer import BalancerState, MoveRow
+from sprawl.base.contract.hotspots import Hotspot, HotspotCause, HotspotReason, HotspotSource, LoadMeasure, NodePeak
+
+DISABLED: Final = "no forecast: sprawl.forecast.enable is false"
+BUSY_MINUTES: Final = 5
+"""Minutes with traffic after which the forecaster starts."""
+FIRST_MINUTES: Final = 12
+"""Longest time from the first traffic to the first forecast: two steps, and the delays of reports."""
+SOURCES: Final = {
+    HotspotSource.SHIPPED: "LightGBM (shipped model)",
+    HotspotSource.TRAINED: "LightGBM (trained on this cluster)",
+    HotspotSource.BLEND: "LightGBM with a regression (trained on this cluster)",
+    HotspotSource.REGRESSION: "a regression (trained on this cluster)",
+    HotspotSource.BASELINE: "a simple baseline",
+}
+REASONS: Final = {
+    HotspotReason.HOURLY: "as in each of the last three hours",
+    HotspotReason.YESTERDAY: "as yesterday at this time",
+    HotspotReason.LAST_WEEK: "as a week ago at this time",
+    HotspotReason.RISING: "its traffic is rising",
+    HotspotReason.UNSTEADY: "its traffic has varied that much",
+}
+_ROOMY: Final = 0.85
+"""A leader below this load needs no move."""
+_HOT_KEY_SHARE: Final = 0.5
+_RECENT_MS: Final = 30 * 60_000
+
+
+def no_forecast(busy_minutes: int, problem: str) -> str:
+    """`problem` is the forecaster's, or empty."""
+    if problem:
+        return f"no forecast: {problem}"
+    if not busy_minutes:
+        return f"no forecast yet: no traffic is reported; the first one takes up to {FIRST_MINUTES} minutes of traffic"
+    if busy_minutes < BUSY_MINUTES:
+        return f"no forecast yet: the first one needs up to {FIRST_MINUTES - busy_minutes} more minutes of traffic"
+    left = FIRST_MINUTES - BUSY_MINUTES
+    return f"no forecast yet: the forecaster waits for two steps with traffic, for up to {left} minutes"
+
+
+def calm(source: HotspotSource) -> str:
+    return f"no hotspot is expected within 30 minutes, by {SOURCES[source]}"
+
+
+def hotspot_line(hotspot: Hotspot, now_ms: int) -> str:
+    course, rise, step = hotspot.course, hotspot.rise, hotspot.course.peak
+    change = f"from {rate_text(rise.usual, course.measure)} to {rate_text(rise.peak, course.measure)}"
+    if rise.chance is not None and rise.reason is not None:
+        minutes = round((rise.at - now_ms) / 60_000)
+        when = "at any moment" if minutes < 1 else f"in about {minutes} min"
+        peak = "" if hotspot.peak_at is None else f" at {clock_text(hotspot.peak_at)}"
+        why = f"{REASONS[rise.reason]}, by {SOURCES[course.source]}"
+        return f"{hotspot.name} gets hot {when} ({rise.chance:.0%} sure): {change}{peak}, {why}"
+    line = (
+        f"{hotspot.name} is hot now: {change if rise.peak > 1.1 * rise.usual else rate_text(rise.peak, course.measure)}"
+    )
+    if hotspot.topic_share is not None:
+        line += f", {hotspot.topic_share:.0%} of its topic"
+    if step is None:
+        return line
+    if hotspot.peak_at is None:
+        return f"{line}; no further rise is expected, by {SOURCES[course.source]}"
+    peak = f"{rate_text(step.median, course.measure)} are expected at {clock_text(step.at)}"
+    return f"{line}; {peak}, by {SOURCES[step.source]}"
+
+
+def advice(hotspot: Hotspot, cause: HotspotCause) -> str:
+    has_hot_key = bool(cause.keys) and cause.keys[0].share >= _HOT_KEY_SHARE
+    if cause.made_by is None:
+        return f"no client wrote or read in the {cause.seconds:.0f} s of the sample: ask again in half a minute"
+    if cause.made_by == "reads":
+        reads = "consumers read more than is written: let them catch up, or give the largest a quota"
+        return reads + ("; one key has most of the writes: split it" if has_hot_key and cause.written else "")
+    if has_hot_key:
+        return "split the first key in the producers; no move and no added partition cures one hot key"
+    if hotspot.course.measure is LoadMeasure.BATCHES:
+        return "the batches are small: raise linger.ms in the producers"
+    if hotspot.topic_share is not None:
+        return "no key has half of the writes: check how the producers choose partitions"
+    return "no key has half of the writes: more partitions spread them, and a quota limits a producer"
+
+
+def has_room(peak: NodePeak) -> bool:
+    return max(peak.full or 0.0, peak.network or 0.0) < _ROOMY
+
+
+def clock_text(time_ms: int) -> str:
+    hour, minute = divmod(time_ms // 60_000 % 1440, 60)
+    return f"{hour:02}:{minute:02} UTC"
+
+
+def proposal(
+    name: str, leader: int, peak: NodePeak, balancer: BalancerState | None, made: Sequence[MoveRow], now_ms: int
+) -> str:
+    """`balancer` is None on a single node. `made` are earlier moves, oldest first."""
+    if leader < 0:
+        return "it has no leader"
+    load = f"node {leader}'s load " + ("is unknown" if peak.full is None else f"will be {peak.full:.0%}")
+    if peak.network is not None:
+        load += f", its use of the network {peak.network:.0%}"
+    if peak.full_at is not None:
+        load += f"; if this goes on, node {leader} is full at about {clock_text(peak.full_at)}"
+    planned = [] if balancer is None or balancer.plan is None else balancer.plan.moves
+    for move in sorted(planned, key=lambda move: move.place != name):
+        if move.place == name or move.source == leader:
+            return f"{load}; proposed: move {_move(move)} (`sprawl-admin balancer apply`)"
+    for move in reversed(made):
+        if now_ms - move.time < _RECENT_MS and (move.place == name or move.source == leader):
+            return f"{load}; the balancer has moved {_move(move)}"
+    if has_room(peak):
+        return f"{load}; no move is {'proposed' if peak.full is None or peak.full_at else 'needed'}"
+    if balancer is None:
+        return f"{load}; add a node, because a single node can move nothing"
+    if balancer.mode == "off":
+        return f"{load}; the balancer is off"
+    return f"{load}; no move is proposed: {balancer.held}" if balancer.held else f"{load}; no move is proposed yet"
+
+
+def _move(move: MoveRow) -> str:
+    what = "the leader" if move.what == "leader" else "a replica"
+    return f"{what} of {move.place} from node {move.source} to {move.target}"
+
+
+def rate_text(per_second: float, measure: LoadMeasure) -> str:
+    if measure is LoadMeasure.BATCHES:
+        return f"{per_second:,.0f} batches/s"
+    return f"{per_second / 1e6:,.1f} MB/s" if per_second >= 1e6 else f"{per_second / 1e3:.0f} KB/s"

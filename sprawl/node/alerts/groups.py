@@ -1,0 +1,88 @@
+"""Alerts about consumer groups."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Final
+
+from sprawl.base.contract.diagnosis import DoctorCheck, Level, Subject
+from sprawl.base.contract.verdicts import VerdictKind
+from sprawl.base.reporting.alerts import ActiveCondition
+from sprawl.node.alerts.rule import AlertKind, Conditions, WatchedNode
+
+_GROWING: Final = (
+    VerdictKind.HOT_KEY,
+    VerdictKind.HOT_PARTITION,
+    VerdictKind.SLOW_MEMBER,
+    VerdictKind.TOO_FEW_CONSUMERS,
+    VerdictKind.TOO_SLOW,
+    VerdictKind.THROTTLED,
+    VerdictKind.BROKER_OVERLOADED,
+    VerdictKind.CATCHING_UP,
+    VerdictKind.UNKNOWN,
+)
+_STUCK: Final = (
+    VerdictKind.OPEN_TRANSACTION,
+    VerdictKind.SLOW_POLL,
+    VerdictKind.CRASH_LOOP,
+    VerdictKind.STALLED_PARTITION,
+    VerdictKind.STOPPED,
+    VerdictKind.PAUSED,
+    VerdictKind.RETRYING,
+    VerdictKind.DENIED,
+    VerdictKind.FENCED,
+    VerdictKind.SESSION_EXPIRED,
+    VerdictKind.COMMITS_REFUSED,
+)
+_EXPIRING: Final = (VerdictKind.ABOUT_TO_LOSE,)
+_LOST: Final = (VerdictKind.LOST, VerdictKind.SKIPPED, VerdictKind.RECORDS_DROPPED)
+
+
+def _of_verdicts(name: str, kinds: Sequence[VerdictKind], state: str) -> AlertKind:
+    """Returns an alert that fires at once, because `sprawl.broker.groups.health` has waited for evidence."""
+    return AlertKind(
+        name,
+        Level.WARNING,
+        check=DoctorCheck.LAG,
+        expr=f'sprawl_consumergroup_warning{{verdict=~"{"|".join(kinds)}"}} > 0',
+        summary=f"group $consumergroup {state} $topic ($verdict): sprawl-admin group describe shows the next step",
+        wording="{cause}; {step}{run}",
+    )
+
+
+def _warnings(watch: WatchedNode, kinds: Sequence[VerdictKind]) -> Conditions:
+    """Yields the warnings of these kinds. Logs and webhooks get no keys, because keys are users' data."""
+    for verdict in watch.health.warnings():
+        if verdict.kind in kinds:
+            cause = verdict.cause if verdict.key is not None else verdict.full_cause
+            subject = Subject.group(verdict.group, verdict.topic)
+            yield ActiveCondition(subject, verdict.behind_seconds, cause, verdict.step, verdict.command)
+
+
+@_of_verdicts("SprawlLagGrowing", _GROWING, "falls behind in")
+def lag_growing(watch: WatchedNode) -> Conditions:
+    """A group's oldest unread record has waited longer than [its limit](how-to/consumer-behind.md#the-limit).
+    [The verdict](how-to/consumer-behind.md#verdicts) tells whether more consumers help."""
+    return _warnings(watch, _GROWING)
+
+
+@_of_verdicts("SprawlConsumerStuck", _STUCK, "is stuck in")
+def consumer_stuck(watch: WatchedNode) -> Conditions:
+    """A group is beyond [its limit](how-to/consumer-behind.md#the-limit), and its consumers are gone, fail, hang or are
+    refused. [The verdict](how-to/consumer-behind.md#verdicts) names the cause."""
+    return _warnings(watch, _STUCK)
+
+
+@_of_verdicts("SprawlUnreadRecordsExpiring", _EXPIRING, "will soon lose records of")
+def unread_records_expiring(watch: WatchedNode) -> Conditions:
+    """A group will soon lose unread records by retention, by compaction, or because its offsets expire. Start its
+    consumers, [let the topic wait](how-to/consumer-behind.md#cures), or delete the group if it is not used."""
+    return _warnings(watch, _EXPIRING)
+
+
+@_of_verdicts("SprawlUnreadRecordsLost", _LOST, "has lost records of")
+def unread_records_lost(watch: WatchedNode) -> Conditions:
+    """Records were deleted before a group read them, or the group jumped to the end of the log. `sprawl-admin event
+    list` has the offsets. The verdict offers [a cure](how-to/consumer-behind.md#cures). Share groups
+    raise the alert when they keep giving up records without dead letters."""
+    return _warnings(watch, _LOST)

@@ -1,0 +1,68 @@
+"""Declares an alert: `@AlertKind(...)` above its condition, whose docstring is the alert's section of the manual.
+
+A condition reads the node's `Watch`, and yields an `ActiveCondition` for each subject that has the problem. A condition
+that needs earlier values is a class with `__call__`, because each node builds an instance of its own.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable
+from dataclasses import KW_ONLY, dataclass
+from typing import TYPE_CHECKING, TypeAlias, cast
+
+from sprawl.base.contract.alerts import Alert, alert_subject
+from sprawl.base.contract.diagnosis import DoctorCheck, Level
+from sprawl.base.reporting.alerts import ActiveCondition
+
+if TYPE_CHECKING:
+    from sprawl.node.collectors.watch import Watch
+
+WatchedNode: TypeAlias = "Watch"
+Conditions: TypeAlias = Iterable[ActiveCondition]
+AlertCondition: TypeAlias = Callable[[WatchedNode], Conditions]
+
+
+@dataclass(frozen=True, slots=True)
+class AlertKind:
+    name: str
+    level: Level
+    """`WARNING` or `CRITICAL`."""
+    _: KW_ONLY
+    after: float = 0.0
+    """Seconds for which the condition must hold."""
+    check: DoctorCheck | None = None
+    """The check of the doctor that finds the same problem. The doctor shows the alert below that finding."""
+    expr: str | None = ""
+    """The condition in PromQL. Default: the alert fires on a node. None: Prometheus gets no rule."""
+    summary: str = "see sprawl-admin alert list"
+    """The text of Prometheus' alert. `$value` is its value, and `$topic` one of its labels."""
+    wording: str = "{cause}: {step}{run}"
+    """Format of the text, if there is a step. `run` is the `command` in brackets, or empty."""
+
+    def __call__(self, condition: AlertCondition | Callable[[], AlertCondition]) -> AlertRule:
+        return AlertRule(self, condition)
+
+    def alert(self, node: int, held: ActiveCondition) -> Alert:
+        run = f" (`{held.command}`)" if held.command else ""
+        text = self.wording.format(cause=held.cause, step=held.step, command=held.command, run=run)
+        return Alert(
+            kind=self.name,
+            level=self.level,
+            subjects=(held.subject,),
+            cause=held.cause,
+            step=held.step,
+            command=held.command,
+            node=node,
+            subject=held.label or alert_subject(held.subject),
+            value=held.value,
+            text=(text if held.step else held.cause + run) + held.postscript,
+        )
+
+
+@dataclass(frozen=True, slots=True)
+class AlertRule:
+    kind: AlertKind
+    declared: AlertCondition | Callable[[], AlertCondition]
+
+    def new_condition(self) -> AlertCondition:
+        return cast(AlertCondition, self.declared() if isinstance(self.declared, type) else self.declared)

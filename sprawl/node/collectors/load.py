@@ -1,0 +1,140 @@
+"""Measures how full and how busy this node is, its latencies, and its costliest producers."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from functools import partial
+from operator import attrgetter
+
+from sprawl.base.contract.loads import ClientLoad, NodeLoad
+from sprawl.base.reporting.fullness import fullness, highest_rate, record_latency
+from sprawl.base.reporting.metrics import Registry, Rows
+from sprawl.base.reporting.node_load import LoopUse, SmallBatches, costliest, percentile_ms
+from sprawl.base.reporting.producer_traffic import ProducerTraffic
+from sprawl.base.runtime.build import IS_COMPILED
+from sprawl.base.wire.produce_turns import ProduceTurns
+from sprawl.node.collectors.traffic import Traffic
+from sprawl_protocol.api import ApiKey
+
+
+class NodeLoadMetrics:
+    def __init__(
+        self,
+        registry: Registry,
+        producers: ProducerTraffic,
+        traffic: Traffic,
+        loop_use: Callable[[], LoopUse],
+        now: Callable[[], float],
+        *,
+        turns: ProduceTurns,
+        latency_ms: Callable[[], int],
+        is_diskless: bool,
+    ) -> None:
+        """`latency_ms` returns the latency at which the node is full. `is_diskless`: answers may wait for the object
+        store, so their time tells nothing about the node."""
+        self._is_diskless = is_diskless
+        self._turns = turns
+        self._latency_ms = latency_ms
+        self._producers = producers
+        self._traffic = traffic
+        self._loop_use = loop_use
+        self._now = now
+        self._measured_at = now()
+        self.latest = NodeLoad(batches_per_second=0, records_per_second=0, bytes_per_second=0, compiled=IS_COMPILED)
+        self.small_batches: SmallBatches | None = None
+        registry.gauge(
+            "sprawl_loop_busy_ratio",
+            "Part of the time in which the event loop did not wait for events, including its wait for a core.",
+            lambda: loop_use().busy,
+        )
+        registry.gauge(
+            "sprawl_node_full_ratio",
+            "Traffic of this node as a part of the most that it serves within sprawl.capacity.latency.ms.",
+            lambda: self.latest.full,
+        )
+        registry.gauge(
+            "sprawl_produce_wait_seconds",
+            "Mean time for which a Produce request waits until this node starts it.",
+            lambda: None if self.latest.wait_ms is None else self.latest.wait_ms / 1000,
+        )
+        registry.gauge(
+            "sprawl_paced_producers",
+            "Connections that this node makes gather their records, because it is short of time. This is no quota.",
+            lambda: self.latest.paced_producers,
+        )
+        registry.gauge(
+            "sprawl_produce_pause_seconds",
+            "Mean pause that pacing asks of a producer with each response.",
+            lambda: None if self.latest.pause_ms is None else self.latest.pause_ms / 1000,
+        )
+        for name in (
+            "kafka_network_socketserver_networkprocessoravgidle_percent",
+            "kafka_server_kafkarequesthandlerpool_requesthandleravgidle_percent",
+        ):
+            registry.gauge(name, "Idle part of the event loop, 0 to 1.", self._idle)
+        registry.counter(
+            "sprawl_produced_batches_total", "Batches that producers have sent.", lambda: producers.batches
+        )
+        for name, field, text in (
+            ("cost_ratio", "cost", "Estimated part of the work that all producers give this node"),
+            ("batches_per_second", "batches_per_second", "Batches a second"),
+            ("batch_bytes", "batch_bytes", "Mean size of a batch"),
+            ("batch_records", "batch_records", "Mean number of records in a batch"),
+        ):
+            rows = partial(self._client_rows, attrgetter(field))
+            registry.table(
+                f"sprawl_producer_{name}", f"{text}, for the costliest producers.", ("user", "client_id"), rows
+            )
+
+    def measure(self) -> NodeLoad:
+        """Returns the load since the last call."""
+        now = self._now()
+        seconds = now - self._measured_at
+        if seconds <= 0:
+            return self.latest
+        self._measured_at = now
+        producers = self._producers.end_period()
+        produce_times = self._traffic.take_times(ApiKey.PRODUCE)
+        batches = sum(counts.batches for counts in producers)
+        use = self._loop_use()
+        if use.usual_lag is None:
+            use = LoopUse()  # the node is starting, and that work is no load
+        self.small_batches = SmallBatches.among(producers, seconds, use.cores)
+        records_per_second = sum(counts.records for counts in producers) / seconds
+        delay = self._turns.pacer.take_delay()
+        wait = None if use.usual_lag is None else delay.wait + use.usual_lag
+        within_ms = self._latency_ms()
+        produce_p50_ms = percentile_ms(produce_times, 50)
+        answer = 0.0 if self._is_diskless else (produce_p50_ms or 0.0) / 1000
+        full = None
+        if use.used is not None and wait is not None:
+            latency = record_latency(wait, answer, delay.pause, delay.in_sockets)
+            full = fullness(use.used, latency, delay.lone_batch_seconds / seconds, producers, seconds, within_ms / 1000)
+        self.latest = NodeLoad(
+            busy=None if use.busy is None else round(use.busy, 3),
+            cores=None if use.cores is None else round(use.cores, 3),
+            batches_per_second=round(batches / seconds, 1),
+            records_per_second=round(records_per_second, 1),
+            bytes_per_second=round(sum(counts.size for counts in producers) / seconds, 1),
+            produce_p50_ms=produce_p50_ms,
+            produce_p99_ms=percentile_ms(produce_times, 99),
+            commit_p99_ms=percentile_ms(self._traffic.take_times(ApiKey.OFFSET_COMMIT), 99),
+            loop_lag_ms=None if use.longest_lag is None else round(use.longest_lag * 1000, 2),
+            clients=costliest(producers, seconds),
+            compiled=IS_COMPILED,
+            wait_ms=None if wait is None or not delay.requests else round((wait + delay.in_sockets) * 1000, 2),
+            full=None if full is None else round(full, 3),
+            highest_records_per_second=highest_rate(records_per_second, full),
+            within_ms=within_ms,
+            paced_producers=delay.paced_producers,
+            pause_ms=round(delay.pause * 1000, 1),
+        )
+        return self.latest
+
+    def _idle(self) -> float | None:
+        busy = self._loop_use().busy
+        return None if busy is None else 1 - busy
+
+    def _client_rows(self, value: Callable[[ClientLoad], float]) -> Rows:
+        clients = (client for client in self.latest.clients if client.client_id is not None)
+        return [((client.principal, client.client_id or ""), value(client)) for client in clients]

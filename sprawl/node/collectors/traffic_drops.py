@@ -1,0 +1,135 @@
+"""Reads the log ends of all topics once a minute, and reports the topics whose traffic has dropped.
+
+Each voter measures and keeps a file of its own, so a new controller knows the last week. Only the controller reports.
+"""
+
+from __future__ import annotations
+
+import logging
+from asyncio.tasks import sleep
+from functools import partial
+from heapq import nlargest
+from typing import TYPE_CHECKING, Final
+from uuid import UUID
+
+import msgspec
+
+from sprawl.base.config.topics import TRAFFIC_DROP_LEVEL
+from sprawl.base.contract.diagnosis import Level, Subject
+from sprawl.base.contract.traffic_drops import TrafficDrop
+from sprawl.base.reporting.metrics import Registry
+from sprawl.base.runtime.durations import duration_text
+from sprawl.base.runtime.turns import in_turns
+from sprawl.cluster.metadata.image import TopicImage
+from sprawl.intelligence.usual_traffic import TrafficPast, TrafficShortfall, UsualTraffic
+
+if TYPE_CHECKING:
+    from sprawl.node.services import Services
+
+log: Final = logging.getLogger("sprawl.collectors.traffic_drops")
+
+_MINUTE_MS: Final = 60_000
+_STORE_MINUTES: Final = 60
+_MOST_TOPICS: Final = 2000
+"""Each takes 8 KB."""
+_TOPICS_PER_TURN: Final = 50
+
+
+class TrafficDropWatch:
+    def __init__(self, registry: Registry, services: Services) -> None:
+        self._services = services
+        self._runtime = services.runtime
+        self._path = f"{services.config.data_dir}/usual-traffic.v1"
+        self._topics: dict[UUID, UsualTraffic] = {}
+        registry.table(
+            "sprawl_topic_traffic_dropped",
+            "1 for each topic that gets far fewer records than usual. (On the controller.)",
+            ("topic", "level"),
+            lambda: [((drop.topic, str(drop.level)), 1) for drop in services.diagnosis.traffic_drops],
+        )
+
+    async def run(self) -> None:
+        await self.load()
+        clock = self._runtime.clock
+        while True:
+            await sleep(1 + (-clock.agreed_ms() - 1000) % _MINUTE_MS / 1000)  # an early timer must not repeat a minute
+            try:
+                await self.measure(round(clock.agreed_ms() / _MINUTE_MS))
+            except Exception:
+                log.exception("traffic of topics: measurement failed, retrying in a minute")
+
+    async def measure(self, minute: int) -> None:
+        services, image = self._services, self._services.image()
+        is_voter = services.identity.node_id in services.quorum.voters.ids
+        levels = {
+            topic.id: Level(level)
+            async for topic in in_turns(image.topics.values() if is_voter else ())
+            if not topic.is_own
+            and (level := services.settings.topic(image, topic.name).sprawl_traffic_drop_level) != "off"
+        }
+        ends = await self._ends([image.topics_by_id[topic_id] for topic_id in levels])
+        sizes = {topic_id: traffic.end for topic_id, traffic in self._topics.items() if topic_id in levels} | ends
+        chosen = nlargest(
+            _MOST_TOPICS, sizes, key=lambda topic_id: (levels[topic_id] is Level.WARNING, sizes[topic_id])
+        )
+        topics = {}
+        drops = []
+        async for topic_id in in_turns(chosen, _TOPICS_PER_TURN):
+            traffic = topics[topic_id] = self._topics.get(topic_id) or UsualTraffic(TrafficPast())
+            if topic_id in ends:
+                traffic.note(minute, ends[topic_id])
+            if services.quorum.leading and (shortfall := traffic.shortfall()):
+                drops.append(_drop(image.topics_by_id[topic_id].name, levels[topic_id], shortfall))
+        self._topics = topics
+        services.diagnosis.traffic_drops = drops
+        if topics and minute % _STORE_MINUTES == 0:
+            await self._store()
+
+    async def _ends(self, topics: list[TopicImage]) -> dict[UUID, int]:
+        """Returns the sum of each topic's log ends. Leaves out unused topics, and those with a silent leader."""
+        ends = await self._services.groups.consumer_lag.ends(
+            (topic.name, partition.index) for topic in topics for partition in topic.partitions
+        )
+        sums = {}
+        async for topic in in_turns(topics, _TOPICS_PER_TURN):
+            known = [ends[key] for partition in topic.partitions if (key := (topic.name, partition.index)) in ends]
+            if len(known) == len(topic.partitions) and any(known):
+                sums[topic.id] = sum(known)
+        return sums
+
+    async def load(self) -> None:
+        files = self._runtime.files
+        try:
+            if files.exists(self._path):
+                data = await self._runtime.in_thread(partial(files.read_bytes, self._path))
+                stored = msgspec.msgpack.decode(data, type=dict[UUID, TrafficPast])
+                self._topics = {topic_id: UsualTraffic(past) async for topic_id, past in in_turns(stored.items())}
+        except (OSError, ValueError, msgspec.DecodeError) as problem:
+            log.warning("%s: cannot be read, so the usual traffic of topics is learned anew: %s", self._path, problem)
+
+    async def _store(self) -> None:
+        pasts = {topic_id: traffic.past() async for topic_id, traffic in in_turns(self._topics.items())}
+        data = msgspec.msgpack.encode(pasts)
+        try:
+            await self._runtime.in_thread(partial(self._runtime.files.write_atomic, self._path, data))
+        except OSError as problem:
+            log.warning("%s: not written, retrying in an hour: %s", self._path, problem)
+
+
+def _drop(topic: str, level: Level, shortfall: TrafficShortfall) -> TrafficDrop:
+    seconds = shortfall.minutes * 60
+    cause = f"traffic of topic {topic} has dropped: {shortfall.records:,.0f} records in {duration_text(seconds)}, "
+    if shortfall.limit is None:
+        cause += f"after {shortfall.usual / shortfall.minutes:,.0f} a minute"
+    else:
+        cause += f"where {shortfall.usual:,.0f} are usual at this time. Its learned limit is {shortfall.limit:.0%}"
+    return TrafficDrop(
+        kind="traffic-dropped",
+        level=level,
+        subjects=(Subject.topic(topic),),
+        cause=cause,
+        step=f"check its producers, or set {TRAFFIC_DROP_LEVEL}=off for the topic if such drops are intended",
+        topic=topic,
+        records_per_second=shortfall.records / seconds,
+        usual_per_second=shortfall.usual / seconds,
+    )

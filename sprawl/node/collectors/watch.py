@@ -1,0 +1,449 @@
+"""Assembles the monitoring of one node: metrics, alerts, and a task that evaluates them every few seconds.
+
+`installed` registers the metrics and wraps the request handlers with counters. `start` and `stop` control the task.
+Before them, `watch_start` raises an alert if the node does not finish its start. A failure here costs measurements, but
+never stops the node.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from asyncio.tasks import sleep
+from collections import Counter as Counts
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from contextlib import suppress
+from functools import partial
+from typing import TYPE_CHECKING, Final, Protocol
+
+from sprawl.base.config.http_settings import AlertSilence, silenced_until
+from sprawl.base.contract.alerts import Alert
+from sprawl.base.contract.diagnosis import THIS_NODE
+from sprawl.base.reporting.alerts import ActiveCondition, Alerts, AlertState, AudibleAlerts
+from sprawl.base.reporting.client_harm import HarmKind
+from sprawl.base.reporting.disk_filling import DiskFilling
+from sprawl.base.reporting.metrics import Registry
+from sprawl.base.reporting.node_load import LoopUse
+from sprawl.base.runtime import Runtime
+from sprawl.base.runtime.tasks import cancel_all, restarting
+from sprawl.base.runtime.turns import finish_in_turns
+from sprawl.base.wire.dispatch import Handler
+from sprawl.broker.groups.health.facts import PartitionLag
+from sprawl.cluster.gossip.members import GossipMember, State
+from sprawl.node.collectors.cluster import ClusterMetrics
+from sprawl.node.collectors.disk_use import limited_logs
+from sprawl.node.collectors.forecast import ExpectedLoadMetrics, measure_balance, measure_forecast
+from sprawl.node.collectors.group_health import GroupHealth
+from sprawl.node.collectors.groups import GroupLagMetrics, TransactionMetrics, measure_shares
+from sprawl.node.collectors.load import NodeLoadMetrics
+from sprawl.node.collectors.long_requests import measure_long_requests
+from sprawl.node.collectors.partitions import (
+    PartitionMetrics,
+    measure_delays,
+    measure_links,
+    measure_tables,
+    measure_upkeep,
+)
+from sprawl.node.collectors.traffic import QuotaMetrics, Traffic
+from sprawl.node.collectors.traffic_drops import TrafficDropWatch
+from sprawl.node.collectors.unread_records import UnreadRecords
+from sprawl_protocol.api import ApiKey
+
+if TYPE_CHECKING:
+    from sprawl.base.reporting.webhook import Webhook
+    from sprawl.node.collectors.client_metrics_export import ClientMetricsExport
+    from sprawl.node.collectors.otel import OtelExport
+    from sprawl.node.collectors.tiers import TierMetrics
+    from sprawl.node.listeners import Listeners
+    from sprawl.node.services import Services
+
+
+log = logging.getLogger("sprawl.monitoring.watch")
+
+LOOK_SECONDS: Final = 10.0
+_SECONDS_BETWEEN_JUDGEMENTS: Final = 1.0
+_MANY_LAGS: Final = 5000
+"""Partitions of all groups. A look at so many takes about a quarter of a second."""
+_LAGS_PER_GROUP: Final = 2
+"""The verdict on a group takes as long as so many further partitions."""
+
+
+HoldingAlerts = Iterable[tuple[Alert, float]]
+"""The alerts whose conditions hold now, each with the seconds after which it fires."""
+
+
+class WatchRules(Protocol):
+    def of_start(self, watch: Watch, node: int) -> HoldingAlerts: ...
+
+    def of_node(self, watch: Watch, node: int) -> HoldingAlerts: ...
+
+
+class Watch:
+    """Measures a node. The conditions in `sprawl.node.alerts` read its public attributes, `services` above all."""
+
+    def __init__(
+        self,
+        registry: Registry,
+        runtime: Runtime,
+        rules: WatchRules,
+        loop_use: Callable[[], LoopUse] = LoopUse,
+        certificates: Callable[[], Mapping[str, float]] = dict,
+        refused_certificates: Callable[[], Mapping[str, str]] = dict,
+        gossip: Callable[[], Iterable[tuple[GossipMember, State]]] = tuple,
+        limiting_authorities: Callable[[], Mapping[str, str]] = dict,
+    ) -> None:
+        """`certificates` returns the seconds until the certificate of each listener expires, `refused_certificates` the
+        reasons why listeners keep theirs, `gossip` the members that gossip knows."""
+        self._registry = registry
+        self._runtime = runtime
+        self.loop_use = loop_use
+        self.certificates = certificates
+        self.refused_certificates = refused_certificates
+        self.limiting_authorities = limiting_authorities
+        self.filling = DiskFilling()
+        self.alerts = Alerts()
+        self.start_step = ""
+        """Step for which the start of this node waits; empty once clients are served."""
+        self.harm: Mapping[HarmKind, Sequence[ActiveCondition]] = dict.fromkeys(HarmKind, ())
+        self._rules = rules
+        self._audible = AudibleAlerts()
+        self._webhook: Webhook | None = None
+        self.client_metrics_export: ClientMetricsExport | None = None
+        self._gossip = gossip
+        self._installed = False
+        self._rests = False
+        self._judging = asyncio.Lock()
+        self._tasks: list[asyncio.Task[None]] = []
+        self._starting: asyncio.Task[None] | None = None
+        registry.gauge("sprawl_starting", "1 until the node serves clients.", lambda: int(self._starting is not None))
+
+    def installed(self, services: Services, routes: dict[ApiKey, Handler], listeners: Listeners) -> None:
+        """Registers the metrics of the services. Call it before clients are served."""
+        registry, clock = self._registry, self._runtime.clock
+        self.services, self._installed = services, True
+        services.disks.days_until_full = self.filling.days_left
+        self.traffic = Traffic(
+            registry,
+            services.image,
+            lambda: services.records.partitions,
+            clock.monotonic,
+            by_topic=services.records.traffic,
+            note_writer=lambda topic, writer: services.monitoring.history.writers.note(topic, writer, clock.wall_ms()),
+        )
+        self.traffic.count(routes)
+        self.load = NodeLoadMetrics(
+            registry,
+            services.producer_traffic,
+            self.traffic,
+            self.loop_use,
+            clock.monotonic,
+            turns=listeners.turns,
+            latency_ms=lambda: services.settings.broker(services.image()).sprawl_capacity_latency_ms,
+            is_diskless=services.config.diskless_storage_system_enable,
+        )
+        services.monitoring.history.load = self.load.latest
+        self.partitions = PartitionMetrics(
+            registry,
+            lambda: services.records.partitions,
+            lambda: services.records.partitions.unopenable,
+            services.image,
+        )
+        self.cluster = ClusterMetrics(registry, services.quorum, clock.wall_ms)
+        self._unread = UnreadRecords(services.image, services.metadata.calls)
+        self.lag = GroupLagMetrics(registry, services.groups.consumer_lag, self._unread, clock.wall_ms)
+        self.health = GroupHealth(
+            registry,
+            services.groups.service.coordinator,
+            services.image,
+            clock,
+            services.metadata.events,
+            calls=services.metadata.calls,
+            journal=services.metadata.client_journal,
+            age_of=self.lag.age_of,
+            max_delay_ms=services.config.sprawl_group_max_delay_ms,
+        )
+        services.diagnosis.member_changes = self.health.member_changes
+        self.traffic_drops = TrafficDropWatch(registry, services)
+        self.transactions = TransactionMetrics(
+            registry,
+            services.transactions.service.coordinator,
+            lambda: services.records.partitions,
+            clock,
+            lambda: services.settings.broker(services.image()).transaction_max_timeout_ms,
+        )
+        self.tiers: TierMetrics | None = None
+        if services.tiers.service is not None:
+            from sprawl.node.collectors.tiers import TierMetrics, measure_second_region
+
+            self.tiers = TierMetrics(registry, services.tiers.service, lambda: services.records.partitions)
+            if services.tiers.service.second_region is not None:
+                measure_second_region(registry, services.tiers.service.second_region)
+        measure_upkeep(registry, services.records.cleaner, services.records.scrubber)
+        measure_long_requests(registry, services.long_requests)
+        measure_shares(registry, services.shares.partitions, services.shares.dead_letters)
+        self.quotas = QuotaMetrics(registry, services.quotas.client_quotas, clock.monotonic)
+        measure_balance(registry, services.balancer.service, services.balancer.scaling)
+        measure_tables(registry, lambda: services.tables.service)
+        measure_delays(registry, lambda: services.delays.service)
+        registry.table(
+            "sprawl_schema_refused_records_total",
+            "Produced records that a topic has refused because they break its schema rules.",
+            ("topic", "client_id"),
+            lambda: list(services.validation.refusals.counts.items()),
+            kind="counter",
+        )
+        measure_links(registry, lambda: services.mirrors.service)
+        registry.table(
+            "sprawl_link_findings",
+            "Lasting findings of `link verify` for which an operator must act. The controller reports them.",
+            ("link",),
+            lambda: [((link,), len(findings)) for link, findings in services.mirrors.lasting_findings().items()],
+        )
+        self.foreseen: ExpectedLoadMetrics | None = None
+        if services.balancer.load_monitor is not None:
+            measure_forecast(registry, services.balancer.load_monitor, services.image, clock.wall_ms)
+            self.foreseen = ExpectedLoadMetrics(registry, services.balancer.load_monitor.outlook, services.image)
+        self._register_node_metrics(services, listeners)
+
+    def watch_start(self, step: Callable[[], str], webhook: Webhook | None = None) -> None:
+        """Raises an alert if the start does not end. Call it before the start. `step` returns what that waits for."""
+        self._webhook = webhook
+        if webhook is not None:
+            self._tasks.append(restarting(webhook.run, "alert webhook"))
+        self._starting = restarting(partial(self._look_at_start, step), "watch of the start")
+
+    async def _look_at_start(self, step: Callable[[], str]) -> None:
+        while True:
+            await sleep(LOOK_SECONDS)
+            self.start_step = step()
+            self._report(self._evaluate(self._rules.of_start))
+
+    def start(self, otel: OtelExport | None = None) -> None:
+        """Starts the tasks, but none before `installed`. Call it once clients are served."""
+        if self._starting is not None:
+            self._starting.cancel()
+            self._starting = None
+            self.start_step = ""
+            self._report(self._evaluate(self._rules.of_start))
+        if self._installed:
+            self._tasks.append(restarting(self._run, "watch"))
+            self._tasks.append(restarting(self._judge_after_pauses, "verdicts after pauses"))
+            self._tasks.append(restarting(self.traffic_drops.run, "traffic of topics"))
+            self._tasks.append(restarting(self.services.monitoring.traffic_sums.run, "past traffic"))
+            if otel is not None:
+                self._tasks.append(restarting(otel.run, "metrics by OpenTelemetry"))
+            if self.client_metrics_export is not None:
+                self._tasks.append(restarting(self.client_metrics_export.run, "clients' metrics by OpenTelemetry"))
+
+    async def stop(self) -> None:
+        await cancel_all([*self._tasks, self._starting])
+
+    async def measure(self) -> None:
+        """Takes all measurements once, evaluates the alerts and reports their changes."""
+        self.services.monitoring.history.load = self.load.measure()
+        self.services.used_capacity.fullness = self.load.latest.full
+        await finish_in_turns(self.traffic.updating())
+        self.traffic.forget_deleted(self.services.image())
+        self.services.monitoring.history.note_traffic(
+            self._runtime.clock.wall_ms(),
+            {name: (each.bytes_in, each.bytes_out, each.records_in) for name, each in self.traffic.topics.items()},
+        )
+        await self._measure_groups()
+        await self.transactions.measure()
+        await self.quotas.measure()
+        self.ailments = await finish_in_turns(self.partitions.counting_ailments())
+        clock = self._runtime.clock
+        self.harm = self.services.listeners.harm.look(clock.monotonic(), clock.wall_ms() / 1000)
+        if self.filling.is_due(clock.monotonic()):
+            logs = await limited_logs(self.services.logs.logs, clock.wall_ms())
+            self.filling.note(clock.monotonic(), self.free_bytes(), logs)
+        changes = self._evaluate(self._rules.of_node)
+        self.services.diagnosis.alerts = self.alerts.firing
+        self._report(changes)
+        for change in changes:
+            self._record(change)
+
+    def _evaluate(self, holding: Callable[[Watch, int], HoldingAlerts]) -> list[AlertState]:
+        node = self.services.identity.node_id if self._installed else -1
+        return self.alerts.evaluate(self._runtime.clock.monotonic(), holding(self, node))
+
+    async def _measure_groups(self) -> None:
+        """Leaves out every second look on a large node, so that groups take less than a twentieth of its core."""
+        is_large = self.lag.count + _LAGS_PER_GROUP * len(self.lag.members) > _MANY_LAGS
+        self._rests = is_large and not self._rests
+        if self._rests:
+            return
+        lags = await self._judge_groups()
+        self.services.monitoring.history.note_lags(
+            self._runtime.clock.wall_ms(),
+            ((each.group, each.topic, each.partition, each.records, each.seconds) for each in lags),
+            {group: len(partitions) for group, partitions in self.lag.unknown.items()},
+            self.lag.resting,
+        )
+
+    async def _judge_groups(self) -> Sequence[PartitionLag]:
+        async with self._judging:
+            lags = await self.lag.measure()
+            await self.health.judge([group for group, _ in self.lag.members], lags, self.lag.unknown, self.lag.resting)
+        self._unread.wanted_keys = self.health.wanted_keys
+        self.services.diagnosis.verdicts = self.health.verdicts
+        return lags
+
+    async def _judge_after_pauses(self) -> None:
+        """An operator asks for the verdict right after a pause or a resume, and must not get the former one."""
+        changed = self.services.groups.pauses.changed
+        while True:
+            await changed.wait()
+            changed.clear()
+            await self._judge_groups()
+            await sleep(_SECONDS_BETWEEN_JUDGEMENTS)
+
+    def _report(self, changes: Sequence[AlertState]) -> None:
+        """Writes the changes to the log, and sends them to the webhook."""
+        now = self._runtime.clock.monotonic()
+        for change in changes:
+            level, state = (logging.WARNING, "firing") if change.firing else (logging.INFO, "resolved")
+            log.log(level, "alert %s %s: %s", change.alert.kind, state, change.text(now))
+        if self._webhook is not None:
+            audible = self._audible.changes(self.alerts.firing, self._is_silenced)
+            self._webhook.notify(audible, now, self._runtime.clock.wall_ms())
+
+    def _is_silenced(self, alert: Alert) -> bool:
+        if not self._installed:
+            return False
+        entries = self.services.settings.broker(self.services.image()).sprawl_alerts_silenced
+        silences = map(AlertSilence.parse, entries)
+        return silenced_until(silences, alert.kind, alert.subject, self._runtime.clock.wall_ms()) is not None
+
+    def _record(self, change: AlertState) -> None:
+        """Adds the alert to the events of the cluster."""
+        alert = change.alert
+        subject = f"node {self.services.identity.node_id}" if alert.is_about(THIS_NODE) else alert.subject
+        kind, severity = "alert" if change.firing else "alert-over", str(alert.level)
+        now, events = self._runtime.clock.monotonic(), self.services.metadata.events
+        duration = {} if change.firing else {"seconds": round(now - change.since)}
+        events.note(kind, subject, change.text(now), alert=alert.kind, severity=severity, **duration)
+
+    async def _run(self) -> None:
+        while True:
+            began = self._runtime.clock.monotonic()
+            try:
+                await self.measure()
+            except Exception:
+                log.exception("monitoring: measurement failed, retrying in %.0f s", LOOK_SECONDS)
+            # An overloaded node measures slowly, and its alert must not come later for that.
+            await self._until_next_look(max(began + LOOK_SECONDS - self._runtime.clock.monotonic(), LOOK_SECONDS / 2))
+
+    async def _until_next_look(self, seconds: float) -> None:
+        """Waits for so long, or until the disk is full, because that alert must not wait."""
+        logs = self.services.logs
+        if logs.full:
+            await sleep(seconds)
+            return
+        with suppress(TimeoutError):
+            async with asyncio.timeout(seconds):
+                await logs.until_full()
+
+    def _register_node_metrics(self, services: Services, listeners: Listeners) -> None:
+        registry = self._registry
+        name = "kafka_server_socket_server_metrics_connection_count"
+        registry.gauges_by("listener", name, "Open connections.", listeners.connections)
+        registry.gauge(
+            "sprawl_connections_waiting",
+            "Clients that wait until others disconnect, because too many are connected.",
+            lambda: listeners.admission.waiting,
+        )
+        registry.table(
+            "sprawl_alerts_firing",
+            "Alerts of this node that are firing.",
+            ("alertname", "severity"),
+            lambda: Counts((state.alert.kind, str(state.alert.level)) for state in self.alerts.firing).items(),
+        )
+        registry.gauges_by(
+            "harm",
+            "sprawl_harmful_clients",
+            "Clients whose records are refused, that make new producers or connections all the time, or whose "
+            "certificates expire.",
+            lambda: {str(kind): len(clients) for kind, clients in self.harm.items()},
+        )
+        registry.gauges_by("state", "sprawl_gossip_members", "Members known by gossip.", self._members)
+        registry.gauge(
+            "sprawl_events_waiting", "Events not yet written to the event topic.", lambda: services.metadata.events.due
+        )
+        registry.counter(
+            "sprawl_events_dropped_total",
+            "Events dropped before they were written.",
+            lambda: services.metadata.events.dropped,
+        )
+        registry.counter(
+            "sprawl_forwards_total",
+            "Requests forwarded to this node by others.",
+            lambda: self.traffic.requests[ApiKey.ENVELOPE].total,
+        )
+        registry.gauge(
+            "sprawl_store_bytes",
+            "Bytes of records on this node's disk.",
+            lambda: sum(each.log.size_bytes for each in services.records.partitions),
+        )
+        expiry = "Seconds until the certificate of a listener, or an authority that it needs, expires."
+        registry.gauges_by("listener", "sprawl_certificate_expiry_seconds", expiry, self.certificates)
+        registry.table(
+            "sprawl_certificate_refused",
+            "1 for each listener that keeps its certificate, because it cannot use the new one in its file.",
+            ("listener",),
+            lambda: [((name,), 1) for name in self.refused_certificates()],
+        )
+        registry.gauge("sprawl_store_memory_bytes", "Bytes of records in memory.", lambda: services.logs.budget.used)
+        registry.gauge("sprawl_disk_free_bytes", "Free bytes on the disk of the data directory.", self.free_bytes)
+        registry.gauge(
+            "sprawl_disk_full_in_seconds",
+            "Time until the disk is full, by its recent rate and retention. Missing unless it fills.",
+            self.filling.seconds_left,
+        )
+        registry.gauge("sprawl_disk_total_bytes", "Size of the disk of the data directory.", self.total_bytes)
+        registry.gauge(
+            "sprawl_disk_sync_seconds",
+            "Mean time of a sync in the last seconds, or the age of a sync that does not end.",
+            lambda: None if (sync_ms := services.disks.sync_ms) is None else sync_ms / 1000,
+        )
+        registry.table(
+            "sprawl_disk_slow",
+            "1 for each broker whose disk is far slower than the others. (On the controller.)",
+            ("broker",),
+            lambda: [((str(disk.node),), 1) for disk in services.disks.slow_disks()],
+        )
+        registry.table(
+            "sprawl_broker_cut_off",
+            "1 for each broker that gives up its leaderships because of a cut of the network. (On the controller.)",
+            ("broker",),
+            lambda: [((str(broker),), 1) for broker in sorted(services.network.cuts.cut_off)],
+        )
+        registry.gauge(
+            "sprawl_clock_in_doubt",
+            "1 while the nodes do not agree on the time of this one.",
+            lambda: int(self._runtime.clock.in_doubt),
+        )
+        registry.gauge(
+            "sprawl_clock_ahead_seconds",
+            "Difference of this node's clock to that of most nodes.",
+            lambda: None if (ahead := self._runtime.clock.ahead_ms) is None else ahead / 1000,
+        )
+        registry.gauge(
+            "sprawl_disk_full", "1 while writes are refused because the disk is full.", lambda: int(services.logs.full)
+        )
+
+    def _members(self) -> dict[str, int]:
+        counts = Counts(state for _, state in self._gossip())
+        return {state.name.lower(): counts[state] for state in State}
+
+    def free_bytes(self) -> int | None:
+        return self._disk(self._runtime.files.free_bytes)
+
+    def total_bytes(self) -> int | None:
+        return self._disk(self._runtime.files.total_bytes)
+
+    def _disk(self, measure: Callable[[str], int]) -> int | None:
+        try:
+            return measure(self.services.logs.directory)
+        except OSError:
+            return None

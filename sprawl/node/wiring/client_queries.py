@@ -1,0 +1,60 @@
+"""Tells the coordinators of groups this node's journal of clients, and the positions from which consumers fetch.
+
+The positions are read from the fetch sessions at each question, so that a fetch does no work for them.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from itertools import islice
+from typing import Final
+
+from sprawl.base.contract.client_facts import ClientFactsQuery, ClientName, FetchPosition, NodeClientFacts
+from sprawl.base.reporting.history import NodeHistory
+from sprawl.base.reporting.node_load import is_overloaded
+from sprawl.base.runtime import Clock
+from sprawl.base.runtime.turns import in_turns
+from sprawl.base.security.access import CLUSTER, Operation, Requester, check_access
+from sprawl.broker.partitions.fetch_sessions import FetchSession
+from sprawl.node.wiring.metadata_feature import MetadataFeature
+from sprawl.node.wiring.records_feature import RecordsFeature
+
+_MOST_POSITIONS: Final = 20_000
+_REPEATED: Final = 3
+_RETRY_SECONDS: Final = 90.0
+
+
+class ClientQueries:
+    def __init__(self, metadata: MetadataFeature, records: RecordsFeature, history: NodeHistory, clock: Clock) -> None:
+        self._metadata = metadata
+        self._records = records
+        self._history = history
+        self._clock = clock
+
+    async def facts(self, requester: Requester, query: ClientFactsQuery) -> NodeClientFacts:
+        check_access(self._metadata.authorizer, requester, Operation.CLUSTER_ACTION, CLUSTER)
+        clients = set(query.positions_of)
+        positions = (
+            position
+            for session in self._records.fetch_sessions.kept()
+            if session.consumer is not None and session.consumer in clients
+            for position in self._positions(session.consumer, session)
+        )
+        load = self._history.load
+        return NodeClientFacts(
+            self._metadata.client_journal.facts(),
+            [position async for position in in_turns(islice(positions, _MOST_POSITIONS))],
+            load is not None and is_overloaded(load),
+        )
+
+    def _positions(self, client: ClientName, session: FetchSession) -> Iterator[FetchPosition]:
+        now = self._clock.monotonic()
+        idle_seconds = now - session.latest_fetch.at
+        for wanted in tuple(session.partitions):
+            topic, index = wanted.topic, wanted.place.partition
+            name = self._records.router.topic_name(topic.name, topic.id)
+            restarts = session.restarts.get((topic.name, topic.id, index))
+            if restarts is not None and restarts.count >= _REPEATED and now - restarts.at < _RETRY_SECONDS:
+                yield FetchPosition(client, name, index, restarts.offset, idle_seconds, is_repeated=True)
+            else:
+                yield FetchPosition(client, name, index, wanted.place.fetch_offset, idle_seconds)

@@ -1,0 +1,347 @@
+"""Lists, undeletes and purges deleted topics on the active controller, and gives them up when their time is over.
+
+An undeletion has three steps, so that no node frees a log that it has confirmed:
+
+1. Mark the topic as returning in the metadata.
+2. Ask all active nodes for their kept logs. A node answers once it knows the mark.
+3. Commit the topic, if the mark is still that of this attempt. Otherwise remove the mark.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from asyncio.tasks import sleep
+from collections import defaultdict
+from collections.abc import Callable, Mapping, Sequence
+from functools import partial
+from typing import Final
+from uuid import UUID
+
+from msgspec import UNSET
+
+from sprawl.base.config.http_settings import MaskedField
+from sprawl.base.contract.calls import NoQuery
+from sprawl.base.contract.deleted_topics import (
+    KEPT_LOGS,
+    KeptLog,
+    KeptLogsQuery,
+    KeptTopic,
+    KeptTopics,
+    UndeletedTopic,
+    UndeleteQuery,
+)
+from sprawl.base.contract.topics import OneTopic
+from sprawl.base.runtime import Runtime
+from sprawl.base.runtime.turns import in_turns
+from sprawl.base.security.access import CLUSTER, Authorizer, Operation, Requester, check_access, may_see_topic, topic
+from sprawl.base.security.name_protection import NameProtection, ProtectionLoss, explain_losses
+from sprawl.base.wire.client import ClientError
+from sprawl.broker.events.event_log import Audit
+from sprawl.cluster.calls.node_calls import NodeCalls
+from sprawl.cluster.controller.controller import Controller
+from sprawl.cluster.controller.topic_changes import Ground
+from sprawl.cluster.controller.undeletion import (
+    Holdings,
+    Undeletion,
+    admit_again,
+    check_may_return,
+    copies,
+    missing_partitions,
+    topic_to_replace,
+    undelete,
+)
+from sprawl.cluster.metadata.capabilities import Capability, brokers_without
+from sprawl.cluster.metadata.deleted_topics import (
+    DeletedTopic,
+    deleted_topics,
+    end_note,
+    find_deleted,
+    give_up_all,
+    mark_returning,
+)
+from sprawl.cluster.metadata.image import MetadataImage, TopicImage
+from sprawl.cluster.metadata.notes import all_notes
+from sprawl.cluster.metadata.records import MetadataRecord
+from sprawl.cluster.raft.quorum import MetadataQuorum
+from sprawl_protocol.errors import ApiError, ErrorCode
+
+log = logging.getLogger("sprawl.handlers.deleted_topics")
+
+_MOST_KEPT: Final = 10_000
+"""Deleted topics in the metadata. With more, the oldest go before their time."""
+_TEND_SECONDS: Final = 2.0
+_DESCRIBED_AT_ONCE: Final = 16
+
+
+class DeletedTopicOrders:
+    def __init__(
+        self,
+        quorum: MetadataQuorum,
+        controller: Controller,
+        runtime: Runtime,
+        authorizer: Authorizer,
+        audit: Audit,
+        calls: NodeCalls,
+        tier_bytes: Callable[[UUID, int], int],
+    ) -> None:
+        """`tier_bytes` returns the size of a partition's segments in the cloud tier."""
+        self._quorum = quorum
+        self._controller = controller
+        self._runtime = runtime
+        self._authorizer = authorizer
+        self._audit = audit
+        self._calls = calls
+        self._tier_bytes = tier_bytes
+        self._attempts: set[str] = set()
+        """Undeletions that run on this node."""
+        self._idle_notes: object = None
+        """The notes that `_tend` has gone through last, unless one had a mark."""
+        self._earliest_ms = 0
+        """Time of the earliest deletion in them."""
+
+    async def describe(self, requester: Requester, _: NoQuery) -> KeptTopics:
+        """Returns the deleted topics that the requester may see, the newest first, and the silent nodes."""
+        image = self._quorum.image
+        visible = [deleted async for deleted in in_turns(deleted_topics(image)) if self._sees(requester, deleted)]
+        if not visible:
+            return KeptTopics([], [])
+        logs = await self._ask_nodes(image, None)
+        rows = [
+            self._row(image, deleted, _holdings(logs, deleted.id))
+            async for deleted in in_turns(reversed(visible), _DESCRIBED_AT_ONCE)
+        ]
+        return KeptTopics(rows, sorted(image.brokers.keys() - logs.keys()))
+
+    def _row(self, image: MetadataImage, deleted: DeletedTopic, holdings: Holdings) -> KeptTopic:
+        kept_until = deleted.deleted_ms + self._controller.ground().broker.sprawl_deleted_topic_retention_ms
+        tiered = range(deleted.partition_count) if deleted.settings.is_tiered else ()
+        return KeptTopic(
+            name=deleted.name,
+            id=deleted.id,
+            partitions=deleted.partition_count,
+            deleted=deleted.deleted_ms,
+            left_ms=0 if deleted.obstacle else max(0, kept_until - self._runtime.clock.agreed_ms()),
+            disk_bytes=sum(kept.size_bytes for logs in holdings.values() for kept in logs.values()),
+            tier_bytes=sum(self._tier_bytes(deleted.id, index) for index in tiered),
+            copies=copies(deleted, holdings),
+            problem=deleted.obstacle or missing_partitions(image, deleted, holdings),
+        )
+
+    async def undelete(self, requester: Requester, query: UndeleteQuery) -> UndeletedTopic:
+        """Brings back the `topic` with this name or id, under its own name or a `new_name`.
+
+        `replace`: see `Undeletion`. Raises `ApiError`."""
+        deleted = await self._find(requester, query.topic)
+        name = query.new_name or deleted.name
+        self._check_may_undelete(requester, deleted, name)
+        wanted = Undeletion(name, bool(query.replace))
+        image = self._quorum.image
+        check_may_return(image, deleted, name)
+        replaced = self._to_replace(requester, self._controller.ground(), deleted, wanted)
+        losses = self._protection_losses(requester, deleted.name, name)
+        if losses and not query.drop_protection:
+            raise ApiError(ErrorCode.POLICY_VIOLATION, explain_losses(deleted.name, name, losses))
+        if query.plan:
+            holdings = _holdings(await self._ask_nodes(image, deleted.id), deleted.id)
+            undelete(self._controller.ground(), deleted, wanted, holdings, self._runtime.clock.agreed_ms())
+        else:
+            replaced = await self._bring_back(requester, deleted.id, wanted)
+            log.info("topic %s: undeleted as %s", deleted.name, name)
+            if replaced is not None:
+                self._audit.done(requester, "topics-deleted", [name])
+            self._audit.done(
+                requester, "topics-undeleted", [name if name == deleted.name else f"{deleted.name} as {name}"]
+            )
+        warnings = _warnings(replaced) + admit_again(self._controller.ground(), deleted, name).report
+        warnings += [loss.description for loss in losses]
+        replaced_id = UNSET if replaced is None else replaced.id
+        return UndeletedTopic(name, deleted.id, deleted.partition_count, deleted.deleted_ms, warnings, replaced_id)
+
+    def _check_may_undelete(self, requester: Requester, deleted: DeletedTopic, name: str) -> None:
+        """Checks the rights for an undelete. A new name needs rights on both names, because the records move."""
+        check_access(self._authorizer, requester, Operation.READ, topic(deleted.name))
+        if not self._authorizer.authorize(requester, Operation.CREATE, CLUSTER, quiet=True):
+            check_access(self._authorizer, requester, Operation.CREATE, topic(name))
+        if name == deleted.name:
+            return
+        self._check_may_delete(requester, deleted.name)
+        check_access(self._authorizer, requester, Operation.WRITE, topic(name))
+        masks = map(MaskedField.parse, self._controller.ground().broker.sprawl_masked_fields)
+        sees_unmasked = self._authorizer.authorize(requester, Operation.ALTER, topic(name), quiet=True)
+        if any(mask.is_in(deleted.name) and (sees_unmasked or not mask.is_in(name)) for mask in masks):
+            check_access(self._authorizer, requester, Operation.ALTER, topic(deleted.name))  # the name lifts the mask
+
+    def _protection_losses(self, requester: Requester, old: str, new: str) -> list[ProtectionLoss]:
+        """Lists rules only as far as the requester may describe them."""
+
+        def may(operation: Operation) -> bool:
+            return self._authorizer.authorize(requester, operation, CLUSTER, quiet=True)
+
+        if old == new:
+            return []
+        ground = self._controller.ground()
+        acls = list(ground.image.security.acls.values()) if ground.broker.has_authorizer else []
+        protection = NameProtection(
+            ground.broker.sprawl_masked_fields, acls, ground.broker.allow_everyone_if_no_acl_found
+        )
+        mask_losses, acl_losses = protection.mask_losses(old, new), protection.acl_losses(old, new)
+        if not may(Operation.DESCRIBE_CONFIGS):
+            mask_losses = [ProtectionLoss(loss.description) for loss in mask_losses]
+        if acl_losses and not may(Operation.DESCRIBE):
+            acl_losses = [ProtectionLoss(f"ACLs restrict {old} more than {new}")]
+        return mask_losses + acl_losses
+
+    def _check_may_delete(self, requester: Requester, name: str) -> None:
+        if not self._authorizer.authorize(requester, Operation.DELETE, CLUSTER, quiet=True):
+            check_access(self._authorizer, requester, Operation.DELETE, topic(name))
+
+    def _to_replace(
+        self, requester: Requester, ground: Ground, deleted: DeletedTopic, wanted: Undeletion
+    ) -> TopicImage | None:
+        """Raises `ApiError`."""
+        newcomer = topic_to_replace(ground, deleted, wanted)
+        if newcomer is not None:
+            self._check_may_delete(requester, newcomer.name)
+        return newcomer
+
+    async def _bring_back(self, requester: Requester, topic_id: UUID, wanted: Undeletion) -> TopicImage | None:
+        """Returns the topic that was deleted in exchange. Raises `ApiError`."""
+        replaced: TopicImage | None = None
+        attempt = self._runtime.token_bytes(8).hex()
+        self._attempts.add(attempt)
+        try:
+            marked = await self._controller.commit(partial(_mark, topic_id, attempt))
+            holdings = _holdings(await self._ask_nodes(marked, topic_id), topic_id)
+
+            def decide(ground: Ground) -> list[MetadataRecord]:
+                nonlocal replaced
+                deleted = find_deleted(ground.image, topic_id)
+                if deleted is None or deleted.returning != attempt:
+                    raise _changed_meanwhile()
+                unchanged = {node: logs for node, logs in holdings.items() if _is_same_run(marked, ground.image, node)}
+                replaced = self._to_replace(requester, ground, deleted, wanted)  # a producer may just have created it
+                return undelete(ground, deleted, wanted, unchanged, self._runtime.clock.agreed_ms())
+
+            await self._controller.commit(decide)
+            return replaced
+        finally:
+            self._attempts.discard(attempt)  # `run` removes the mark of a failed attempt
+
+    async def purge(self, requester: Requester, query: OneTopic) -> None:
+        """Gives up the `topic` with this name or id. Raises `ApiError`."""
+        deleted = await self._find(requester, query.topic)
+        self._check_may_delete(requester, deleted.name)
+        await self._controller.commit(partial(_purge, deleted.id))
+        self._audit.done(requester, "topics-purged", [deleted.name])
+
+    async def _find(self, requester: Requester, name_or_id: str) -> DeletedTopic:
+        """Raises `ApiError`."""
+        matches = [
+            deleted
+            async for deleted in in_turns(deleted_topics(self._quorum.image))
+            if name_or_id in (deleted.name, str(deleted.id)) and self._sees(requester, deleted)
+        ]
+        if not matches:
+            raise ApiError(
+                ErrorCode.UNKNOWN_TOPIC_OR_PARTITION,
+                f"No deleted topic '{name_or_id}' is kept, or {requester.principal} may not describe it: see "
+                "`topic list --deleted`.",
+            )
+        if len(matches) > 1:
+            raise ApiError(
+                ErrorCode.INVALID_REQUEST,
+                f"{len(matches)} deleted topics are named '{name_or_id}': name one by its id from "
+                "`topic list --deleted`.",
+            )
+        return matches[0]
+
+    def _sees(self, requester: Requester, deleted: DeletedTopic) -> bool:
+        return may_see_topic(self._authorizer, requester, deleted.name)
+
+    async def _ask_nodes(self, image: MetadataImage, topic_id: UUID | None) -> dict[int, dict[UUID, list[KeptLog]]]:
+        """Returns the kept logs by node and topic, without nodes that did not answer."""
+        logs: dict[int, dict[UUID, list[KeptLog]]] = {}
+
+        async def ask(node: int) -> None:
+            try:
+                answer = await self._calls.ask_node(node, KEPT_LOGS, KeptLogsQuery(image.offset, topic_id))
+            except (ApiError, ClientError, TimeoutError) as problem:
+                log.warning("node %d does not tell its logs of deleted topics: %s", node, str(problem) or repr(problem))
+                return
+            by_topic = logs[node] = defaultdict(list)
+            for kept in answer:
+                by_topic[kept.topic_id].append(kept)
+
+        await asyncio.gather(*(ask(broker.id) for broker in image.brokers.values() if broker.active))
+        return logs
+
+    async def run(self) -> None:
+        """Ends with the node."""
+        while True:
+            await self._quorum.until(lambda image: any(deleted_topics(image)))
+            await sleep(_TEND_SECONDS)
+            try:
+                if self._quorum.in_charge:
+                    await self._tend()
+            except ApiError as problem:
+                log.warning("deleted topics not given up yet, retrying: %s", problem)
+
+    async def _tend(self) -> None:
+        """Purges topics whose time is over, and removes the marks of failed attempts. Raises `ApiError`."""
+        image = self._quorum.proposed
+        if (older := brokers_without(image, Capability.UNDELETE)) and give_up_all(image, older[0]):
+            await self._controller.commit(lambda ground: give_up_all(ground.image, older[0]))
+        oldest_ms = self._runtime.clock.expiry_ms() - self._controller.ground().broker.sprawl_deleted_topic_retention_ms
+        if all_notes(image) is self._idle_notes and oldest_ms < self._earliest_ms:
+            return
+        all_deleted = [deleted async for deleted in in_turns(deleted_topics(image))]
+        self._earliest_ms = min((deleted.deleted_ms for deleted in all_deleted), default=0)
+        async for number, deleted in in_turns(enumerate(all_deleted)):
+            if find_deleted(self._quorum.proposed, deleted.id) != deleted or deleted.returning in self._attempts:
+                continue
+            if deleted.returning:
+                await self._controller.commit(partial(_mark, deleted.id, None))
+            elif deleted.deleted_ms <= oldest_ms or number < len(all_deleted) - _MOST_KEPT:
+                await self._controller.commit(partial(_purge, deleted.id))
+                log.info("topic %s: can no longer be undeleted", deleted.name)
+        self._idle_notes = None if any(deleted.returning for deleted in all_deleted) else all_notes(image)
+
+
+def _holdings(logs: Mapping[int, Mapping[UUID, Sequence[KeptLog]]], topic_id: UUID) -> Holdings:
+    return {node: {kept.partition: kept for kept in by_topic.get(topic_id, ())} for node, by_topic in logs.items()}
+
+
+def _mark(topic_id: UUID, attempt: str | None, ground: Ground) -> list[MetadataRecord]:
+    if find_deleted(ground.image, topic_id) is None:
+        raise _changed_meanwhile()
+    return mark_returning(topic_id, attempt)
+
+
+def _purge(topic_id: UUID, ground: Ground) -> list[MetadataRecord]:
+    deleted = find_deleted(ground.image, topic_id)
+    if deleted is None:
+        raise _changed_meanwhile()
+    return end_note(deleted)
+
+
+def _changed_meanwhile() -> ApiError:
+    message = "Another request has undeleted or purged the topic, or is doing so: see `topic list --deleted`."
+    return ApiError(ErrorCode.REASSIGNMENT_IN_PROGRESS, message)
+
+
+def _is_same_run(before: MetadataImage, now: MetadataImage, node: int) -> bool:
+    """Returns False if the node is not active, or has restarted, perhaps with another disk."""
+    broker = now.brokers.get(node)
+    return broker is not None and broker.active and broker.epoch == before.brokers[node].epoch
+
+
+def _warnings(replaced: TopicImage | None) -> list[str]:
+    """Returns what the operator has to do after the undeletion."""
+    warnings = []
+    if replaced is not None:
+        warnings.append(
+            f"the topic that had the name {replaced.name} is deleted in exchange, with its records: "
+            f"`topic undelete {replaced.id} --as NAME` brings them back"
+        )
+    return warnings

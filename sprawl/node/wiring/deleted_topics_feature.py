@@ -1,0 +1,65 @@
+"""Deleted topics that can be brought back: their logs on this node, and the controller's orders about them."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Coroutine, Mapping
+from typing import Any, Final
+
+from sprawl.base.contract.deleted_topics import (
+    KEPT_LOGS,
+    LIST_DELETED,
+    PURGE_TOPIC,
+    UNDELETE_TOPIC,
+    KeptLog,
+    KeptLogsQuery,
+)
+from sprawl.base.runtime.turns import in_turns
+from sprawl.base.security.access import Requester
+from sprawl.broker.partitions.deleted_logs import DeletedLogs
+from sprawl.node.feature import NodeFeature, NodeParts
+from sprawl.node.wiring.deleted_topic_orders import DeletedTopicOrders
+from sprawl.node.wiring.metadata_feature import MetadataFeature
+from sprawl.node.wiring.records_feature import RecordsFeature
+from sprawl.node.wiring.tiers_feature import TiersFeature
+from sprawl_protocol.errors import ApiError, ErrorCode
+
+_ANSWER_SECONDS: Final = 5.0
+
+
+class DeletedTopicsFeature(NodeFeature):
+    def __init__(
+        self, node: NodeParts, metadata: MetadataFeature, tiers: TiersFeature, records: RecordsFeature
+    ) -> None:
+        self._node = node
+        self._partitions = records.partitions
+        self._deleted_logs = DeletedLogs(node.identity.node_id, node.logs, node.image, records.partitions.settled)
+        node.quorum.subscribe(self._deleted_logs.image_changed)
+        self.orders = DeletedTopicOrders(
+            node.quorum,
+            metadata.controller,
+            node.runtime,
+            metadata.authorizer,
+            metadata.audit,
+            metadata.calls,
+            tiers.size_bytes,
+        )
+        metadata.calls.serve(LIST_DELETED, self.orders.describe)
+        metadata.calls.serve(UNDELETE_TOPIC, self.orders.undelete)
+        metadata.calls.serve(PURGE_TOPIC, self.orders.purge)
+        metadata.calls.serve(KEPT_LOGS, self._kept_logs)
+
+    async def _kept_logs(self, _: Requester, query: KeptLogsQuery) -> list[KeptLog]:
+        """Answers the controller, which has checked the access. Raises `ApiError`."""
+        try:
+            async with asyncio.timeout(_ANSWER_SECONDS):
+                await self._partitions.settled(query.offset)
+        except TimeoutError:
+            raise ApiError(ErrorCode.REQUEST_TIMED_OUT, "it is still applying changes of the metadata") from None
+        logs = self._node.logs
+        if query.topic_id is not None:
+            return await logs.confirm_kept(query.topic_id)
+        return [kept async for kept_id in in_turns(logs.kept_topics()) for kept in logs.kept(kept_id).values()]
+
+    def tasks(self) -> Mapping[str, Coroutine[Any, Any, None]]:
+        return {"logs of deleted topics": self._deleted_logs.run(), "deleted topics": self.orders.run()}

@@ -1,0 +1,145 @@
+"""The search for an erased key: this node leads one for a user, and takes its steps of all."""
+
+from __future__ import annotations
+
+import asyncio
+from functools import partial
+from typing import TYPE_CHECKING, Final
+
+from sprawl.base.config.tables import can_write_tables
+from sprawl.base.contract.stored_keys import SEARCH_KEY, KeyInFiles, KeySearchOrder, KeySearchStep, StoredKeyQuery
+from sprawl.base.objects.errors import StoreError
+from sprawl.base.runtime.late_imports import import_in_thread
+from sprawl.base.security import access
+from sprawl.base.security.access import Operation, Requester, check_access
+from sprawl.base.wire.client import ClientError
+from sprawl.broker.quotas.long_requests import DeadlineExceeded, WorkKind
+from sprawl.cluster.metadata.image import TopicImage
+from sprawl.features.erasure.cluster_search import ClusterKeySearch
+from sprawl.node.feature import NodeFeature, NodeParts
+from sprawl.node.wiring.metadata_feature import MetadataFeature
+from sprawl.node.wiring.records_feature import RecordsFeature
+from sprawl.node.wiring.registry_feature import RegistryFeature
+from sprawl.node.wiring.tables_feature import TablesFeature
+from sprawl.node.wiring.tiers_feature import TiersFeature
+from sprawl_protocol.errors import ApiError, ErrorCode
+
+if TYPE_CHECKING:
+    from sprawl.features.erasure.findings import KeyFindings
+
+_TIMED_OUT: Final = "the time has run out"
+_WAIT_SECONDS: Final = 30.0
+"""Longest wait for the table's writer, and for the write-ahead log."""
+
+
+class ErasureFeature(NodeFeature):
+    def __init__(
+        self,
+        node: NodeParts,
+        metadata: MetadataFeature,
+        tiers: TiersFeature,
+        records: RecordsFeature,
+        registry: RegistryFeature,
+        tables: TablesFeature,
+    ) -> None:
+        self._node = node
+        self._metadata = metadata
+        self._tiers = tiers
+        self._partitions = records.partitions
+        self._registry = registry
+        self._tables = tables
+        metadata.calls.serve(SEARCH_KEY, self._take_step)
+
+    async def search(self, user: Requester, query: StoredKeyQuery) -> KeyInFiles:
+        """Raises `ApiError`."""
+        search = ClusterKeySearch(self._metadata.calls, self._node.image, self._node.runtime.clock, user, query)
+        return await search.run(self._readable(user, query.topic))
+
+    def _readable(self, user: Requester, name: str) -> TopicImage:
+        check_access(self._metadata.authorizer, user, Operation.READ, access.topic(name))
+        topic = self._node.image().topics.get(name)
+        if topic is None:
+            raise ApiError(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, f"the node knows no topic {name}")
+        return topic
+
+    async def _take_step(self, user: Requester, order: KeySearchOrder) -> KeyInFiles:
+        node, topic = self._node, self._readable(user, order.query.topic)
+        if topic.id != order.topic_id:
+            raise ApiError(ErrorCode.UNKNOWN_TOPIC_ID, f"the node knows another topic {topic.name}")
+        await import_in_thread(node.runtime.in_thread, "sprawl.features.erasure.places")
+        from sprawl.broker.reading.reader import RecordReader
+        from sprawl.broker.reading.topic_mask import mask_for
+        from sprawl.features.erasure.findings import KeyFindings  # few nodes are asked
+
+        schemas = self._registry.record_schemas()
+        mask = mask_for(self._metadata.authorizer, user, topic.name, node.present().sprawl_masked_fields)
+        if mask is not None and mask.hides_keys:
+            raise ApiError(ErrorCode.TOPIC_AUTHORIZATION_FAILED, f"the keys of {topic.name} are masked")
+        budget = node.long_requests
+        reader = RecordReader(topic.name, schemas, mask=mask, quota=None, in_thread=partial(budget.in_thread, user))
+        findings = KeyFindings(node.identity.node_id, reader, order.query)
+        try:
+            async with budget.admit(user, order.query.seconds), budget.slot(WorkKind.ERASURE, user, queue_seconds=None):
+                await self._search(findings, topic, order)
+        except (StoreError, OSError, ApiError, ClientError) as problem:
+            findings.note_gap(f"{order.step} not searched: {_cause_of(problem)}")
+        return findings.result()
+
+    async def _search(self, findings: KeyFindings, topic: TopicImage, order: KeySearchOrder) -> None:
+        from sprawl.features.erasure.places import search_bucket, search_disk, search_journals
+
+        node, tier, store = self._node, self._tiers.service, self._node.tier_store
+        config = node.settings.topic(node.image(), topic.name)
+        match order.step:
+            case KeySearchStep.JOURNAL if config.diskless_enable and store is not None:
+                await search_journals(findings, store, topic.id)
+            case KeySearchStep.DISK:
+                for index in order.partitions:
+                    if (partition := self._partitions.find_by_id(topic.id, index)) is not None:
+                        await partition.log.make_stable()  # writes the batches that only the memory has
+                await search_disk(findings, node.runtime, node.logs.directory, topic, set(order.partitions))
+            case KeySearchStep.BUCKETS if tier is not None and store is not None:
+                for key in ((topic.id, index) for index in order.partitions):
+                    await search_bucket(findings, store, "tier", key, partial(tier.uploading, key))
+                    if tier.second_region is not None:
+                        await search_bucket(findings, tier.second_region.store, "second region", key, set)
+            case KeySearchStep.BUCKETS if config.remote_storage_enable:
+                findings.note_gap("the tier was not searched, because this node lacks its settings")
+            case KeySearchStep.TABLE:
+                await self._search_table(findings, topic, is_written=config.sprawl_table_mode != "off")
+            case KeySearchStep.BUFFERS:
+                if tier is not None:
+                    await tier.forget_cached(topic.id)
+                async with asyncio.timeout(_WAIT_SECONDS):
+                    await node.logs.overwrite_write_ahead()
+
+    async def _search_table(self, findings: KeyFindings, topic: TopicImage, *, is_written: bool) -> None:
+        """A table stays after `sprawl.table.mode=off`, so each topic may have one."""
+        node = self._node
+        if not can_write_tables():
+            if is_written:
+                findings.note_gap("the table was not searched, because this node lacks the libraries for tables")
+            return
+        writers = await self._tables.begun()
+        if is_written and writers is not None:
+            async with asyncio.timeout(_WAIT_SECONDS):
+                await writers.catch_up_here(topic.name)  # the writer may hold rows that compaction has removed since
+        await import_in_thread(node.runtime.in_thread, "sprawl.features.erasure.table_search")
+        from sprawl.features.erasure.table_search import search_table
+        from sprawl.features.tables.iceberg.table_store import location, open_table_store, url_of_tables
+        from sprawl.features.tables.iceberg.topic_table import Lake
+
+        url = url_of_tables(node.present(), node.runtime)
+        opener = node.open_store if node.open_store and node.present().table_url else open_table_store
+        store = await opener(url, node.runtime)
+        try:
+            lake = Lake(store, location(url), node.runtime, confirm=self._tiers.confirm_history)
+            await search_table(findings, node.runtime, lake, topic)
+        finally:
+            await store.close()
+
+
+def _cause_of(problem: Exception) -> str:
+    if isinstance(problem, DeadlineExceeded):
+        return _TIMED_OUT
+    return str(problem).rstrip(".") or _TIMED_OUT

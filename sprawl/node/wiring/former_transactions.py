@@ -1,0 +1,85 @@
+"""Aborts the transactions from before a recovery that no coordinator knows.
+
+The surviving log of a coordinator may be older than a partition, or lost. Such a transaction would stay open for ever,
+and stop all readers with `read_committed`. Coordinators begin no transaction with a former producer id. So once all of
+them have finished those that they know, the leader of a partition can abort the rest.
+"""
+
+from __future__ import annotations
+
+import logging
+from asyncio.tasks import sleep
+from typing import Final
+
+from sprawl.base.contract.calls import NoQuery
+from sprawl.base.contract.transactions import UNFINISHED_PRODUCERS
+from sprawl.base.runtime.turns import in_turns
+from sprawl.base.wire.client import ClientError
+from sprawl.broker.partitions.manager import PartitionManager
+from sprawl.broker.partitions.partition import Partition
+from sprawl.broker.transactions.coordinator import TOPIC
+from sprawl.cluster.calls.node_calls import NodeCalls
+from sprawl.cluster.metadata.recoveries import first_valid_producer_id
+from sprawl.node.feature import NodeParts
+from sprawl_protocol.errors import ApiError
+from sprawl_protocol.messages import TopicPartitionIndexes, WritableTxnMarker, WriteTxnMarkersRequest
+
+log = logging.getLogger("sprawl.node.former_transactions")
+
+_LOOK_SECONDS: Final = 5.0
+
+
+class FormerTransactions:
+    def __init__(self, node: NodeParts, calls: NodeCalls, partitions: PartitionManager) -> None:
+        self._node = node
+        self._calls = calls
+        self._partitions = partitions
+
+    async def run(self) -> None:
+        """Ends with the node."""
+        while True:
+            await sleep(_LOOK_SECONDS)
+            try:
+                if first_valid := first_valid_producer_id(self._node.image()):
+                    await self._abort_unknown(first_valid)
+            except (ApiError, ClientError) as problem:
+                log.warning("transactions from before the recovery are not aborted yet, retrying: %s", problem)
+
+    async def _abort_unknown(self, first_valid: int) -> None:
+        """Leaves out mirrors, because their producers belong to another cluster."""
+        former = [
+            (partition, producer_id)
+            async for partition in in_turns(list(self._partitions))
+            for producer_id in tuple(partition.log.producers.unstable.open)
+            if producer_id < first_valid and partition.leading and not partition.config.sprawl_link
+        ]
+        if not former:
+            return
+        answers = await self._calls.ask(UNFINISHED_PRODUCERS, NoQuery())
+        shards = [shard for answer in answers.by_node.values() for shard in answer.items()]
+        topic = self._node.image().topics.get(TOPIC)
+        if topic is not None and len(dict(shards)) < len(topic.partitions):
+            return
+        unfinished = {producer_id for _, producer_ids in shards for producer_id in producer_ids}
+        for partition, producer_id in former:
+            if producer_id not in unfinished and producer_id in partition.log.producers.unstable.open:
+                await self._abort(partition, producer_id)
+
+    async def _abort(self, partition: Partition, producer_id: int) -> None:
+        """The next look shows whether the marker was written."""
+        producer = partition.log.producers[producer_id]
+        log.warning(
+            "%s: aborting the transaction of producer %d from offset %d, because the recovery has lost its state",
+            partition,
+            producer_id,
+            producer.transaction_start,
+        )
+        marker = WritableTxnMarker(
+            producer_id=producer_id,
+            producer_epoch=producer.epoch,
+            transaction_result=False,
+            topics=[TopicPartitionIndexes(name=partition.topic, partition_indexes=[partition.index])],
+            coordinator_epoch=max(producer.coordinator_epoch, 0),
+        )
+        request = WriteTxnMarkersRequest(markers=[marker])
+        await self._node.ask_coordinator(self._node.identity.node_id, request, "former transactions")

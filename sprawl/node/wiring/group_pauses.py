@@ -1,0 +1,158 @@
+"""Answers the calls that pause, move and resume the groups of this coordinator: access, older nodes and events."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable, Mapping
+from functools import partial
+from typing import Final, TypeVar
+from uuid import UUID
+
+from sprawl.base.contract.diagnosis import some_names
+from sprawl.base.contract.groups import OneGroup
+from sprawl.base.contract.pauses import (
+    MOVE_PAUSED,
+    PAUSE_GROUP,
+    PAUSE_STATUS,
+    RELOAD_SHARES,
+    RESUME_GROUP,
+    MovedOffset,
+    PausedMoveQuery,
+    PauseQuery,
+    PauseStatus,
+    ResumeQuery,
+)
+from sprawl.base.runtime.durations import duration_text
+from sprawl.base.runtime.turns import in_turns
+from sprawl.base.security.access import Operation, Requester, check_access, group, may_see_topic, topic
+from sprawl.broker.coordinators.led_partitions import LedPartitions
+from sprawl.broker.events.event_log import OFFSETS_MOVED
+from sprawl.broker.groups.coordinator.coordinator_shard import GroupCoordinatorShard
+from sprawl.broker.groups.health.consumer_lag import ConsumerLag
+from sprawl.broker.groups.offsets import CommittedOffset, TopicNamePartition
+from sprawl.broker.groups.saved_offsets import NO_OFFSET
+from sprawl.broker.groups.share.group import ShareGroup
+from sprawl.cluster.metadata.capabilities import Capability, require
+from sprawl.node.feature import NodeParts
+from sprawl.node.wiring.metadata_feature import MetadataFeature
+from sprawl.node.wiring.pause_starts import PauseStarts
+from sprawl_protocol.errors import ApiError, ErrorCode
+
+Q = TypeVar("Q", bound=OneGroup)
+
+
+class GroupPauseCalls:
+    def __init__(
+        self,
+        node: NodeParts,
+        metadata: MetadataFeature,
+        groups: LedPartitions[GroupCoordinatorShard],
+        lag: ConsumerLag,
+        starts: PauseStarts,
+        reload_shares: Callable[[str], None],
+    ) -> None:
+        self.changed: Final = asyncio.Event()
+        """Set when an operator has paused or resumed a group."""
+        self._node = node
+        self._metadata = metadata
+        self._groups = groups
+        self._lag = lag
+        self._starts = starts
+        self._reload_shares = reload_shares
+
+    def serve(self) -> None:
+        calls = self._metadata.calls
+        calls.serve(PAUSE_STATUS, partial(self._with_proof, self._status))
+        calls.serve(PAUSE_GROUP, partial(self._with_proof, self._pause))
+        calls.serve(RESUME_GROUP, partial(self._with_proof, self._resume))
+        calls.serve(MOVE_PAUSED, partial(self._with_proof, self._move))
+        calls.serve(RELOAD_SHARES, self._reload)
+
+    async def _with_proof(
+        self, answer: Callable[[Requester, Q], Awaitable[PauseStatus]], requester: Requester, query: Q
+    ) -> PauseStatus:
+        """A replaced coordinator would find no pause to end, and report success."""
+        proofs = self._groups.proofs([query.group])
+        status = await answer(requester, query)
+        for name, index in await self._lag.uncommitted(query.group):
+            if may_see_topic(self._metadata.authorizer, requester, name):
+                status.uncommitted.setdefault(name, []).append(index)
+        for proof in proofs:
+            await proof.wait()
+        return status
+
+    def _check(self, requester: Requester, query: OneGroup, *operations: Operation) -> None:
+        for operation in (Operation.DESCRIBE, *operations):
+            check_access(self._metadata.authorizer, requester, operation, group(query.group))
+
+    async def _status(self, requester: Requester, query: OneGroup) -> PauseStatus:
+        self._check(requester, query)
+        return self._groups.shard_of(query.group).pauses.status(query.group)
+
+    async def _pause(self, requester: Requester, query: PauseQuery) -> PauseStatus:
+        self._check(requester, query, Operation.ALTER_CONFIGS)
+        require(self._node.image(), Capability.GROUP_PAUSES)
+        pauses, options = self._groups.shard_of(query.group).pauses, query.options
+        if pauses.of(query.group) is None and (uncommitted := await self._lag.uncommitted(query.group)):
+            require(self._node.image(), Capability.START_OFFSETS)
+            if not options.plan:
+                await self._starts.before_pause(query.group, uncommitted)
+        if await pauses.pause(query.group, str(requester.principal), options):
+            self.changed.set()
+            length = "until a resume" if options.seconds is None else f"for up to {duration_text(options.seconds)}"
+            self._note("group-paused", requester, query, f"paused it {length}: {options.reason or 'no reason given'}")
+        return pauses.status(query.group)
+
+    async def _resume(self, requester: Requester, query: ResumeQuery) -> PauseStatus:
+        self._check(requester, query, Operation.ALTER_CONFIGS)
+        pauses = self._groups.shard_of(query.group).pauses
+        if await pauses.resume(query.group, query.move_id):
+            self.changed.set()
+            self._note("group-resumed", requester, query, "resumed it")
+        return pauses.status(query.group)
+
+    async def _move(self, requester: Requester, query: PausedMoveQuery) -> PauseStatus:
+        self._check(requester, query, Operation.ALTER_CONFIGS, Operation.READ)
+        offsets = {
+            TopicNamePartition(row.topic, row.partition): self._commit_of(requester, row)
+            async for row in in_turns(query.offsets)
+        }
+        shard = self._groups.shard_of(query.group)
+        if isinstance(shard.groups.get(query.group), ShareGroup):
+            starts = {(commit.topic_id, at.partition): commit.offset for at, commit in offsets.items()}
+            await self._move_shares(requester, query.group, starts)
+        else:
+            await shard.move_paused(query.group, offsets)
+        places = some_names([f"{at.topic}-{at.partition} to {commit.offset}" for at, commit in offsets.items()])
+        self._note(OFFSETS_MOVED, requester, query, f"moved it in a pause: {places}")
+        return shard.pauses.status(query.group)
+
+    def _commit_of(self, requester: Requester, row: MovedOffset) -> CommittedOffset:
+        check_access(self._metadata.authorizer, requester, Operation.READ, topic(row.topic))
+        known = self._node.image().topics.get(row.topic)
+        if known is None or not 0 <= row.partition < len(known.partitions):
+            raise ApiError(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, f"{row.topic}-{row.partition} does not exist")
+        offset = NO_OFFSET if row.offset is None else row.offset
+        return CommittedOffset(offset, -1, "", self._node.runtime.clock.agreed_ms(), topic_id=known.id)
+
+    async def _move_shares(self, requester: Requester, group_id: str, starts: Mapping[tuple[UUID, int], int]) -> None:
+        """Leaders keep the state of a share partition while members have sessions, so they must load it again."""
+        shard = self._groups.shard_of(group_id)
+        results = await shard.shares.reset_offsets(group_id, starts, lambda _: shard.pauses.check_still(group_id))
+        topics = self._node.image().topics_by_id
+        leaders = {topics[topic_id].partitions[index].leader for topic_id, index in starts if topic_id in topics}
+        nodes = sorted(leader for leader in leaders if leader >= 0)
+        answers = await self._metadata.calls.ask(RELOAD_SHARES, OneGroup(group_id), requester, nodes=nodes)
+        for refusal in results.values():
+            if refusal is not None:
+                raise refusal
+        if answers.silent:
+            message = f"broker {answers.silent[0]} does not answer, and may deliver from the former offsets: try again"
+            raise ApiError(ErrorCode.LEADER_NOT_AVAILABLE, message)
+
+    async def _reload(self, requester: Requester, query: OneGroup) -> None:
+        self._check(requester, query, Operation.ALTER_CONFIGS)
+        self._reload_shares(query.group)
+
+    def _note(self, kind: str, requester: Requester, query: OneGroup, act: str) -> None:
+        self._metadata.events.note(kind, f"group {query.group}", f"{requester.principal} {act}")

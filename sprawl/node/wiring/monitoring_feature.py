@@ -1,0 +1,109 @@
+"""Facts that other nodes, the HTTP API and the monitoring ask this node for, and the metrics of its clients."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+from sprawl.base.contract.calls import NoQuery
+from sprawl.base.contract.client_facts import CLIENT_FACTS
+from sprawl.base.contract.gossip import GOSSIP_FINDINGS, GossipFinding
+from sprawl.base.contract.groups import EARLIER_LAGS, LAG_HISTORY, LAG_SECONDS, LAGS, OneGroup, SentLag
+from sprawl.base.contract.loads import KEPT_TRAFFIC, LOAD, TRAFFIC, NodeLoad, TrafficQuery
+from sprawl.base.contract.topic_activity import TOPIC_ACTIVITY, TOPIC_WRITERS
+from sprawl.base.contract.topics import SEGMENTS
+from sprawl.base.contract.unread import OPEN_TRANSACTIONS, UNREAD
+from sprawl.base.reporting.history import Counts, NodeHistory
+from sprawl.base.security.access import CLUSTER, Operation, Requester, check_access, group, may_see_topic, topic
+from sprawl.broker.client_metrics.service import ClientTelemetry
+from sprawl.broker.handlers.api import ApiHandlers
+from sprawl.broker.handlers.telemetry import TelemetryHandlers
+from sprawl.cluster.metadata.image import ConfigKind
+from sprawl.node.feature import NodeFeature, NodeParts
+from sprawl.node.wiring.client_queries import ClientQueries
+from sprawl.node.wiring.metadata_feature import MetadataFeature
+from sprawl.node.wiring.records_feature import RecordsFeature
+from sprawl.node.wiring.tiers_feature import TiersFeature
+from sprawl.node.wiring.topic_queries import TopicQueries
+from sprawl.node.wiring.traffic_sums import TrafficSums
+from sprawl.node.wiring.transactions_feature import TransactionsFeature
+from sprawl.node.wiring.unread_queries import UnreadQueries
+
+
+class MonitoringFeature(NodeFeature):
+    def __init__(
+        self,
+        node: NodeParts,
+        metadata: MetadataFeature,
+        tiers: TiersFeature,
+        records: RecordsFeature,
+        transactions: TransactionsFeature,
+    ) -> None:
+        self._authorizer = metadata.authorizer
+        self._gossip_findings = node.gossip_findings
+        self.client_telemetry = ClientTelemetry(
+            node.runtime,
+            node.config.telemetry_max_bytes,
+            lambda: node.image().configs.get(ConfigKind.CLIENT_METRICS, {}),
+        )
+        self.history = NodeHistory()
+        self.traffic_sums = TrafficSums(metadata.calls, node.image, node.runtime.clock)
+        topics = TopicQueries(node, metadata, tiers, records, self.history)
+        metadata.calls.serve(TOPIC_ACTIVITY, topics.activity)
+        metadata.calls.serve(TOPIC_WRITERS, topics.writers)
+        metadata.calls.serve(SEGMENTS, topics.segments)
+        coordinator = transactions.service.coordinator
+        unread = UnreadQueries(records.partitions.find, tiers.segments, coordinator, node, metadata.authorizer)
+        metadata.calls.serve(UNREAD, unread.unread)
+        metadata.calls.serve(OPEN_TRANSACTIONS, unread.open_transactions)
+        metadata.calls.serve(CLIENT_FACTS, ClientQueries(metadata, records, self.history, node.runtime.clock).facts)
+        metadata.calls.serve(LOAD, self._load)
+        metadata.calls.serve(GOSSIP_FINDINGS, self._gossip)
+        metadata.calls.serve(TRAFFIC, self._traffic)
+        metadata.calls.serve(KEPT_TRAFFIC, self._kept_traffic)
+        metadata.calls.serve(LAGS, self._lags)
+        metadata.calls.serve(EARLIER_LAGS, self._earlier_lags)
+        metadata.calls.serve(LAG_HISTORY, self._lag_history)
+        metadata.calls.serve(LAG_SECONDS, self._lag_seconds)
+
+    async def _load(self, requester: Requester, _: NoQuery) -> NodeLoad | None:
+        check_access(self._authorizer, requester, Operation.DESCRIBE, CLUSTER)
+        return self.history.load
+
+    async def _gossip(self, requester: Requester, _: NoQuery) -> list[GossipFinding]:
+        check_access(self._authorizer, requester, Operation.DESCRIBE, CLUSTER)
+        return self._gossip_findings()
+
+    async def _traffic(self, requester: Requester, query: TrafficQuery) -> list[Counts | None]:
+        self._check_traffic(requester, query)
+        return self.history.rates(query.topic, query.times)
+
+    async def _kept_traffic(self, requester: Requester, query: TrafficQuery) -> list[Counts | None]:
+        self._check_traffic(requester, query)
+        return self.traffic_sums.kept(query)
+
+    def _check_traffic(self, requester: Requester, query: TrafficQuery) -> None:
+        resource = CLUSTER if query.topic is None else topic(query.topic)
+        check_access(self._authorizer, requester, Operation.DESCRIBE, resource)
+
+    async def _lags(self, requester: Requester, _: NoQuery) -> list[SentLag]:
+        return [
+            SentLag(name, lag.records, lag.seconds, lag.unknown)
+            for name, lag in self.history.lags.items()
+            if self._authorizer.authorize(requester, Operation.DESCRIBE, group(name), quiet=True)
+        ]
+
+    async def _earlier_lags(self, requester: Requester, query: NoQuery) -> list[tuple[str, int, float]]:
+        return [(lag.group, lag.records, lag.seconds or 0.0) for lag in await self._lags(requester, query)]
+
+    async def _lag_history(self, requester: Requester, query: OneGroup) -> list[tuple[float, int, float]]:
+        check_access(self._authorizer, requester, Operation.DESCRIBE, group(query.group))
+        return self.history.lag_of(query.group)
+
+    async def _lag_seconds(self, requester: Requester, query: OneGroup) -> list[tuple[str, int, float]]:
+        check_access(self._authorizer, requester, Operation.DESCRIBE, group(query.group))
+        ages = self.history.lag_seconds.get(query.group, {})
+        visible = {name for name in {name for name, _ in ages} if may_see_topic(self._authorizer, requester, name)}
+        return [(name, index, seconds) for (name, index), seconds in ages.items() if name in visible]
+
+    def handlers(self) -> Iterable[ApiHandlers]:
+        return (TelemetryHandlers(self.client_telemetry),)

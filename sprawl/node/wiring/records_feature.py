@@ -1,0 +1,293 @@
+"""Partitions and their records: produce, fetch, replication, repair and clean-up.
+
+The broker's registration is here too, because its heartbeats report which roles the partitions have taken.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Coroutine, Iterable, Mapping
+from functools import partial
+from typing import Any, Final
+
+from sprawl.base.config.broker import BrokerConfig
+from sprawl.base.config.cluster import ReplicaSelector
+from sprawl.base.contract.nodes import RELAY, RELAY_WITH_WINDOWS
+from sprawl.base.wire.dispatch import Handler
+from sprawl.broker.any_node.fetch import AnyNodeFetches
+from sprawl.broker.any_node.leader_sessions import FetchRelays
+from sprawl.broker.any_node.pieces import PieceWindows
+from sprawl.broker.any_node.produce import AnyNodeProduce
+from sprawl.broker.any_node.relay import NodeRelays, open_relay
+from sprawl.broker.coordinators.topic import CoordinatorNode
+from sprawl.broker.handlers.api import ApiHandlers
+from sprawl.broker.handlers.fetch import FetchHandlers
+from sprawl.broker.handlers.forwarder import Forwarder
+from sprawl.broker.handlers.log_dirs import LogDirHandlers
+from sprawl.broker.handlers.log_offsets import LogOffsetHandlers
+from sprawl.broker.handlers.produce import CheckSchemas, PassOn, ProduceHandlers
+from sprawl.broker.partitions.fetch_requests import FetchPace
+from sprawl.broker.partitions.fetch_sessions import FetchSessions
+from sprawl.broker.partitions.fetcher import ReplicaFetcher, ReplicaFetchers
+from sprawl.broker.partitions.isr_keeper import IsrKeeper
+from sprawl.broker.partitions.manager import PartitionManager
+from sprawl.broker.partitions.repair import DirectoryReports, Repair, SegmentRepair
+from sprawl.broker.partitions.replica_reader import ReplicaReader
+from sprawl.broker.partitions.throttle import LeaderThrottle, ReplicationThrottle
+from sprawl.broker.partitions.topic_traffic import TrafficByTopic
+from sprawl.broker.partitions.transaction_verification import TransactionGuard
+from sprawl.broker.pending.read_scheduler import ReadScheduler
+from sprawl.broker.routing.router import Congestion, NearestReplica, Router
+from sprawl.cluster.controller.brokers import BrokerRegistration
+from sprawl.cluster.controller.cluster_control import HeartbeatTimes
+from sprawl.cluster.controller.lifecycle import BrokerLifecycle
+from sprawl.cluster.metadata.capabilities import Capability
+from sprawl.cluster.metadata.features import REGISTERED
+from sprawl.cluster.metadata.image import INTERNAL_TOPICS, METADATA_TOPIC
+from sprawl.features.tables.unwritten_records import UnwrittenRecords
+from sprawl.node.feature import NodeFeature, NodeParts
+from sprawl.node.wiring.metadata_feature import MetadataFeature
+from sprawl.node.wiring.tiers_feature import TiersFeature
+from sprawl.storage.cleanup.cleaner import Cleaner, CleanerSettings
+from sprawl.storage.cleanup.log_retention import RetentionLimits
+from sprawl.storage.cleanup.scrubber import Scrubber, ScrubSettings
+from sprawl.storage.log.log import Log
+from sprawl_protocol.api import ApiKey
+from sprawl_protocol.identifiers import new_uuid, uuid_of
+
+_SESSION_EVICTION_SECONDS: Final = 120.0
+
+
+class RecordsFeature(NodeFeature):
+    start_step = "opening partitions; after a crash, their logs are read first"
+
+    def __init__(
+        self,
+        node: NodeParts,
+        metadata: MetadataFeature,
+        tiers: TiersFeature,
+        unwritten: UnwrittenRecords,
+    ) -> None:
+        self._node, self._metadata, self._tiering = node, metadata, tiers.service
+        node_id, config, clock = node.identity.node_id, node.config, node.runtime.clock
+        partitions = self.partitions = self._partitions()
+        self.router = Router(node_id, partitions, node.image, lambda: not node.quorum.leading)
+        self.coordinator_node = CoordinatorNode(
+            node_id,
+            node.image,
+            partitions.settled,
+            metadata.any_controller.make_topic,
+            metadata.endpoints.isolation,
+            lambda: clock.in_doubt,
+        )
+        self.lifecycle = BrokerLifecycle(
+            self._registration(),
+            metadata.controller_client,
+            node.quorum,
+            clock,
+            HeartbeatTimes(config.broker_heartbeat_interval_ms / 1000, config.broker_session_timeout_ms / 1000),
+            partitions,
+        )
+        self._isr_keeper = IsrKeeper(
+            node_id,
+            lambda: (each.replica for each in partitions),
+            metadata.controller_client.alter_partition,
+            self._broker_epoch,
+            config.replica_lag_time_max_ms / 1000,
+        )
+        self.traffic = TrafficByTopic(node.image)
+        self.fetch_sessions = FetchSessions(
+            config.max_incremental_fetch_session_cache_slots, _SESSION_EVICTION_SECONDS, node.runtime.rng
+        )
+        self.read_scheduler = ReadScheduler()
+        metadata.calls.serve(RELAY, partial(open_relay, False))
+        metadata.calls.serve(RELAY_WITH_WINDOWS, partial(open_relay, True))
+        self._by_rack = config.replica_selector_class is ReplicaSelector.RACK_AWARE
+        self._build_upkeep(unwritten)
+
+    def _partitions(self) -> PartitionManager:
+        node, config, clock, tiering = self._node, self._node.config, self._node.runtime.clock, self._tiering
+        node_id = node.identity.node_id
+        throttle = ReplicationThrottle(
+            node_id,
+            lambda: node.present().follower_replication_throttled_rate,
+            clock.monotonic,
+            config.sprawl_rebuild_bytes_per_second,
+        )
+
+        def new_fetcher(leader: int) -> ReplicaFetcher:
+            pace = _pace(config)
+            return ReplicaFetcher(node_id, leader, node.peers, clock, lambda: self.lifecycle.epoch, throttle, pace)
+
+        return PartitionManager(
+            node_id,
+            node.logs,
+            clock,
+            node.settings.log_config,
+            kept=frozenset({METADATA_TOPIC}),
+            cold=lambda topic_id, index: None if tiering is None else tiering.cold(topic_id, index),
+            fetchers=ReplicaFetchers(node_id, new_fetcher),
+            isr_due=lambda replica: self._isr_keeper.due(replica),
+            damaged=lambda: self._repair.due(),
+            surely_leading=lambda: self.lifecycle.surely_active,
+            diskless=lambda: None if tiering is None else tiering.diskless,
+            config_from=lambda own: own.in_force(node.present()),
+        )
+
+    def _registration(self) -> BrokerRegistration:
+        node, identity = self._node, self._node.identity
+        return BrokerRegistration(
+            identity.node_id,
+            identity.cluster_id,
+            new_uuid(node.runtime.token_bytes),
+            node.listeners.images(),
+            (uuid_of(identity.directory_id),),
+            node.config.broker_rack,
+            {**REGISTERED, Capability.DISKLESS.feature: (0, 1)}
+            if node.config.diskless_storage_system_enable
+            else REGISTERED,
+        )
+
+    def _broker_epoch(self, broker_id: int) -> int | None:
+        """Returns None for a broker that may join no ISR here."""
+        broker = self._node.image().brokers.get(broker_id)
+        is_reachable = broker_id not in self._metadata.endpoints.isolation.unreachable
+        return broker.epoch if broker is not None and broker.active and is_reachable else None
+
+    def _build_upkeep(self, unwritten: UnwrittenRecords) -> None:
+        """Builds repair, retention, scrubber and compaction."""
+        node, config, logs = self._node, self._node.config, self._node.logs
+        partitions, tiering = self.partitions, self._tiering
+        reports = DirectoryReports(
+            node.identity.node_id,
+            uuid_of(node.identity.directory_id),
+            lambda: partitions,
+            partitions.counted_on_in_vain,
+            self._metadata.controller_client.assign_directories,
+            lambda: self.lifecycle.epoch,
+        )
+        self._repair = Repair(
+            lambda: partitions,
+            reports.send,
+            SegmentRepair(ReplicaReader(node.identity.node_id, node.peers, node.image)),
+        )
+        logs.retention.limit(
+            RetentionLimits(
+                lambda: node.present().producer_id_expiration_ms,
+                partitions.high_watermark_of,
+                lambda log: 0 if tiering is None else tiering.tiered_until(log),
+                unwritten.begin,
+            )
+        )
+        self.scrubber = Scrubber(
+            ScrubSettings(config.sprawl_scrub_interval_ms, config.sprawl_scrub_bytes_per_second),
+            node.runtime.clock,
+            lambda: [each for each in logs.logs if each.topic != METADATA_TOPIC],
+        )
+
+        def expirable_until(log: Log) -> int:
+            """A replica that misses a tombstone or a marker keeps a deleted value, or an open transaction, for ever."""
+            if log.config.remote_storage_enable:
+                return 0 if tiering is None else tiering.catalogs[log.topic_id, log.partition].dated_until
+            partition = node.image().partition(log.topic_id, log.partition)
+            return log.log_end_offset if partition is not None and len(partition.isr) == len(partition.replicas) else 0
+
+        self.cleaner = Cleaner(
+            lambda: CleanerSettings.of(node.present()),
+            node.runtime,
+            lambda: [each for each in logs.logs if each.topic not in INTERNAL_TOPICS],
+            partitions.high_watermark_of,
+            unwritten.begin,
+            expirable_until,
+        )
+        self._note_trim = None if tiering is None else tiering.note_trim
+
+    def handlers(self, guard: TransactionGuard, pass_on: PassOn, check_schemas: CheckSchemas) -> Iterable[ApiHandlers]:
+        node, config, access = self._node, self._node.config, self._metadata.authorizer
+        runtime, image, node_id = node.runtime, node.image, node.identity.node_id
+        nearest = None
+        if self._by_rack and any(each.name not in config.any_node_listeners for each in config.endpoints):
+            nearest = NearestReplica(node_id, image, Congestion(node.digests).of)
+        self._fetch = FetchHandlers(
+            self.router,
+            self.fetch_sessions,
+            access,
+            runtime.clock,
+            config.fetch_max_bytes,
+            node.quorum.service,
+            old_rights=self._metadata.old_rights,
+            nearest=nearest,
+            hints=self._metadata.leader_hints,
+            throttle=LeaderThrottle(
+                node_id, lambda: node.present().leader_replication_throttled_rate, runtime.clock.monotonic
+            ),
+            read_scheduler=self.read_scheduler,
+            memory=node.listeners.answers,
+            traffic=self.traffic,
+        )
+        node.listeners.turns.pacer.is_enabled = lambda: node.present().sprawl_produce_pacing_enable
+        self._produce = ProduceHandlers(
+            self.router,
+            access,
+            runtime.clock.latest_ms,
+            self._metadata.leader_hints,
+            self.read_scheduler,
+            runtime.in_thread,
+            expiry_ms=runtime.clock.expiry_ms,
+            guard=guard,
+            pass_on=pass_on,
+            traffic=node.producer_traffic,
+            settings_of=lambda name: (
+                node.settings.log_config(node.image(), name) if name in node.image().topics else None
+            ),
+            check_schemas=check_schemas,
+            harm=node.listeners.harm,
+        )
+        return (
+            self._fetch,
+            LogDirHandlers(node.logs, image, runtime.files, access),
+            LogOffsetHandlers(self.router, access, self._metadata.latest_limits, self._note_trim),
+            self._produce,
+        )
+
+    def any_node_routes(self, forwarder: Forwarder) -> Mapping[ApiKey, Handler]:
+        """Batches and fetched records have two relays each, so that large transfers do not hold up small ones."""
+        relays, hints = partial(NodeRelays, self._node.peers, forwarder), self._metadata.leader_hints
+        produce = AnyNodeProduce(self._produce.produce, forwarder, relays("relay-produce"), relays("relay-bulk"), hints)
+        windows = PieceWindows(self._node.listeners.answers)
+        fetch = AnyNodeFetches(
+            self._fetch, forwarder, FetchRelays(relays("relay-fetch"), relays("relay-pieces"), windows)
+        )
+        return {ApiKey.PRODUCE: produce.handle, ApiKey.FETCH: fetch.handle}
+
+    async def start(self) -> None:
+        self._node.quorum.subscribe(self.partitions.image_changed)
+        self._node.quorum.subscribe(self._isr_keeper.image_changed)
+        self._isr_keeper.image_changed(None, self._node.image())
+        if self._tiering is not None and self._node.config.diskless_storage_system_enable:
+            self._tiering.lead_diskless(self.lifecycle, self._node.logs, self.partitions, self._node.node_journals)
+        await self.partitions.start(self._node.image())
+
+    async def stop(self) -> None:
+        """Answers the waiting fetches, and returns once clients have their answers."""
+        await self.partitions.stop()
+        await self._node.listeners.drained()
+
+    def tasks(self) -> Mapping[str, Coroutine[Any, Any, None]]:
+        return {
+            "partitions": self.partitions.until_failed(),
+            "heartbeats": self.lifecycle.run(),
+            "in-sync sets": self._isr_keeper.run(),
+            "repair": self._repair.run(),
+            "compaction": self.cleaner.run(),
+            "scrubber": self.scrubber.run(),
+        }
+
+
+def _pace(config: BrokerConfig) -> FetchPace:
+    return FetchPace(
+        max_wait_ms=config.replica_fetch_wait_max_ms,
+        min_bytes=config.replica_fetch_min_bytes,
+        max_bytes=config.replica_fetch_response_max_bytes,
+        partition_max_bytes=config.replica_fetch_max_bytes,
+        backoff=config.replica_fetch_backoff_ms / 1000,
+    )

@@ -1,0 +1,176 @@
+"""Follows the file of the cluster's secret while the node runs (`base/security/cluster_secrets.py` has the rules).
+
+A node with one secret only reads its file, and sends nothing.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Mapping
+from typing import TYPE_CHECKING, Final
+
+from sprawl.base.config.definitions import ConfigError
+from sprawl.base.config.identity import secrets_in
+from sprawl.base.contract.calls import NoQuery
+from sprawl.base.contract.secret_rotation import NODE_SECRETS, SESSION_VOUCHERS, NodeSecrets, SecretRotation
+from sprawl.base.runtime.pauses import set_within
+from sprawl.base.runtime.turns import in_turns
+from sprawl.base.security.access import CLUSTER, Operation, Requester, check_access
+from sprawl.base.security.cluster_secrets import fingerprint
+from sprawl.base.security.peers import PeerSession
+from sprawl.cluster.metadata.image import ConfigKind, MetadataImage
+from sprawl.cluster.metadata.link_settings import stored_link
+from sprawl.cluster.metadata.notes import Notes
+from sprawl.cluster.metadata.own_settings import setting_records
+from sprawl.cluster.metadata.records import MetadataRecord
+from sprawl.node.feature import NodeFeature, NodeParts
+from sprawl.node.wiring.metadata_feature import MetadataFeature
+from sprawl_protocol.errors import ApiError
+
+if TYPE_CHECKING:
+    from sprawl.features.links.secrets import LinkSecrets
+
+log = logging.getLogger("sprawl.node.secret_feature")
+
+_LOOK_SECONDS: Final = 10.0
+_STEP_SECONDS: Final = 2.0
+_ROTATION: Final = Notes("cluster secret", key_type=str, value_type=int)
+_SEEN: Final = "rotating"
+"""Key for the latest time at which the controller had several secrets, to the hour."""
+_HOUR_MS: Final = 3_600_000
+
+
+class SecretFeature(NodeFeature):
+    def __init__(self, node: NodeParts, metadata: MetadataFeature) -> None:
+        self._node = node
+        self._metadata = metadata
+        self._secrets = node.secrets
+        self._file_changed = asyncio.Event()
+        self._reading = asyncio.Lock()
+        self._has_joined = False
+        self.problem = ""
+        """Reason why the file cannot be used; empty if it can."""
+        metadata.calls.serve(NODE_SECRETS, self._describe)
+        metadata.calls.serve(SESSION_VOUCHERS, self._vouch)
+
+    async def start(self) -> None:
+        self._has_joined = True
+
+    @property
+    def is_rotating(self) -> bool:
+        return len(self._secrets.accepted) > 1
+
+    async def follow_file(self) -> None:
+        """Runs from before `start`, because a node with an outdated file never gets that far."""
+        while True:
+            self._file_changed.clear()
+            if self.is_rotating:
+                await self._step()
+            await set_within(self._file_changed, _STEP_SECONDS if self.is_rotating else _LOOK_SECONDS)
+            await self._read_file()
+
+    async def rotation(self, user: Requester | None) -> SecretRotation:
+        """Asks all nodes. Raises `ApiError`."""
+        answers = await self._metadata.calls.ask(NODE_SECRETS, NoQuery(), user)
+        image = self._node.image()
+        return SecretRotation(
+            nodes=list(answers.by_node.values()),
+            silent=sorted(image.brokers.keys() - answers.by_node.keys()),
+            is_recent=self._ms_since_rotation(image) < 24 * _HOUR_MS,
+        )
+
+    def link_secrets(self) -> LinkSecrets:
+        from sprawl.features.links.secrets import LinkSecrets  # few clusters have links
+
+        return LinkSecrets(self._secrets, self._node.identity.cluster_id, self._node.runtime.token_bytes)
+
+    async def _read_file(self) -> None:
+        runtime, path = self._node.runtime, self._node.config.secret_file
+        try:
+            async with self._reading:
+                in_file = secrets_in(await runtime.in_thread(lambda: runtime.files.read_bytes(path)), path)
+        except (OSError, ConfigError) as problem:
+            if self.problem != str(problem):
+                log.warning("the file of the cluster's secret is unusable; correct it before a restart: %s", problem)
+            self.problem = str(problem)
+            return
+        self.problem = ""
+        if in_file != self._secrets.in_file:
+            log.info("cluster secret: %s now has %s", path, " and ".join(map(fingerprint, in_file)))
+            self._secrets.take_file(in_file)
+            self._file_changed.set()
+
+    async def _step(self) -> None:
+        node, secrets = self._node, self._secrets
+        if node.quorum.in_charge:
+            try:
+                await self._metadata.controller.commit(lambda ground: self._records(ground.image))
+            except ApiError as problem:
+                log.info("cluster secret: the metadata is not updated yet, retrying: %s", problem)
+        nodes = sorted(node.image().brokers.keys() - {node.identity.node_id})
+        answers = await self._metadata.calls.ask(NODE_SECRETS, NoQuery(), nodes=nodes or node.quorum.other_nodes())
+        others = list(answers.by_node.values())
+        silent = [broker for broker in node.image().brokers.values() if broker.id in answers.silent]
+        active_answered = self._has_joined and all(broker.fenced for broker in silent)
+        signing, accepted = secrets.signing, secrets.accepted
+        if not self._has_joined:
+            secrets.begin_anew()
+        elif active_answered and secrets.accepted != secrets.in_file and await self._renew_sessions(others):
+            secrets.forget_unused({*self._sealing_links(), *(other.signing for other in others)})
+        secrets.choose_signing(others, all_answered=active_answered and not silent, active_answered=active_answered)
+        if secrets.signing != signing:
+            log.info("cluster secret: this node signs with %s", fingerprint(secrets.signing))
+        if forgotten := [fingerprint(secret) for secret in accepted if secret not in secrets.accepted]:
+            log.info("cluster secret: %s no longer counts on this node", " and ".join(forgotten))
+            node.peers.end_revoked()
+            await node.listeners.end_revoked_sessions()
+
+    async def _renew_sessions(self, others: list[NodeSecrets]) -> bool:
+        """Returns True if all these nodes have vouched for their connections."""
+        answers = await self._metadata.calls.ask(SESSION_VOUCHERS, NoQuery(), nodes=[other.node for other in others])
+        vouchers = set(answers.rows())
+        async for session in in_turns(self._sessions()):
+            session.renew(self._secrets.signing, vouchers)
+        return not answers.silent
+
+    async def _vouch(self, asker: Requester, _: NoQuery) -> list[str]:
+        check_access(self._metadata.authorizer, asker, Operation.CLUSTER_ACTION, CLUSTER)
+        shared = [session for session in self._sessions() if str(session.peer.node_id) == asker.principal.name]
+        return [session.voucher(self._secrets.signing) async for session in in_turns(shared)]
+
+    def _sessions(self) -> list[PeerSession]:
+        return [*self._node.peers.sessions(), *self._node.listeners.peer_sessions()]
+
+    def _records(self, image: MetadataImage) -> list[MetadataRecord]:
+        """Seals the passwords of links with the signing secret, and notes the time."""
+        records: list[MetadataRecord] = []
+        for name, settings in _links(image).items():
+            records += setting_records(ConfigKind.LINK, name, self.link_secrets().resealed(settings))
+        if self._ms_since_rotation(image) > _HOUR_MS:
+            records.append(_ROTATION.put(_SEEN, self._node.runtime.clock.agreed_ms()))
+        return records
+
+    def _ms_since_rotation(self, image: MetadataImage) -> int:
+        return self._node.runtime.clock.agreed_ms() - (_ROTATION.get(image, _SEEN) or 0)
+
+    def _sealing_links(self) -> list[str]:
+        links = _links(self._node.image()).values()
+        return sorted({fingerprint(secret) for settings in links for secret in self.link_secrets().in_use(settings)})
+
+    async def _describe(self, user: Requester, _: NoQuery) -> NodeSecrets:
+        check_access(self._metadata.authorizer, user, Operation.DESCRIBE, CLUSTER)
+        await self._read_file()
+        return NodeSecrets(
+            node=self._node.identity.node_id,
+            file=self._node.config.secret_file,
+            in_file=list(map(fingerprint, self._secrets.in_file)),
+            accepted=list(map(fingerprint, self._secrets.accepted)),
+            signing=fingerprint(self._secrets.signing),
+            sealing_links=self._sealing_links(),
+            problem=self.problem,
+        )
+
+
+def _links(image: MetadataImage) -> dict[str, Mapping[str, str]]:
+    return {name: stored_link(image, name) for name in image.configured(ConfigKind.LINK)}

@@ -1,0 +1,155 @@
+"""Tables of topics: this node writes those whose first partition it leads."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from asyncio.tasks import sleep
+from collections.abc import Coroutine, Mapping
+from contextlib import suppress
+from typing import TYPE_CHECKING, Any, Final
+
+from sprawl.base.config.tables import TABLE_MODE, TABLES_FILE, can_write_tables
+from sprawl.base.contract.nodes import COMMIT_TABLE
+from sprawl.base.contract.topics import OneTopic
+from sprawl.base.objects.errors import StoreError
+from sprawl.base.runtime.installation import is_installing
+from sprawl.base.runtime.late_imports import import_in_thread
+from sprawl.base.runtime.pauses import set_within
+from sprawl.base.runtime.tasks import cancel_all, restarting
+from sprawl.base.security.access import Requester
+from sprawl.cluster.metadata.own_settings import topics_that_set
+from sprawl.cluster.metadata.recoveries import recoveries_of
+from sprawl.features.tables.unwritten_records import UnwrittenRecords
+from sprawl.features.tables.writer.node_requests import NodeRequests, topics_with_tables
+from sprawl.node.feature import NodeFeature, NodeParts
+from sprawl.node.wiring.groups_feature import GroupsFeature
+from sprawl.node.wiring.metadata_feature import MetadataFeature
+from sprawl.node.wiring.records_feature import RecordsFeature
+from sprawl.node.wiring.registry_feature import RegistryFeature
+from sprawl.node.wiring.tiers_feature import TiersFeature
+
+if TYPE_CHECKING:
+    from sprawl.features.tables.node_tables import NodeTables
+
+log = logging.getLogger("sprawl.node.tables_feature")
+
+_SECONDS: Final = 10.0
+_LISTING_SECONDS: Final = 300.0
+
+
+class TablesFeature(NodeFeature):
+    def __init__(
+        self,
+        node: NodeParts,
+        metadata: MetadataFeature,
+        tiers: TiersFeature,
+        records: RecordsFeature,
+        groups: GroupsFeature,
+        registry: RegistryFeature,
+        unwritten: UnwrittenRecords,
+    ) -> None:
+        self.service: NodeTables | None = None
+        """Writes the tables of topics; None if this node writes none."""
+        self.former: dict[str, str] = {}
+        """On the controller: locations of the tables that a recovery or a restore has left behind, by name."""
+        self._watching: asyncio.Task[None] | None = None
+        self._begun = asyncio.Event()
+        self._node, self._registry, self._unwritten, self._note = node, registry, unwritten, metadata.events.note
+        self.cluster = NodeRequests(metadata.topic_dependencies, groups.service.topic, records.partitions)
+        self._tiers = tiers
+        self._calls = metadata.calls
+        self._calls.serve(COMMIT_TABLE, self._catch_up)
+        self._changed = asyncio.Event()
+        node.quorum.subscribe(lambda before, after: self._changed.set())
+
+    def tasks(self) -> Mapping[str, Coroutine[Any, Any, None]]:
+        return {"tables": self._run()}
+
+    async def start(self) -> None:
+        node = self._node
+        if recoveries_of(node.image()) and node.config.table_url and can_write_tables():
+            self._watching = restarting(self._watch_former, "former tables")
+
+    async def stop(self) -> None:
+        await cancel_all([self._watching])
+
+    async def _watch_former(self) -> None:
+        """Lists the tables again while there are former ones, so that the alert ends after their deletion."""
+        node = self._node
+        may_have_some = True
+        while may_have_some:
+            await sleep(_LISTING_SECONDS if self.former else _SECONDS)
+            self.former = self.former if node.quorum.leading else {}
+            if node.quorum.leading:
+                try:
+                    self.former = await self._list_former()
+                    may_have_some = bool(self.former)
+                except StoreError as problem:
+                    log.warning("tables of the former cluster not listed, retrying: %s", problem)
+
+    async def _list_former(self) -> dict[str, str]:
+        """Raises `StoreError`."""
+        node = self._node
+        await import_in_thread(node.runtime.in_thread, "sprawl.features.tables.former_tables")
+        from sprawl.features.tables.former_tables import former_tables  # few clusters had a recovery
+        from sprawl.features.tables.iceberg.table_store import open_table_store
+
+        image = node.image()
+        url = node.config.table_url
+        topic_ids = {str(topic.id) for topic, _ in topics_with_tables(image)}
+        store = await (node.open_store or open_table_store)(url, node.runtime)
+        try:
+            return await former_tables(store, url, node.runtime, topic_ids, recoveries_of(image)[-1].time_ms)
+        finally:
+            await store.close()
+
+    async def _run(self) -> None:
+        node = self._node
+        if not node.runtime.files.exists(f"{node.config.data_dir}/{TABLES_FILE}"):
+            await node.until_topic(TABLE_MODE, lambda own: own.has_table)
+        async with asyncio.TaskGroup() as tasks:
+            tasks.create_task(self._unwritten.run(self.cluster))
+            while is_installing("tables"):
+                await sleep(1)
+            if node.config.sprawl_table_worker and can_write_tables():
+                tasks.create_task(self._write())
+
+    async def _write(self) -> None:
+        node = self._node
+        await import_in_thread(node.runtime.in_thread, "sprawl.features.tables.node_tables")  # takes 80 ms
+        from sprawl.features.tables.iceberg.table_store import open_table_store
+        from sprawl.features.tables.node_tables import NodeTables  # most nodes write no tables
+
+        self.service = NodeTables(
+            node.present,
+            node.runtime,
+            self.cluster,
+            self._registry.record_schemas,
+            self._note,
+            lambda writer, topic: self._calls.ask_node(writer, COMMIT_TABLE, OneTopic(topic)),
+            self._tiers.confirm_history,
+            node.open_store or open_table_store,
+        )
+        self._begun.set()
+        await self.service.run(self._changed)
+
+    async def begun(self) -> NodeTables | None:
+        """Returns `service` once the first table of the cluster has begun, which takes a moment."""
+        node = self._node
+        if (
+            not self._begun.is_set()
+            and node.config.sprawl_table_worker
+            and any(own.has_table for _, own in topics_that_set(node.image(), TABLE_MODE))
+            and can_write_tables()
+        ):
+            await set_within(self._begun, _SECONDS)
+        return self.service
+
+    async def _catch_up(self, requester: Requester, query: OneTopic) -> None:
+        """Raises `ApiError`, `ClientError`."""
+        tables = await self.begun()
+        if tables is not None:
+            with suppress(TimeoutError):
+                async with asyncio.timeout(_SECONDS):
+                    await tables.catch_up_here(query.topic)

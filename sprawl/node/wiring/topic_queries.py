@@ -1,0 +1,96 @@
+"""Answers calls about the topics on this node: their size, traffic, clients and segments."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+from typing import Final
+
+from sprawl.base.contract.topic_activity import ActivityQuery, NodeActivity, RecentWriter, TierSums, TopicSums
+from sprawl.base.contract.topics import LocatedSegment, OneTopic, SegmentsQuery
+from sprawl.base.reporting.history import NodeHistory
+from sprawl.base.runtime.turns import in_turns
+from sprawl.base.security.access import Operation, Requester, Resource, ResourceType, check_access, group, topic
+from sprawl.broker.partitions.partition import Partition
+from sprawl.node.feature import NodeParts
+from sprawl.node.wiring.metadata_feature import MetadataFeature
+from sprawl.node.wiring.records_feature import RecordsFeature
+from sprawl.node.wiring.tiers_feature import TiersFeature
+
+_RATE_MS: Final = 60_000
+"""Rates are averages over this time."""
+
+
+class TopicQueries:
+    def __init__(
+        self,
+        node: NodeParts,
+        metadata: MetadataFeature,
+        tiers: TiersFeature,
+        records: RecordsFeature,
+        history: NodeHistory,
+    ) -> None:
+        self._node = node
+        self._authorizer = metadata.authorizer
+        self._tiers = tiers
+        self._records = records
+        self._history = history
+
+    async def activity(self, requester: Requester, query: ActivityQuery) -> NodeActivity:
+        """Returns the topics and groups of this node that the requester may describe."""
+        partitions = self._records.partitions if query.topics is None else self._partitions_of(query.topics)
+        scope = self._authorizer.scope(requester, Operation.DESCRIBE, ResourceType.TOPIC)
+        by_topic: dict[str, TopicSums | None] = {}
+        tiers: dict[str, TierSums] = {}
+        async for partition in in_turns(partitions):
+            if not partition.leading:
+                continue
+            if (name := partition.topic) not in by_topic:
+                is_visible = name in scope if scope is not None else self._may_see(requester, topic(name))
+                by_topic[name] = self._traffic(name) if is_visible else None
+            if sums := by_topic[name]:
+                partition.log.flusher.write_logged()  # so that the segment knows the time of the newest record
+                records = max(partition.high_watermark - partition.log.log_start_offset, 0)
+                sums.bytes += partition.log.size_bytes
+                sums.records += records
+                in_tiers = tiers.setdefault(name, TierSums())
+                in_tiers.memory += partition.log.tail.size_bytes
+                in_tiers.bucket += self._tiers.size_bytes(partition.topic_id, partition.index)
+                sums.newest = max(sums.newest, partition.log.segments[-1].newest_ms if records else -1)
+        groups = {
+            name: sorted({topic_name for topic_name, _ in lags})
+            for name, lags in self._history.lag_seconds.items()
+            if self._may_see(requester, group(name))
+        }
+        return NodeActivity(list(filter(None, by_topic.values())), groups, tiers)
+
+    async def writers(self, requester: Requester, query: OneTopic) -> list[RecentWriter]:
+        """Returns clients that have written to a topic by way of this node. Raises `ApiError`."""
+        check_access(self._authorizer, requester, Operation.DESCRIBE, topic(query.topic))
+        writers = self._history.writers.of(query.topic)
+        return [RecentWriter(writer.client_id, writer.principal, writer.host, time_ms) for writer, time_ms in writers]
+
+    async def segments(self, requester: Requester, query: SegmentsQuery) -> list[LocatedSegment]:
+        """Lists the segments of a partition that this node leads. Raises `ApiError`."""
+        check_access(self._authorizer, requester, Operation.DESCRIBE, topic(query.topic))
+        partition = self._records.router.leader(query.topic, query.partition)
+        from sprawl.broker.tiers.catalog.segment_locations import locate_segments  # few nodes are asked
+
+        in_tier = await self._tiers.segments(partition.topic_id, query.partition)
+        partition = self._records.router.leader(query.topic, query.partition)  # it may have moved meanwhile
+        partition.log.flusher.write_logged()
+        return locate_segments(partition.log.segments, in_tier)
+
+    def _traffic(self, name: str) -> TopicSums:
+        now_ms = self._node.runtime.clock.wall_ms()
+        [rates] = self._history.rates(name, (now_ms - _RATE_MS, now_ms))
+        bytes_in, _, records_in = rates or (0.0, 0.0, 0.0)
+        return TopicSums(name, bytes_in=bytes_in * 1000, records_in=records_in * 1000)
+
+    def _partitions_of(self, names: Iterable[str]) -> Iterator[Partition]:
+        """Yields the partitions of these topics that this node has."""
+        here, topics = self._records.partitions, self._node.image().topics
+        for name in filter(topics.__contains__, names):
+            yield from filter(None, (here.find(name, partition.index) for partition in topics[name].partitions))
+
+    def _may_see(self, requester: Requester, resource: Resource) -> bool:
+        return self._authorizer.authorize(requester, Operation.DESCRIBE, resource, quiet=True)

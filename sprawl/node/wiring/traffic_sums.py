@@ -1,0 +1,101 @@
+"""Sums the traffic of all nodes, and keeps the sums of the last hour, because a node that stops loses its history.
+
+Each node keeps the sums of the whole cluster, and of the topics whose charts it has shown last.
+"""
+
+from __future__ import annotations
+
+import logging
+from asyncio.tasks import sleep
+from collections.abc import Callable, Iterable
+from itertools import pairwise
+from statistics import fmean
+from typing import Final
+
+from sprawl.base.contract.loads import KEPT_TRAFFIC, TRAFFIC, TrafficQuery
+from sprawl.base.reporting.history import Counts
+from sprawl.base.runtime import Clock
+from sprawl.base.security.access import Requester
+from sprawl.cluster.calls.node_calls import NodeCalls
+from sprawl.cluster.metadata.image import MetadataImage
+from sprawl_protocol.errors import ApiError
+
+log = logging.getLogger("sprawl.node.traffic_sums")
+
+_SAMPLE_MS: Final = 10_000
+"""Nodes take samples this often."""
+_KEPT_MS: Final = 3_600_000
+_KEEP_SECONDS: Final = 30.0
+_MOST_TOPICS: Final = 8
+
+
+class TrafficSums:
+    def __init__(self, calls: NodeCalls, image: Callable[[], MetadataImage], clock: Clock) -> None:
+        self._calls = calls
+        self._image = image
+        self._clock = clock
+        self._kept: dict[str | None, dict[int, Counts | None]] = {None: {}}
+        """Rates by topic, then by the beginning of a sample. The topic None is the whole cluster."""
+
+    def sampled_until(self) -> int:
+        """Returns the latest time of which all nodes have a sample."""
+        return (self._clock.wall_ms() - _SAMPLE_MS) // _SAMPLE_MS * _SAMPLE_MS
+
+    async def rates(self, query: TrafficQuery, user: Requester | None) -> tuple[list[Counts | None], list[int]]:
+        """Returns the rates between the times of the query, and the nodes that did not answer. Raises `ApiError`."""
+        answers = (await self._calls.ask(TRAFFIC, query, user)).by_node
+        missing = sorted(self._image().brokers.keys() - answers.keys())
+        steps = [[answer[step] for answer in answers.values()] for step in range(len(query.times) - 1)]
+        sums = [_combined(parts, sum) for parts in steps]
+        if incomplete := [step for step, parts in enumerate(steps) if missing or None in parts]:
+            kept = (await self._calls.ask(KEPT_TRAFFIC, query, user, nodes=list(answers))).by_node.values()
+            for step in incomplete:  # the highest sum lacks the least
+                sums[step] = _combined([sums[step], *(answer[step] for answer in kept)], max)
+        return sums, missing
+
+    def kept(self, query: TrafficQuery) -> list[Counts | None]:
+        samples = self._kept.get(query.topic, {})
+        return [
+            _combined(map(samples.get, range(began - began % _SAMPLE_MS, ended, _SAMPLE_MS)), fmean)
+            if ended - began <= _KEPT_MS
+            else None
+            for began, ended in pairwise(query.times)
+        ]
+
+    def note_shown(self, topic: str) -> None:
+        self._kept[topic] = self._kept.pop(topic, {})
+        for oldest in [name for name in self._kept if name is not None][:-_MOST_TOPICS]:
+            del self._kept[oldest]
+
+    async def run(self) -> None:
+        """Runs until the node stops."""
+        while True:
+            await sleep(_KEEP_SECONDS)
+            try:
+                await self.keep()
+            except ApiError as problem:
+                log.warning("traffic of other nodes not kept, retrying: %s", problem)
+
+    async def keep(self) -> None:
+        """Begins with the whole hour, so that a restarted node gets the sums of the others. Raises `ApiError`."""
+        image = self._image()
+        self._kept = {name: samples for name, samples in self._kept.items() if name is None or name in image.topics}
+        if len(image.brokers) < 2:
+            return
+        end = self.sampled_until()
+        for topic, samples in list(self._kept.items()):
+            for outdated in [time for time in samples if not end - _KEPT_MS <= time < end]:
+                del samples[outdated]
+            first = max(samples) + _SAMPLE_MS if samples else end - _KEPT_MS
+            times = list(range(first, end + 1, _SAMPLE_MS))
+            rates, _ = await self.rates(TrafficQuery(topic, times), None)
+            samples.update(zip(times[:-1], rates, strict=True))
+
+
+def _combined(rates: Iterable[Counts | None], combine: Callable[[Iterable[float]], float]) -> Counts | None:
+    """Combines the known rates column by column. Returns None if none is known."""
+    known = [rate for rate in rates if rate is not None]
+    if not known:
+        return None
+    bytes_in, bytes_out, records = map(combine, zip(*known, strict=True))
+    return bytes_in, bytes_out, records

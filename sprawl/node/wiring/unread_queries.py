@@ -1,0 +1,182 @@
+"""Tells the coordinators of groups about records that a group has not read, and about open transactions.
+
+Only nodes ask, and only about groups that are behind.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Awaitable, Callable, Sequence
+from contextlib import suppress
+from dataclasses import dataclass
+from itertools import islice
+from typing import TYPE_CHECKING, Final
+from uuid import UUID
+
+from sprawl.base.contract.unread import (
+    UNREAD,
+    KeySample,
+    NextRecord,
+    OpenTransaction,
+    ProducersQuery,
+    RetentionFacts,
+    TombstoneFacts,
+    UnreadFacts,
+    UnreadQuery,
+    UnreadQuestion,
+)
+from sprawl.base.runtime.turns import in_turns
+from sprawl.base.security.access import CLUSTER, Authorizer, Operation, Requester, check_access
+from sprawl.broker.groups.health.countdown import retention_facts
+from sprawl.broker.partitions.partition import Partition
+from sprawl.broker.reading.key_sample import frequent_keys, shown_key
+from sprawl.broker.transactions.coordinator import TransactionCoordinator
+from sprawl.node.feature import NodeParts
+from sprawl.storage.cleanup.log_retention import awaited_from, wait_of
+from sprawl_protocol.errors import ApiError, ErrorCode, ProtocolError
+from sprawl_protocol.records import headers
+
+if TYPE_CHECKING:
+    from sprawl.broker.tiers.catalog.catalog import Entry
+
+log: Final = logging.getLogger("sprawl.handlers.unread_queries")
+
+_READ_BYTES: Final = 16 * 1024
+_PAGE_SECONDS: Final = 0.5
+_QUESTIONS_PER_TURN: Final = 16
+
+
+@dataclass(frozen=True, slots=True)
+class _SegmentExtent:
+    size: int
+    newest_ms: int
+    next_offset: int
+
+
+class UnreadQueries:
+    def __init__(
+        self,
+        find: Callable[[str, int], Partition | None],
+        tiered: Callable[[UUID, int, Sequence[int]], Awaitable[Sequence[Entry]]],
+        transactions: TransactionCoordinator,
+        node: NodeParts,
+        authorizer: Authorizer,
+    ) -> None:
+        """`tiered`: see `TiersFeature.segments`."""
+        self._find = find
+        self._tiered = tiered
+        self._transactions = transactions
+        self._node = node
+        self._runtime = node.runtime
+        self._authorizer = authorizer
+
+    async def unread(self, requester: Requester, query: UnreadQuery) -> list[UnreadFacts | None]:
+        check_access(self._authorizer, requester, Operation.CLUSTER_ACTION, CLUSTER)
+        try:
+            async with asyncio.timeout(UNREAD.seconds):  # this node's own questions have no other timeout
+                return [await self._facts(part) async for part in in_turns(query.questions, _QUESTIONS_PER_TURN)]
+        except TimeoutError:
+            raise ApiError(ErrorCode.REQUEST_TIMED_OUT, "the records could not be read in time") from None
+
+    async def open_transactions(self, requester: Requester, query: ProducersQuery) -> list[OpenTransaction]:
+        """Returns the unfinished transactions of some producers, as far as this node coordinates them."""
+        check_access(self._authorizer, requester, Operation.CLUSTER_ACTION, CLUSTER)
+        producers = set(query.producers)
+        now_ms, coordinator = self._runtime.clock.agreed_ms(), self._transactions
+        return [
+            OpenTransaction(
+                metadata.producer_id,
+                name,
+                coordinator.clients.get(name, ""),
+                (now_ms - metadata.started_ms) / 1000,
+                metadata.timeout_ms / 1000,
+            )
+            async for name, metadata in in_turns(coordinator.unfinished())
+            if metadata.producer_id in producers
+        ]
+
+    async def _facts(self, question: UnreadQuestion) -> UnreadFacts | None:
+        partition = self._find(question.topic, question.partition)
+        if partition is None or not partition.leading:
+            return None
+        first, on_disk = max(question.offset, partition.log.log_start_offset), partition.log.local_start_offset
+        try:
+            async with asyncio.timeout(_PAGE_SECONDS):
+                chain = await self._tiered(
+                    partition.topic_id, partition.index, (first, on_disk) if first < on_disk else ()
+                )
+        except (ApiError, TimeoutError) as problem:
+            log.debug("%s: the tier's catalog was not read, the next look tries again: %r", partition, problem)
+            return None
+        next_record = keys = None
+        try:
+            if question.read_from is not None:
+                next_record = await _next_record(partition, question.read_from)
+            if question.wants_keys:
+                keys = await self._keys(partition)
+        except (ApiError, ProtocolError) as problem:
+            log.debug("%s: unread records not examined, the next look tries again: %s", partition, problem)
+        stable = partition.last_stable_offset
+        open_at = partition.log.producers.unstable.open
+        return UnreadFacts(
+            stable=stable,
+            open_producer=next((producer for producer, first in islice(open_at.items(), 1) if first == stable), None),
+            retention=self._retention(partition, question.offset, chain),
+            next_record=next_record,
+            tombstones=_tombstones(partition, question.offset),
+            keys=keys,
+            resets=partition.readers.resets(),
+            starts=partition.readers.starts_at(question.offset),
+        )
+
+    def _retention(self, partition: Partition, offset: int, chain: Sequence[Entry]) -> RetentionFacts | None:
+        here, config = partition.log, partition.config
+        if here.segments.active.next_offset <= offset < partition.high_watermark:
+            with suppress(ApiError):  # the record is in no segment then, and gets no countdown
+                here.flusher.write_logged()
+        local = [_SegmentExtent(segment.size, segment.newest_ms, segment.next_offset) for segment in here.segments.all]
+        cold = [
+            _SegmentExtent(entry.segment.size, entry.segment.max_timestamp, entry.end_offset)
+            if entry.segment.max_timestamp > 0
+            else _SegmentExtent(entry.segment.size, entry.since_ms, entry.end_offset)
+            for entry in chain
+            if here.log_start_offset < entry.end_offset <= here.local_start_offset
+        ]
+        active = here.segments.active
+        began_ms = active.first_timestamp if active.first_timestamp > 0 else active.created_ms
+        return retention_facts(
+            [*cold, *local], here.log_start_offset, offset, config, began_ms + config.closing_ms, wait_of(here)
+        )
+
+    async def _keys(self, partition: Partition) -> KeySample:
+        """Raises `ApiError`, `ProtocolError`."""
+        keys = await frequent_keys(partition, self._runtime.in_thread)
+        if not keys:
+            return KeySample(None, 0.0)
+        return KeySample(shown_key(keys[0], self._node.present().sprawl_masked_fields), keys[0].records_share)
+
+
+def _tombstones(partition: Partition, offset: int) -> TombstoneFacts | None:
+    here, config = partition.log, partition.config
+    if not config.compacts:
+        return None
+    spans = tuple(span for span in here.index.tombstones() if offset <= span.last_offset < here.log_end_offset)
+    return TombstoneFacts(spans, config.delete_retention_ms, are_kept=awaited_from(here) <= offset)
+
+
+async def _next_record(partition: Partition, offset: int) -> NextRecord:
+    """Reads a few batches. Raises `ApiError`, `ProtocolError`."""
+    read = await partition.read(offset, _READ_BYTES, partition.high_watermark, minimum_one=True, with_aborted=True)
+    markers_until = offset
+    for _, header in headers(b"".join(read.buffers)):
+        if header.is_control:
+            markers_until = header.next_offset if header.base_offset <= markers_until else markers_until
+        elif not any(
+            aborted.producer_id == header.producer_id
+            and aborted.first_offset <= header.base_offset < aborted.last_offset
+            for aborted in read.aborted
+        ):
+            time_ms = header.max_timestamp if header.log_append_time else header.base_timestamp
+            return NextRecord(max(header.base_offset, offset), time_ms, markers_until)
+    return NextRecord(max(read.next_offset, offset), None, markers_until)

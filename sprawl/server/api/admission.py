@@ -1,0 +1,55 @@
+"""Decides which people of an identity provider may use the console.
+
+An account at the provider is not enough, because Google and others have accounts for everybody.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from uuid import UUID
+
+from sprawl.base.security.access import ANONYMOUS, Principal
+from sprawl.base.security.acl import ANY_PRINCIPAL, AclEntry, Permission
+
+
+class ConsoleAdmission:
+    def __init__(
+        self, allowed: frozenset[str], super_users: frozenset[str], acls: Callable[[], Mapping[UUID, AclEntry]]
+    ) -> None:
+        """`allowed` is `sprawl.openid.allowed`. `acls` returns another object whenever entries have changed. A cluster
+        without an authorizer has neither super users nor entries."""
+        self._allowed = allowed
+        self._domains = tuple(rule.removeprefix("User:*").lower() for rule in allowed if rule.startswith("User:*@"))
+        self._super_users = super_users
+        self._acls = acls
+        self._indexed: Mapping[UUID, AclEntry] | None = None
+        self._granted: frozenset[str] = frozenset()
+        """Principals that have any right."""
+        self._denied: frozenset[str] = frozenset()
+
+    def admits(self, person: Principal, *, has_password: bool) -> bool:
+        """`has_password`: a Kafka user has the same name. The person would get the rights of that user, and people
+        can choose names such as `admin` at some providers. So only a rule with this very name lets the person in."""
+        if person == ANONYMOUS:
+            return False
+        if has_password:
+            return str(person) in self._allowed
+        names = {str(person), *person.groups}
+        if self._allowed:
+            is_named = not self._allowed.isdisjoint({*names, ANY_PRINCIPAL})
+            return is_named or person.name.lower().endswith(self._domains)
+        self._follow_changes()
+        return not self._granted.isdisjoint(names)
+
+    def groups_in_use(self, groups: frozenset[str]) -> frozenset[str]:
+        """Returns the groups that an ACL or a setting names."""
+        self._follow_changes()
+        return groups & (self._allowed | self._granted | self._denied)
+
+    def _follow_changes(self) -> None:
+        acls = self._acls()
+        if acls is not self._indexed:
+            granted = {entry.principal for entry in acls.values() if entry.permission is Permission.ALLOW}
+            self._granted = (self._super_users | granted) - {ANY_PRINCIPAL}
+            self._denied = frozenset(entry.principal for entry in acls.values() if entry.permission is Permission.DENY)
+            self._indexed = acls

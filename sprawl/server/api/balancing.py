@@ -1,0 +1,73 @@
+"""Shows and controls the balancer over HTTP, with the forecasts that it uses. The active controller answers."""
+
+from __future__ import annotations
+
+from typing import Annotated
+
+from sprawl.base.contract.balancer import (
+    APPROVE,
+    BALANCER_STATE,
+    FORECAST,
+    MOVES,
+    PAUSE,
+    PLAN_MOVES,
+    UNDO_MOVES,
+    BalancerState,
+    ClusterForecast,
+    MadeMoves,
+    MoveRow,
+    PauseOrder,
+    PlanApproval,
+    RowLimit,
+)
+from sprawl.base.contract.calls import NoQuery
+from sprawl.base.contract.fields import Spec
+from sprawl.server.api.declarations import ApiCall, HttpRoutes, route
+
+
+class BalancerRoutes(HttpRoutes):
+    @route("GET", "/v1/balancer")
+    async def describe_balancer(self, call: ApiCall) -> BalancerState:
+        """Present load and plan."""
+        return await self._cluster.calls.ask_controller(BALANCER_STATE, NoQuery(), call.caller)
+
+    @route("POST", "/v1/balancer/plan")
+    async def plan_moves(self, call: ApiCall) -> BalancerState:
+        """Plan moves now, whatever the mode. Moves nothing."""
+        return await self._cluster.calls.ask_controller(PLAN_MOVES, NoQuery(), call.caller)
+
+    @route("POST", "/v1/balancer/approve", problems=(409,))
+    async def approve_plan(self, call: ApiCall, body: PlanApproval) -> MadeMoves:
+        """Carry out a plan."""
+        return await self._cluster.calls.ask_controller(APPROVE, body, call.caller)
+
+    @route("POST", "/v1/balancer/undo", problems=(409,))
+    async def undo_moves(self, call: ApiCall) -> MadeMoves:
+        """Revert the moves of the last plan."""
+        return await self._cluster.calls.ask_controller(UNDO_MOVES, NoQuery(), call.caller)
+
+    @route("POST", "/v1/balancer/pause")
+    async def pause_balancer(self, call: ApiCall) -> BalancerState:
+        """Stop automatic moves."""
+        return await self._cluster.calls.ask_controller(PAUSE, PauseOrder(paused=True), call.caller)
+
+    @route("POST", "/v1/balancer/resume")
+    async def resume_balancer(self, call: ApiCall) -> BalancerState:
+        """Resume automatic moves."""
+        return await self._cluster.calls.ask_controller(PAUSE, PauseOrder(paused=False), call.caller)
+
+    @route("GET", "/v1/balancer/history")
+    async def list_moves(
+        self, call: ApiCall, limit: Annotated[int, "Number of latest moves.", Spec(1, 1000)] = 50
+    ) -> list[MoveRow]:
+        """Moves made by the balancer, oldest first."""
+        return await self._cluster.calls.ask_controller(MOVES, RowLimit(limit), call.caller)
+
+
+class ForecastRoutes(HttpRoutes):
+    @route("GET", "/v1/forecast")
+    async def forecast_loads(
+        self, call: ApiCall, limit: Annotated[int, "Number of partitions.", Spec(1, 1000)] = 20
+    ) -> ClusterForecast:
+        """Present load of the busiest partitions, and their expected load in 5, 15 and 30 minutes."""
+        return await self._cluster.calls.ask_controller(FORECAST, RowLimit(limit), call.caller)

@@ -1,0 +1,95 @@
+"""Describes the cluster and its brokers over HTTP."""
+
+from __future__ import annotations
+
+from sprawl.admin.operations.cluster.brokers import unregister
+from sprawl.admin.operations.cluster.features import list_features, set_levels
+from sprawl.admin.operations.listings import broker_state, registered_brokers
+from sprawl.admin.operations.machines import machine_names
+from sprawl.base.contract.brokers import (
+    BrokerDetails,
+    ClusterOverview,
+    FeatureLevel,
+    LevelChange,
+    UnregisterOptions,
+    WantedLevels,
+)
+from sprawl.base.contract.secret_rotation import SecretRotation
+from sprawl.cluster.metadata.machines import machine_of
+from sprawl.server.api.declarations import ApiCall, HttpRoutes, PathNumber, route
+from sprawl.server.api.problems import Problem
+
+
+class ClusterRoutes(HttpRoutes):
+    @route("GET", "/v1/cluster")
+    async def describe_cluster(self, call: ApiCall) -> ClusterOverview:
+        """Overview of the cluster."""
+        controller, brokers = await registered_brokers(self._cluster.of(call.caller))
+        topics = await self._cluster.visible.all(call.caller)
+        internal = [health.topic for health in topics if health.topic.is_own]
+        return ClusterOverview(
+            id=self._cluster.services.identity.cluster_id,
+            controller=controller,
+            brokers=len(brokers),
+            topics=len(topics),
+            partitions=sum(len(health.topic.partitions) for health in topics),
+            internal_topics=len(internal),
+            internal_partitions=sum(len(topic.partitions) for topic in internal),
+            leaderless_partitions=sum(health.leaderless for health in topics),
+            under_replicated_partitions=sum(health.under_replicated for health in topics),
+        )
+
+    @route("GET", "/v1/brokers")
+    async def list_brokers(self, call: ApiCall) -> list[BrokerDetails]:
+        """All registered brokers."""
+        controller, brokers = await registered_brokers(self._cluster.of(call.caller))
+        duties, silent = await self._cluster.visible.duties(), await self._cluster.silent()
+        versions = self._cluster.services.versions()
+        registered = self._cluster.services.image().brokers
+        machines = machine_names({broker.id: machine_of(broker) for broker in registered.values()})
+        return [
+            BrokerDetails(
+                id=broker.broker_id,
+                host=broker.host,
+                port=broker.port,
+                rack=broker.rack,
+                machine=machines.get(broker.broker_id, broker.host),
+                state=broker_state(broker, silent),
+                fenced=broker.is_fenced,
+                controller=broker.broker_id == controller,
+                leaders=duties.leaders.get(broker.broker_id, 0),
+                leads=duties.leaders.get(broker.broker_id, 0),
+                replicas=duties.replicas.get(broker.broker_id, 0),
+                version=versions.get(broker.broker_id),
+            )
+            for broker in brokers
+        ]
+
+    @route("GET", "/v1/brokers/{broker}", problems=(404,))
+    async def describe_broker(self, call: ApiCall, broker: PathNumber) -> BrokerDetails:
+        """One broker."""
+        for details in await self.list_brokers(call):
+            if details.id == broker:
+                return details
+        raise Problem(404, f"broker {broker} does not exist")
+
+    @route("POST", "/v1/brokers/{broker}/unregister", problems=(404, 409))
+    async def unregister_broker(self, call: ApiCall, broker: PathNumber, body: UnregisterOptions) -> list[str]:
+        """Remove a broker that has stopped for good. Returns the partitions that need another replica for it."""
+        partitions = await unregister(self._cluster.of(call.caller), [broker], execute=not body.plan)
+        return [partition.id for partition in partitions]
+
+    @route("GET", "/v1/secret")
+    async def describe_secret(self, call: ApiCall) -> SecretRotation:
+        """Fingerprints of the cluster's secrets on each node. A node has several while the secret is changed."""
+        return await self._cluster.of(call.caller).secret_rotation()
+
+    @route("GET", "/v1/features")
+    async def list_features(self, call: ApiCall) -> list[FeatureLevel]:
+        """Features that need all brokers to be upgraded, with the levels that all of them support."""
+        return await list_features(self._cluster.of(call.caller))
+
+    @route("POST", "/v1/features", problems=(404,))
+    async def alter_features(self, call: ApiCall, body: WantedLevels) -> list[LevelChange]:
+        """Change levels of features. Returns the changes."""
+        return await set_levels(self._cluster.of(call.caller), body.levels, execute=not body.plan)

@@ -1,0 +1,62 @@
+"""Shows and changes settings of topics, brokers and groups over HTTP."""
+
+from __future__ import annotations
+
+from typing import Annotated
+
+from sprawl.admin.operations.configs import alter_settings, settings_of
+from sprawl.base.contract.configs import SETTING_SOURCES, SettingDetails
+from sprawl.base.contract.fields import Spec
+from sprawl.server.api.declarations import ApiCall, HttpRoutes, PathNumber, route
+
+Changes = Annotated[
+    dict[str, str | None], "New values by name; null restores the default. Other settings stay.", Spec(1)
+]
+
+
+class ConfigRoutes(HttpRoutes):
+    @route("GET", "/v1/topics/{topic}/configs", problems=(404,))
+    async def describe_topic_configs(self, call: ApiCall, topic: str) -> list[SettingDetails]:
+        """All settings of a topic, including defaults."""
+        return await self._describe(call, "topic", topic)
+
+    @route("PATCH", "/v1/topics/{topic}/configs", problems=(404, 422))
+    async def alter_topic_configs(self, call: ApiCall, topic: str, body: Changes) -> None:
+        """Change settings of a topic."""
+        await self._alter(call, "topic", topic, body)
+
+    @route("GET", "/v1/brokers/{broker}/configs", problems=(404,))
+    async def describe_broker_configs(self, call: ApiCall, broker: PathNumber) -> list[SettingDetails]:
+        """All settings of a broker, including defaults."""
+        return await self._describe(call, "broker", str(broker))
+
+    @route("PATCH", "/v1/brokers/{broker}/configs", problems=(404, 422))
+    async def alter_broker_configs(self, call: ApiCall, broker: PathNumber, body: Changes) -> None:
+        """Change settings of a broker."""
+        await self._alter(call, "broker", str(broker), body)
+
+    @route("GET", "/v1/groups/{group}/configs", problems=(404,))
+    async def describe_group_configs(self, call: ApiCall, group: str) -> list[SettingDetails]:
+        """All settings of a group, including defaults."""
+        return await self._describe(call, "group", group)
+
+    @route("PATCH", "/v1/groups/{group}/configs", problems=(404, 422))
+    async def alter_group_configs(self, call: ApiCall, group: str, body: Changes) -> None:
+        """Change settings of a group."""
+        await self._alter(call, "group", group, body)
+
+    async def _describe(self, call: ApiCall, kind: str, name: str) -> list[SettingDetails]:
+        return [
+            SettingDetails(
+                name=setting.name,
+                value=None if setting.is_sensitive else setting.value,
+                source=SETTING_SOURCES.get(setting.config_source, "unknown"),
+                read_only=setting.read_only,
+                sensitive=setting.is_sensitive,
+            )
+            for setting in await settings_of(self._cluster.of(call.caller), kind, name)
+        ]
+
+    async def _alter(self, call: ApiCall, kind: str, name: str, changes: Changes) -> None:
+        # Also those of a stopped broker, which take effect with its next start.
+        await alter_settings(self._cluster.of(call.caller), kind, name, changes, only_check=False, anywhere=True)

@@ -1,0 +1,159 @@
+"""Makes the `RecordReader` of a request, with the masks and quotas of its caller, and shows records as JSON."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from functools import partial
+from typing import Final
+
+from msgspec import UNSET, structs
+
+from sprawl.admin.operations.records.record_schemas import RecordSchemas
+from sprawl.base.config.definitions import ConfigError
+from sprawl.base.contract.client_facts import HTTP_CLIENT_ID
+from sprawl.base.contract.fields import Omittable
+from sprawl.base.contract.records import (
+    Base64Bytes,
+    DecodedPart,
+    DecodedParts,
+    FoundRecord,
+    LeftOutRecord,
+    ShownBytes,
+    ShownHeader,
+    ShownRecord,
+)
+from sprawl.base.runtime import Runtime
+from sprawl.base.schemas.compiled import Decoded
+from sprawl.base.schemas.errors import NotFramed, SchemaError
+from sprawl.base.schemas.exact_json import bytes_to_json, write_json
+from sprawl.base.schemas.framing import RecordPart, SchemaName
+from sprawl.base.schemas.registry import schema_path, subject_path
+from sprawl.base.schemas.settings import RegistrySettings, registry_settings
+from sprawl.base.schemas.topic_subjects import TopicPart
+from sprawl.base.security.access import Operation, Requester, topic
+from sprawl.broker.reading.field_mask import MaskedRecord
+from sprawl.broker.reading.left_out import LeftOut
+from sprawl.broker.reading.quota import ReadQuota
+from sprawl.broker.reading.reader import RecordContents, RecordReader
+from sprawl.broker.reading.topic_mask import TopicMask, mask_for
+from sprawl.broker.registry.service import OwnRegistry
+from sprawl.node.services import Services
+from sprawl.server.api.declarations import Caller
+from sprawl_protocol.records import Record
+
+_SECONDS: Final = 10.0
+"""Time at the registry for all records of an answer. Those that are left say so."""
+_REGISTRY_SECONDS: Final = 3.0
+"""A silent registry delays one answer by this time, and then counts as silent for a while."""
+_DECODED_CHARACTERS: Final = 24 * 1024 * 1024
+"""Decoded keys and values of one answer. A schema repeats the names of fields, so they exceed the records by far."""
+
+
+class RequestReaders:
+    def __init__(self, services: Services, runtime: Runtime) -> None:
+        """Raises `ConfigError`."""
+        self._services = services
+        self._runtime = runtime
+        url = services.settings.broker(services.image()).sprawl_schema_registry_url
+        self._own = None if url else OwnRegistry(services.registry.service, services.identity.node_id)
+        self.schemas = RecordSchemas(self._own or settings_of(url), runtime, _REGISTRY_SECONDS)
+
+    def quota(self, caller: Caller, patience: float) -> ReadQuota:
+        """`patience`: seconds for which the request waits for its quotas."""
+        quotas = self._services.quotas.client_quotas
+        return ReadQuota(quotas, self._runtime.clock, caller.principal.name, HTTP_CLIENT_ID, patience)
+
+    def of(self, caller: Caller, name: str, quota: ReadQuota) -> RecordReader:
+        has_schemas = self._own is None or self._own.has_schemas
+        return RecordReader(
+            name,
+            self.schemas.compiled if has_schemas else None,
+            mask=self._mask(caller, name),
+            quota=quota,
+            in_thread=partial(self._services.long_requests.in_thread, caller),
+            schema_seconds=_SECONDS,
+        )
+
+    def hides_key(self, caller: Caller, name: str) -> bool:
+        """Returns True if the caller may not see all of the keys in a topic."""
+        mask = self._mask(caller, name)
+        return mask is not None and mask.hides_keys
+
+    def sees_all(self, caller: Caller, name: str) -> bool:
+        """Returns True if the caller may read the topic, and all fields of its records."""
+        mask = self._mask(caller, name)
+        may_read = self._services.metadata.authorizer.authorize(caller, Operation.READ, topic(name), quiet=True)
+        return may_read and (mask is None or not mask.hides_own_fields)
+
+    def _mask(self, caller: Caller, name: str) -> TopicMask | None:
+        rules = self._services.settings.broker(self._services.image()).sprawl_masked_fields
+        return mask_for(self._services.metadata.authorizer, caller, name, rules)
+
+    async def admits(self, user: Requester, schema: str, place: TopicPart) -> bool:
+        """Returns False if the user may not describe a schema of this cluster, which is named as in `encode`.
+
+        Raises `ApiError`, `ClientError`, `RegistryError`."""
+        if self._own is None:
+            return True
+        named = SchemaName.parse(schema).schema
+        if isinstance(named, str):
+            return await self._own.admits(user, subject_path(named))
+        return await self._own.admits(user, schema_path(named, await self.schemas.compiled.scope(named, place)))
+
+
+class DecodedTexts:
+    """Decodes the records of one answer to JSON text."""
+
+    def __init__(self) -> None:
+        self._room = _DECODED_CHARACTERS
+
+    async def of(self, reader: RecordReader, records: Sequence[Record]) -> list[Omittable[DecodedParts]]:
+        """Returns the content of each part that names a schema, or the reason why it is missing."""
+        return await reader.contents(records, self._texts)
+
+    def _texts(self, contents: RecordContents) -> Omittable[DecodedParts]:
+        parts = {
+            part: self._text(content) if isinstance(content, Decoded) else DecodedPart(problem=str(content))
+            for part, content in contents.items()
+            if not isinstance(content, NotFramed)
+        }
+        return DecodedParts(parts.get(RecordPart.KEY, UNSET), parts.get(RecordPart.VALUE, UNSET)) if parts else UNSET
+
+    def _text(self, content: Decoded) -> DecodedPart:
+        if self._room > 0:
+            json_text = write_json(content.value)
+            self._room -= len(json_text)
+            if self._room >= 0:
+                return DecodedPart(json=json_text, schema=str(content.schema))
+        limit = f"{_DECODED_CHARACTERS >> 20} MiB"
+        return DecodedPart(problem=f"the decoded records of this answer exceed {limit}: ask for fewer records")
+
+
+def shown_record(record: Record) -> ShownRecord:
+    headers = [ShownHeader(name, _shown(value)) for name, value in record.headers]
+    return ShownRecord(record.offset, record.timestamp, _shown(record.key), _shown(record.value), headers)
+
+
+def _shown(data: bytes | bytearray | memoryview | None) -> ShownBytes:
+    shown = bytes_to_json(data)
+    return Base64Bytes(**shown) if isinstance(shown, dict) else shown
+
+
+def found_record(partition: int, record: Record, decoded: Omittable[DecodedParts]) -> FoundRecord:
+    masked = isinstance(record, MaskedRecord) or UNSET
+    return FoundRecord(**structs.asdict(shown_record(record)), partition=partition, decoded=decoded, masked=masked)
+
+
+def left_out_record(partition: int, record: LeftOut) -> LeftOutRecord:
+    return LeftOutRecord(partition, record.offset, record.cause, record.problem)
+
+
+def settings_of(url: str) -> RegistrySettings:
+    """Raises `ConfigError`."""
+    try:
+        settings = registry_settings({"schema.registry.url": url})
+    except SchemaError as problem:
+        raise ConfigError("sprawl.schema.registry.url", "(hidden)", f"{problem}.") from None
+    if settings is None:
+        raise ConfigError("sprawl.schema.registry.url", "(hidden)", "It names no address.")
+    return settings

@@ -1,0 +1,75 @@
+"""Tells over HTTP when the records of a delay topic are due, and has them delivered at once."""
+
+from __future__ import annotations
+
+from asyncio.tasks import sleep
+from collections import Counter
+from collections.abc import Mapping
+from typing import Annotated, Final
+
+from sprawl.base.config.delays import DELIVER_TO
+from sprawl.base.contract.deliveries import DUE, DueHour, DuePartition, DueProblem, DueQuery, DueRecords
+from sprawl.base.contract.fields import Spec
+from sprawl.broker.quotas.long_requests import WorkKind
+from sprawl.cluster.metadata.own_settings import topic_settings
+from sprawl.server.api.declarations import ApiCall, HttpRoutes, LongRunning, route
+from sprawl.server.api.problems import Problem
+
+_SECONDS: Final = 9.0
+"""Three such waits fit into the time that commands give a request."""
+_PAUSE: Final = 0.25
+_HOURS: Final = 100
+
+
+class DelayRoutes(HttpRoutes):
+    @route("GET", "/v1/topics/{topic}/due", problems=(404, 409), long=LongRunning(WorkKind.REPORT))
+    async def describe_due(
+        self, call: ApiCall, topic: str, limit: Annotated[int, "Number of hours with records.", Spec(1, 1000)] = _HOURS
+    ) -> DueRecords:
+        """Waiting records of a delay topic, by the hour in which they are due."""
+        return await self._due(call, topic, limit, now=False)
+
+    @route("POST", "/v1/topics/{topic}/due", problems=(404, 409))
+    async def deliver_now(self, call: ApiCall, topic: str) -> DueRecords:
+        """Deliver all waiting records of a delay topic at once. Returns what was waiting."""
+        return await self._due(call, topic, _HOURS, now=True)
+
+    async def _due(self, call: ApiCall, topic: str, most: int, *, now: bool) -> DueRecords:
+        cluster = self._cluster
+        count = len(cluster.visible.one(call.caller, topic).topic.partitions)
+        target = topic_settings(cluster.services.image(), topic).delivers_to
+        if not target:
+            raise Problem(409, f"{topic} is no delay topic: it has no setting {DELIVER_TO}")
+        until = cluster.runtime.clock.monotonic() + _SECONDS
+        while True:  # a new topic or a new leader needs a moment
+            answers = await cluster.calls.ask(DUE, DueQuery(topic, most, now=False), call.caller)
+            counted = {partition.id for partition in answers.rows() if partition.records is not None}
+            if len(counted) == count or answers.silent or cluster.runtime.clock.monotonic() >= until:
+                break
+            await sleep(_PAUSE)
+        if now:
+            answers = await cluster.calls.ask(DUE, DueQuery(topic, most, now=True), call.caller)
+        call.silent.update(answers.silent)
+        return summed(target, {partition.id: partition for partition in answers.rows()}, count, most)
+
+
+def summed(target: str, partitions: Mapping[int, DuePartition], count: int, most: int) -> DueRecords:
+    """Joins the answers of the leaders. The topic has `count` partitions."""
+    hours = Counter[int]()
+    records = 0
+    problems = []
+    for index in range(count):
+        partition = partitions.get(index)
+        if partition is None:
+            problems.append(DueProblem(index, "not counted: its leader does not answer"))
+        elif partition.records is None:
+            problems.append(DueProblem(index, f"not counted: {partition.problem or 'still being read'}"))
+        else:
+            records += partition.records
+            hours.update(dict(partition.hours))
+            if problem := partition.problem or partition.refused:
+                problems.append(DueProblem(index, problem))
+    first = [DueHour(start, number) for start, number in sorted(hours.items())[:most]]
+    late = [partition.late_seconds for partition in partitions.values() if partition.late_seconds is not None]
+    latest = max(late) if len(late) == count or any(late) else None
+    return DueRecords(target, records, first, records - sum(hour.records for hour in first), latest, problems)

@@ -1,0 +1,38 @@
+"""Lists, undeletes and purges deleted topics over HTTP. The active controller answers."""
+
+from __future__ import annotations
+
+from msgspec import UNSET
+
+from sprawl.base.contract.calls import NoQuery
+from sprawl.base.contract.deleted_topics import (
+    LIST_DELETED,
+    PURGE_TOPIC,
+    UNDELETE_TOPIC,
+    KeptTopic,
+    UndeletedTopic,
+    UndeleteOptions,
+    UndeleteQuery,
+)
+from sprawl.base.contract.topics import OneTopic
+from sprawl.server.api.declarations import ApiCall, HttpRoutes, route
+
+
+class DeletedTopicRoutes(HttpRoutes):
+    @route("GET", "/v1/deleted-topics")
+    async def list_deleted_topics(self, call: ApiCall) -> list[KeptTopic]:
+        """Deleted topics whose records are still kept, the newest first."""
+        answer = await self._cluster.calls.ask_controller(LIST_DELETED, NoQuery(), call.caller)
+        call.silent.update(answer.silent)
+        return answer.topics
+
+    @route("POST", "/v1/deleted-topics/{topic}/undelete", problems=(404, 409, 422, 501))
+    async def undelete_topic(self, call: ApiCall, topic: str, body: UndeleteOptions) -> UndeletedTopic:
+        """Bring back the deleted topic with this name or id: its records, its settings and the offsets of groups."""
+        query = UndeleteQuery(topic, body.name or None, body.plan, body.replace, body.drop_protection or UNSET)
+        return await self._cluster.calls.ask_controller(UNDELETE_TOPIC, query, call.caller)
+
+    @route("DELETE", "/v1/deleted-topics/{topic}", problems=(404, 409))
+    async def purge_topic(self, call: ApiCall, topic: str) -> None:
+        """Free the records of the deleted topic with this name or id now. This cannot be undone."""
+        await self._cluster.calls.ask_controller(PURGE_TOPIC, OneTopic(topic), call.caller)

@@ -1,0 +1,156 @@
+"""Tells over HTTP what is wrong: the checks of `sprawl-admin cluster doctor`, incidents, alerts and events.
+
+An incident joins the findings of one cause. All checks have the permissions of the caller.
+"""
+
+from __future__ import annotations
+
+from functools import partial
+from typing import Annotated, Final, Literal
+
+from sprawl.admin.operations.cluster.alerts import alert_history, merged, silence_alert
+from sprawl.admin.operations.cluster.events import EventRecord, read_events
+from sprawl.admin.operations.doctor.checks import NOT_QUICK, diagnose
+from sprawl.admin.operations.doctor.examination import BEARING, facts_of
+from sprawl.admin.operations.doctor.facts import Facts
+from sprawl.admin.operations.doctor.incidents import incidents_of
+from sprawl.admin.operations.errors import ClusterRefusedError
+from sprawl.admin.operations.layout import Placed
+from sprawl.base.config.definitions import text_of
+from sprawl.base.contract.alerts import ALERTS, Alert, PastAlert, SilenceEnd, SilenceOrder
+from sprawl.base.contract.calls import NoQuery
+from sprawl.base.contract.diagnosis import Finding, Incident
+from sprawl.base.contract.events import ClusterEvent
+from sprawl.base.contract.fields import Spec
+from sprawl.base.contract.traffic_drops import TrafficDrop
+from sprawl.base.runtime.turns import in_turns
+from sprawl.base.security.access import CLUSTER, Operation, topic
+from sprawl.broker.quotas.long_requests import WorkKind
+from sprawl.cluster.controller.wanted_replicas import former_replicas_of
+from sprawl.cluster.metadata.growth_minimum import GROWTH_MINIMUM, copies_needed
+from sprawl.cluster.metadata.image import EVENTS_TOPIC, FORMER_REPLICAS
+from sprawl.server.api.asking import ClusterClient, RecentFacts
+from sprawl.server.api.declarations import ApiCall, Caller, EncodedAnswer, HttpRoutes, LongRunning, json_text, route
+from sprawl.server.api.problems import Problem
+
+_Checks = Annotated[
+    Literal["all", "quick"],
+    f"`quick` leaves out {', '.join(NOT_QUICK)}, which together take a second on a cluster of 10,000 partitions.",
+]
+_MaxLag = Annotated[int | None, "Records. Warn about each group with more lag, whatever its verdict.", Spec(0)]
+_Scope = Annotated[
+    Literal["node", "cluster"], "`node`: alerts of the node that answers. `cluster`: of all active nodes that answer."
+]
+_EVENTS: Final = 500
+
+
+class DiagnosisRoutes(HttpRoutes):
+    def __init__(self, cluster: ClusterClient) -> None:
+        super().__init__(cluster)
+        self._facts = RecentFacts[Facts](cluster.runtime.clock.monotonic)
+        self._quick = RecentFacts[Facts](cluster.runtime.clock.monotonic)
+
+    @route("GET", "/v1/doctor", long=LongRunning(WorkKind.REPORT))
+    async def examine_cluster(self, call: ApiCall, max_lag: _MaxLag = None, checks: _Checks = "all") -> list[Finding]:
+        """Problems of the cluster, the worst first; at least one finding for each check that applies."""
+        caller = call.caller
+        if not self._cluster.authorizer.authorize(caller, Operation.DESCRIBE, CLUSTER):
+            raise Problem(403, f"{caller.principal} may not describe the cluster", "CLUSTER_AUTHORIZATION_FAILED")
+        is_quick = checks == "quick"
+
+        async def collect() -> Facts:
+            placed, settings = await self._placed(caller), await self._settings(caller)
+            return await facts_of(self._cluster.of(caller), placed, settings=settings, quick=is_quick)
+
+        facts = await (self._quick if is_quick else self._facts).of(caller, collect)
+        judge = partial(diagnose, facts, most_lag=max_lag)  # takes 10 ms for 10,000 partitions
+        return await self._cluster.budget.in_thread(caller, judge)
+
+    async def _placed(self, caller: Caller) -> list[Placed]:
+        """Returns what `layout` would ask for. The image has it already."""
+        topics = (health.topic for health in await self._cluster.visible.all(caller))
+        return [
+            Placed(
+                of.name,
+                of.id,
+                partition.index,
+                partition.leader,
+                partition.leader_epoch,
+                partition.replicas,
+                partition.isr,
+                of.is_own,
+            )
+            async for of, partition in in_turns((of, each) for of in topics for each in of.partitions)
+        ]
+
+    async def _settings(self, caller: Caller) -> dict[str, dict[str, str]]:
+        """Returns what `topic_settings` would ask for, without a question about each topic."""
+        services, settings = self._cluster.services, {}
+        image, may = services.image(), services.metadata.authorizer.authorize
+        async for health in in_turns(await self._cluster.visible.all(caller)):
+            name = health.topic.name
+            if may(caller, Operation.DESCRIBE_CONFIGS, topic(name), quiet=True):
+                config = services.settings.topic(image, name)
+                settings[name] = {key: text_of(config.value_of(key)) or "" for key in BEARING}
+                if count := former_replicas_of(image, health.topic.id):
+                    settings[name][FORMER_REPLICAS] = str(count)
+                if (copies := copies_needed(image, name, config.min_insync_replicas)) < config.min_insync_replicas:
+                    settings[name][GROWTH_MINIMUM] = str(copies)
+        return settings
+
+    @route("GET", "/v1/incidents", long=LongRunning(WorkKind.REPORT))
+    async def list_incidents(self, call: ApiCall, checks: _Checks = "all") -> list[Incident]:
+        """Problems of the cluster, the worst first. Problems with one cause are one incident."""
+        findings = await self.examine_cluster(call, checks=checks)
+        try:
+            records = await self._events(call.caller, _EVENTS)
+        except ClusterRefusedError:
+            records = []  # only the time is missing: the caller may not read events, or their leader is away
+        return incidents_of(findings, (record.event for record in records))
+
+    @route("GET", "/v1/traffic-drops")
+    async def list_traffic_drops(self, call: ApiCall) -> list[TrafficDrop]:
+        """Topics that get far fewer records than usual."""
+        cluster = self._cluster.of(call.caller)
+        drops = await cluster.traffic_drops()
+        call.silent.update(cluster.missed)
+        return drops
+
+    @route("GET", "/v1/events")
+    async def list_events(
+        self, call: ApiCall, limit: Annotated[int, "Number of events.", Spec(1, 1000)] = 100
+    ) -> EncodedAnswer[list[Annotated[ClusterEvent, Spec(is_open=True)]]]:
+        """Automatic actions of the cluster with their reasons, latest last."""
+        records = await self._events(call.caller, limit)
+        return EncodedAnswer(f"{json_text([record.whole for record in records])}\n".encode())
+
+    async def _events(self, caller: Caller, limit: int) -> list[EventRecord]:
+        if EVENTS_TOPIC not in self._cluster.services.image().topics:
+            return []
+        return [record async for record in read_events(self._cluster.of(caller), last=limit, follow=False, kinds=())]
+
+
+class AlertRoutes(HttpRoutes):
+    @route("GET", "/v1/alerts")
+    async def list_alerts(self, call: ApiCall, of: _Scope = "node") -> list[Alert]:
+        """Firing alerts, critical ones first, then the oldest."""
+        cluster = self._cluster.of(call.caller)
+        if of == "cluster":
+            alerts = await cluster.alerts()
+            call.silent.update(cluster.missed)
+            return alerts
+        node = self._cluster.services.identity.node_id
+        alerts = await self._cluster.calls.ask_node(node, ALERTS, NoQuery(), call.caller)
+        return merged(alerts, self._cluster.silences(), cluster.now_ms())
+
+    @route("POST", "/v1/alerts/silence", problems=(404,))
+    async def silence_alert(self, call: ApiCall, body: SilenceOrder) -> SilenceEnd:
+        """Do not send an alert to the webhook for some time."""
+        return SilenceEnd(await silence_alert(self._cluster.of(call.caller), body.name, body.subject, body.minutes))
+
+    @route("GET", "/v1/alerts/history")
+    async def list_past_alerts(
+        self, call: ApiCall, limit: Annotated[int, "Number of changes.", Spec(1, 1000)] = 100
+    ) -> list[PastAlert]:
+        """Latest starts and ends of alerts on all nodes, newest last."""
+        return await alert_history(self._cluster.of(call.caller), limit)

@@ -1,0 +1,140 @@
+"""Guards all services of an HTTP address, such as the API and the schema registry.
+
+Two checks protect against requests that other sites make through a browser. A change must not come from a page of
+another site. A node that listens only on this machine must be addressed by a name of this machine. A third
+check rejects URLs that are not UTF-8, so that no service has to guess what they mean.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Collection, Mapping
+from typing import Final, Protocol, runtime_checkable
+from urllib.parse import unquote
+
+from sprawl.base.reporting.http import HttpPage, HttpRequest
+from sprawl.server.api.problems import Problem
+from sprawl.server.api.proxies import Proxies
+from sprawl_protocol.text import is_unicode
+
+log = logging.getLogger("sprawl.api.front")
+
+SAFE: Final = ("GET", "HEAD")
+_QUOTED_CHARACTERS: Final = 100
+
+
+class HttpService(Protocol):
+    changes: str
+    """Names the things that its requests change, for the refusal of cross-site requests; empty if none."""
+
+    def serves(self, path: str) -> bool: ...
+
+    async def respond(self, request: HttpRequest) -> HttpPage:
+        """Raises `Problem`."""
+        ...
+
+    def refusal(self, problem: Problem, path: str) -> HttpPage:
+        """Returns the error as the clients of this service expect it."""
+        ...
+
+
+@runtime_checkable
+class ServiceWithLongRequests(Protocol):
+    def is_long(self, method: str, path: str) -> bool: ...
+
+
+class HttpFront:
+    def __init__(
+        self, *services: HttpService, local: bool, names: Collection[str] = (), proxies: Proxies | None = None
+    ) -> None:
+        """The first service that has a path answers its requests. `local`: only this machine reaches the address.
+        `names` are those of a proxy."""
+        self._services = services
+        self._local = local
+        self._names = names
+        self._proxies = proxies or Proxies()
+
+    def serves(self, path: str) -> bool:
+        return any(service.serves(self._proxies.own_path(path)) for service in self._services)
+
+    def is_long(self, method: str, path: str) -> bool:
+        own_path = self._proxies.own_path(path)
+        service = next(service for service in self._services if service.serves(own_path))
+        return isinstance(service, ServiceWithLongRequests) and service.is_long(method, own_path)
+
+    async def answer(self, received: HttpRequest) -> HttpPage:
+        request = self._proxies.as_sent(received)
+        service = next(service for service in self._services if service.serves(request.path))
+        try:
+            if self._local and (name := misdirected_host(received.headers, self._names)):
+                raise Problem(421, _why_misdirected(name))
+            if service.changes and request.method not in SAFE and (site := foreign_site(request.headers, self._names)):
+                raise Problem(403, f"a page of another site ({site}) may not change {service.changes}")
+            _check_url(request)
+            return await service.respond(request)
+        except Problem as problem:
+            return service.refusal(problem, request.path)
+        except Exception:
+            log.exception("HTTP: %s %s failed, answered with status 500", request.method, request.path)
+            return service.refusal(Problem(500, "internal error: see the log of this node"), request.path)
+
+
+def _check_url(request: HttpRequest) -> None:
+    """Raises a `Problem` that names the path segment or the query parameter that is not UTF-8."""
+    if _is_utf8(f"{request.path}?{request.query}"):
+        return
+    fields = [(f"the path segment {segment[:_QUOTED_CHARACTERS]!r}", segment) for segment in request.path.split("/")]
+    fields += [
+        (f"the parameter {parameter.partition('=')[0][:_QUOTED_CHARACTERS]}", parameter)
+        for parameter in request.query.split("&")
+    ]
+    field = next(name for name, encoded in fields if not _is_utf8(encoded))
+    raise Problem(400, f"{field} is not UTF-8: percent-encode the UTF-8 bytes of its characters, ü as %C3%BC")
+
+
+def _is_utf8(percent_encoded: str) -> bool:
+    return is_unicode(unquote(percent_encoded, errors="surrogateescape"))
+
+
+LOOPBACK: Final = frozenset({"localhost", "127.0.0.1", "::1"})
+
+
+def foreign_site(headers: Mapping[str, str], names: Collection[str] = ()) -> str:
+    """Returns the other site whose page sends a change; empty if there is none. `names` are those of a proxy."""
+    site, origin = headers.get("sec-fetch-site"), headers.get("origin")
+    if site is None:
+        of_page = (origin or "").partition("://")[2].lower()
+        own = origin is None or of_page == headers.get("host", "").lower() or _name_in(of_page) in names
+    else:
+        own = site in ("same-origin", "none")
+    return "" if own else origin or site or ""
+
+
+def misdirected_host(headers: Mapping[str, str], names: Collection[str] = ()) -> str:
+    """Returns the name by which a browser found this machine, if it is neither the machine's own nor one of `names`;
+    otherwise empty.
+
+    A site may let its name point to 127.0.0.1, to read what this machine serves only to itself. Its page then sends
+    requests with that name, over a connection that the browser keeps alive. A proxy, such as nginx, may pass on a name
+    as well. It shows by what no page can send: `Via`, the `Sec-Fetch-Site` of clients that speak HTTPS with it, or
+    another spelling than the browsers' `Connection: keep-alive`. Pages can send `X-Forwarded-For`.
+    """
+    name = _name_in(headers.get("host", "localhost"))  # health checkers that speak HTTP/1.0 may leave it out
+    direct = "keep-alive" in headers.get("connection", "") and not headers.keys() & {"sec-fetch-site", "via"}
+    return name if direct and name not in LOOPBACK and name not in names else ""
+
+
+def refuse_misdirected_metrics(names: Collection[str], path: str, headers: Mapping[str, str]) -> HttpPage | None:
+    """Guards the pages that name topics, groups, clients and nodes without a login."""
+    if not path.endswith(("/metrics", "/metrics/targets")) or not (name := misdirected_host(headers, names)):
+        return None
+    return HttpPage(421, "text/plain; charset=utf-8", f"{_why_misdirected(name)}\n".encode())
+
+
+def _why_misdirected(name: str) -> str:
+    reason = f"this node serves only its own machine, but the request is for {name!r}"
+    return f"{reason}: if a proxy passes it on, add this name to sprawl.http.names"
+
+
+def _name_in(host: str) -> str:
+    return (host.rpartition(":")[0] if host.rpartition(":")[2].isdigit() else host).strip("[]").lower()

@@ -1,0 +1,218 @@
+"""Describes groups of all kinds, their lag and their rebalances over HTTP, and sets their offsets."""
+
+from __future__ import annotations
+
+from functools import partial
+from typing import Annotated
+
+from msgspec import UNSET
+
+from sprawl.admin.operations.groups.cures import cure_group
+from sprawl.admin.operations.groups.groups import SHARE, GroupMembers, delete_groups, existing_group, group_progress
+from sprawl.admin.operations.groups.pausing import GroupControl
+from sprawl.admin.operations.groups.seeking import Aim, seek_to
+from sprawl.admin.operations.listings import all_groups
+from sprawl.admin.operations.offsets import EARLIEST, LATEST
+from sprawl.base.contract.calls import NodeCall, Row
+from sprawl.base.contract.cures import CureOptions, CurePlan
+from sprawl.base.contract.deliveries import DELIVERIES, WAITING, PartitionDeliveries, WaitingQuery, WaitingRecord
+from sprawl.base.contract.fields import Spec
+from sprawl.base.contract.groups import (
+    BEFORE_SEEK,
+    COMMIT_TIMES,
+    LAG_SECONDS,
+    MEMBER_CHANGES,
+    REBALANCE_NOW,
+    REBALANCES,
+    AssignedMember,
+    AssignedTopic,
+    GroupDetails,
+    GroupSummary,
+    LagRow,
+    OffsetBeforeSeek,
+    OneGroup,
+    Rebalance,
+    RebalanceMember,
+    RebalanceOptions,
+    RebalanceQuery,
+    SeekOptions,
+    SoughtOffset,
+)
+from sprawl.base.contract.verdicts import GroupMemberChange, Verdict
+from sprawl.base.runtime.turns import in_turns
+from sprawl.base.security.access import may_see_topic
+from sprawl.base.wire.client import ClientError
+from sprawl.broker.quotas.long_requests import WorkKind
+from sprawl.server.api.declarations import ApiCall, HttpRoutes, LongRunning, route
+from sprawl.server.api.group_pauses import NodePauseOrders
+from sprawl.server.api.problems import Problem
+from sprawl_protocol.errors import ApiError, ErrorCode
+
+
+class GroupRoutes(HttpRoutes):
+    @route("GET", "/v1/groups")
+    async def list_groups(self, call: ApiCall) -> list[GroupSummary]:
+        """All groups of all brokers."""
+        silent = await self._cluster.silent()
+        call.silent.update(silent)
+        return [
+            GroupSummary(group.group_id, group.group_state, group.group_type, group.protocol_type)
+            async for group in in_turns(await all_groups(self._cluster.of(call.caller), silent))
+        ]
+
+    @route("GET", "/v1/verdicts", problems=(404,))
+    async def list_verdicts(
+        self, call: ApiCall, group: Annotated[str, "Only verdicts on this group. Default: on all groups."] = ""
+    ) -> list[Verdict]:
+        """Health of each group in each of its topics: well, or the cause and the next step."""
+        cluster = self._cluster.of(call.caller)
+        verdicts = await cluster.verdicts(group or None)
+        call.silent.update(cluster.missed)
+        return verdicts
+
+    @route("GET", "/v1/groups/{group}", problems=(404,))
+    async def describe_group(self, call: ApiCall, group: str) -> GroupDetails:
+        """One group."""
+        details = await self._members(call, group)
+        members = []
+        for member in details.members:
+            assigned = [AssignedTopic(name, indexes) for name, indexes in member.assigned.items()]
+            members.append(AssignedMember(member.id, member.client, member.host, member.instance, assigned))
+        return GroupDetails(group, details.state, details.type, details.protocol, details.assignor, members)
+
+    async def _members(self, call: ApiCall, group: str) -> GroupMembers:
+        return await existing_group(self._cluster.of(call.caller), group)
+
+    @route("DELETE", "/v1/groups/{group}", problems=(404, 409))
+    async def delete_group(self, call: ApiCall, group: str) -> None:
+        """Delete a group without members."""
+        await delete_groups(self._cluster.of(call.caller), [group])
+
+    @route("GET", "/v1/groups/{group}/lag", problems=(404,))
+    async def describe_lag(self, call: ApiCall, group: str) -> list[LagRow]:
+        """Lag of a group, by partition."""
+        progress = await group_progress(self._cluster.of(call.caller), group, judged=True)
+        ages = await self._if_told(LAG_SECONDS, call, group)
+        commits = {(row.topic, row.partition): row.at_ms for row in await self._if_told(COMMIT_TIMES, call, group)}
+        seconds = {(name, index): round(age, 3) for name, index, age in ages}
+        return [
+            LagRow(*part, position.offset, position.end, position.lag, seconds.get(part), commits.get(part))
+            async for part, position in in_turns(progress.positions.items())
+        ]
+
+    async def _if_told(self, question: NodeCall[OneGroup, list[Row]], call: ApiCall, group: str) -> list[Row]:
+        """Returns no rows from an older node or a new coordinator, because the lag in records is known all the same."""
+        try:
+            return await self._cluster.ask_coordinator(question, OneGroup(group), call.caller)
+        except (ApiError, ClientError):
+            return []
+
+    @route("GET", "/v1/groups/{group}/member-changes", problems=(404,))
+    async def list_member_changes(self, call: ApiCall, group: str) -> list[GroupMemberChange]:
+        """The latest joins, departures and crashes of members, since the coordinator took over."""
+        await self._cluster.of(call.caller).coordinator(group)  # refuses before the first group
+        return await self._cluster.ask_coordinator(MEMBER_CHANGES, OneGroup(group), call.caller)
+
+    @route("GET", "/v1/groups/{group}/deliveries", problems=(404,))
+    async def describe_deliveries(self, call: ApiCall, group: str) -> list[PartitionDeliveries]:
+        """Records that members of a share group have, by partition. Other groups have none."""
+        if (await self._members(call, group)).type != SHARE:
+            return []
+        answers = await self._cluster.calls.ask(DELIVERIES, OneGroup(group), call.caller)
+        call.silent.update(answers.silent)
+        return sorted(answers.rows(), key=lambda row: (row.topic, row.partition))
+
+    @route("GET", "/v1/groups/{group}/waiting", problems=(404,), long=LongRunning(WorkKind.REPORT))
+    async def describe_waiting(
+        self, call: ApiCall, group: str, limit: Annotated[int, "Oldest records of each partition.", Spec(1, 1000)] = 100
+    ) -> list[WaitingRecord]:
+        """Records of a share group that wait for an earlier one of their key, or pause after a delivery that failed."""
+        if (await self._members(call, group)).type != SHARE:
+            return []
+        answers = await self._cluster.calls.ask(WAITING, WaitingQuery(group, limit), call.caller)
+        call.silent.update(answers.silent)
+        records = sorted(answers.rows(), key=lambda record: (record.topic, record.partition, record.offset))
+        topics = {record.topic for record in records}
+        hidden = {name for name in topics if self._cluster.readers.hides_key(call.caller, name)}
+        for record in records:
+            if record.topic in hidden:
+                record.key = None
+        return records
+
+    @route("GET", "/v1/groups/{group}/rebalances", problems=(404,))
+    async def list_rebalances(self, call: ApiCall, group: str) -> list[Rebalance]:
+        """The last rebalances of a group, newest last."""
+        await self._cluster.of(call.caller).coordinator(group)  # refuses before the first group
+        return await self._cluster.ask_coordinator(REBALANCES, OneGroup(group), call.caller)
+
+    @route("POST", "/v1/groups/{group}/rebalances", problems=(404, 409))
+    async def rebalance_group(self, call: ApiCall, group: str, body: RebalanceOptions) -> list[RebalanceMember]:
+        """Let the members of a group get their partitions anew. Returns the members that are concerned."""
+        member_id = None if body.member is UNSET else body.member
+        members = (await self._members(call, group)).members
+        if not members:
+            raise Problem(409, f"group {group} has no members, so it has nothing to rebalance")
+        concerned = [member for member in members if member_id in (None, member.id)]
+        if not concerned:
+            raise Problem(404, f"group {group} has no member {member_id}: `group describe --members` lists them")
+        if not body.plan:
+            await self._cluster.ask_coordinator(REBALANCE_NOW, RebalanceQuery(group, member_id), call.caller)
+        return [RebalanceMember(member.id, member.client, member.host) for member in concerned]
+
+    @route("POST", "/v1/groups/{group}/cures", problems=(404, 409, 501))
+    async def cure_group(self, call: ApiCall, group: str, body: CureOptions) -> CurePlan:
+        """Plan a cure that a verdict offers, and carry it out. A cure without effect is refused."""
+
+        async def rebalance(member_id: str | None) -> None:
+            await self._cluster.ask_coordinator(REBALANCE_NOW, RebalanceQuery(group, member_id), call.caller)
+
+        work = partial(cure_group, self._cluster.of(call.caller), group, body, rebalance)
+        return await self._control(call, group).move(work, execute=not body.plan, live=body.live and body.moves_offsets)
+
+    def _control(self, call: ApiCall, group: str) -> GroupControl:
+        return GroupControl(self._cluster.of(call.caller), NodePauseOrders(self._cluster, call.caller, group))
+
+    @route("GET", "/v1/groups/{group}/seek", problems=(404,))
+    async def describe_last_seek(self, call: ApiCall, group: str) -> list[OffsetBeforeSeek]:
+        """The offsets that a group had before a tool last set them. Setting them again undoes that."""
+        cluster = self._cluster
+        await cluster.of(call.caller).coordinator(group)  # refuses before the first group
+        saved = await cluster.ask_coordinator(BEFORE_SEEK, OneGroup(group), call.caller)
+        rows = []
+        async for topic_id, partition, offset in in_turns(saved):
+            known = cluster.services.image().topics_by_id.get(topic_id)
+            if known and may_see_topic(cluster.authorizer, call.caller, known.name):
+                rows.append(OffsetBeforeSeek(known.name, partition, None if offset < 0 else offset))
+        return sorted(rows, key=lambda row: (row.topic, row.partition))
+
+    @route("POST", "/v1/groups/{group}/seek", problems=(404, 409, 501))
+    async def seek_group(self, call: ApiCall, group: str, body: SeekOptions) -> list[SoughtOffset]:
+        """Set the offsets of a group, in all partitions of the topics that it has read. Members need `live`."""
+        cluster = self._cluster.of(call.caller)
+        aim = _aim_of(body)
+        only = None if body.topic is UNSET else body.topic
+        if body.partitions is not UNSET and only is None:
+            raise Problem(400, "`partitions` need a `topic`", ErrorCode.INVALID_REQUEST.name)
+        progress = await group_progress(cluster, group)
+        share = progress.group.type == SHARE
+        read = {topic for (topic, _), position in progress.positions.items() if share or position.offset is not None}
+        topics = sorted(read & self._cluster.services.image().topics.keys() if only is None else read & {only})
+        if not topics:
+            raise Problem(404, f"group {group} has committed no offsets" + (f" of topic {only}" if only else ""))
+        if body.partitions is not UNSET:
+            topics = [f"{only}:{','.join(map(str, body.partitions))}"]
+        work = partial(seek_to, cluster, group, topics, aim, share=share)
+        plan = await self._control(call, group).move(work, execute=not body.plan, live=body.live)
+        return [SoughtOffset(row.topic, row.partition, row.present, row.target, row.lag) for row in plan]
+
+
+def _aim_of(body: SeekOptions) -> Aim:
+    """Raises `Problem`."""
+    for name, value in (("time", body.time), ("offset", body.offset)):
+        if (body.to == name) is (value is UNSET):
+            raise Problem(400, f"give `{name}` with to={name}, and only then", ErrorCode.INVALID_REQUEST.name)
+    if body.offset is not UNSET:
+        return Aim(offset=body.offset)
+    if body.time is not UNSET:
+        return Aim(timestamp=body.time)
+    return Aim(timestamp=EARLIEST if body.to == "earliest" else LATEST)

@@ -1,0 +1,53 @@
+"""Describes the load and the disk of each node over HTTP, the findings of its gossip, and the age of the backup."""
+
+from __future__ import annotations
+
+from msgspec import structs
+
+from sprawl.admin.operations.cluster.gossip import joined_findings
+from sprawl.base.contract.calls import NoQuery
+from sprawl.base.contract.gossip import GOSSIP_FINDINGS, GossipFinding
+from sprawl.base.contract.loads import DISK, ClusterBackup, DiskFigures, DiskRow, LoadRow
+from sprawl.cluster.controller.slow_disks import stepped_aside
+from sprawl.server.api.declarations import ApiCall, HttpRoutes, route
+
+
+class LoadRoutes(HttpRoutes):
+    @route("GET", "/v1/load")
+    async def list_loads(self, call: ApiCall) -> list[LoadRow]:
+        """Load of each node in the last ten seconds: fullness, busy time, latencies, batches, costliest producers."""
+        cluster = self._cluster.of(call.caller)
+        loads = await cluster.loads()
+        call.silent.update(cluster.missed)
+        return loads
+
+    @route("GET", "/v1/gossip")
+    async def list_gossip_findings(self, call: ApiCall) -> list[GossipFinding]:
+        """Nodes that gossip has found, suspected or declared dead, oldest first. Each node keeps its last 100."""
+        answers = await self._cluster.calls.ask(GOSSIP_FINDINGS, NoQuery(), call.caller)
+        call.silent.update(answers.silent)
+        return joined_findings(answers.rows())
+
+
+class DiskRoutes(HttpRoutes):
+    @route("GET", "/v1/disks")
+    async def list_disks(self, call: ApiCall) -> list[DiskRow]:
+        """Disk of each node: used and free space, days until it is full, and the time of a sync."""
+        cluster = self._cluster.of(call.caller)
+        disks = await cluster.of_each_node(DISK, "did not describe its disk", since="0.3.0")
+        call.silent.update(cluster.missed)
+        aside = stepped_aside(self._cluster.services.image())
+        return [
+            DiskRow(node, node in aside, **structs.asdict(DiskFigures(unknown=disk) if isinstance(disk, str) else disk))
+            for node, disk in disks.items()
+        ]
+
+
+class BackupRoutes(HttpRoutes):
+    @route("GET", "/v1/backup")
+    async def describe_backup(self, call: ApiCall) -> ClusterBackup:
+        """Age of the backup in the bucket, and the topics that it leaves out."""
+        cluster = self._cluster.of(call.caller)
+        backup = await cluster.backup()
+        call.silent.update(cluster.missed)
+        return backup

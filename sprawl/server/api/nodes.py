@@ -1,0 +1,44 @@
+"""Describes the node that answers, and returns the newest entries of its log, over HTTP."""
+
+from __future__ import annotations
+
+import platform
+
+from sprawl import __version__
+from sprawl.base.contract.brokers import NodeDescription
+from sprawl.base.contract.topics import StoreUse
+from sprawl.base.reporting.logs import newest_lines, redacted
+from sprawl.base.security.access import Operation
+from sprawl.server.api.declarations import ApiCall, HttpRoutes, route
+from sprawl.server.api.problems import Problem
+
+
+class NodeRoutes(HttpRoutes):
+    @route("GET", "/v1/node")
+    async def describe_node(self, call: ApiCall) -> NodeDescription:
+        """The node that answers."""
+        self._cluster.require(call.caller, Operation.DESCRIBE)
+        system = platform.uname()
+        return NodeDescription(
+            id=self._cluster.services.identity.node_id,
+            cluster=self._cluster.services.identity.cluster_id,
+            version=__version__,
+            python=platform.python_version(),
+            system=f"{system.system} {system.release} {system.machine}",
+        )
+
+    @route("GET", "/v1/node/log")
+    async def read_log(self, call: ApiCall) -> list[str]:
+        """The newest log entries of the node that answers, the oldest first, without secrets."""
+        self._cluster.require(call.caller, Operation.DESCRIBE_CONFIGS)
+        lines = newest_lines()
+        return await self._cluster.runtime.in_thread(lambda: [redacted(line) for line in lines])
+
+    @route("GET", "/v1/node/store", problems=(404,))
+    async def describe_store_use(self, call: ApiCall) -> StoreUse:
+        """What the node that answers has waiting for the object store, and its requests per month."""
+        self._cluster.require(call.caller, Operation.DESCRIBE)
+        tiering = self._cluster.services.tiers.service
+        if tiering is None:
+            raise Problem(404, "this node has no cloud tier: remote.log.storage.system.enable is false", "NOT_FOUND")
+        return tiering.store_use()

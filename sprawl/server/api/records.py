@@ -1,0 +1,246 @@
+"""Produces and consumes records over HTTP, and lists the cluster's events.
+
+Keys, values and headers are JSON strings if their bytes are UTF-8, else `{"base64": "..."}`, and null if missing.
+Consumed records can be produced again unchanged. A value may also be given as `{"json": ...}`, or as JSON text with the
+schema that encodes it: `{"schema": "7", "text": "..."}`.
+"""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Sequence
+from functools import partial
+from typing import Annotated, Final
+
+from msgspec import to_builtins
+
+from sprawl.admin.operations.cluster_queries import ClusterQueries
+from sprawl.admin.operations.offsets import EARLIEST, LATEST
+from sprawl.admin.operations.records.dead_letters import LetterSource, plan_redrive, redrive
+from sprawl.admin.operations.records.record_lines import Content, RecordLine
+from sprawl.admin.operations.records.record_reading import refusal_for
+from sprawl.admin.operations.records.record_writing import Writer
+from sprawl.base.contract.deliveries import ChosenLetters, ReturnedLetter
+from sprawl.base.contract.fields import INT64, Spec, or_none
+from sprawl.base.contract.records import (
+    MOST_RECORDS,
+    JsonBySchema,
+    NewContent,
+    PlainJson,
+    PostedRecord,
+    PostedRecords,
+    RecordPage,
+    RecordPosition,
+    ShownHeader,
+)
+from sprawl.base.schemas.errors import RegistryError, SchemaError, UnknownSchema
+from sprawl.base.schemas.exact_json import COMPACT, bytes_of_json, exact_number, write_json
+from sprawl.base.schemas.framing import RecordPart
+from sprawl.base.schemas.topic_subjects import TopicPart
+from sprawl.base.security.access import Operation, Resource, ResourceType
+from sprawl.broker.quotas.long_requests import WorkKind
+from sprawl.broker.reading.batches import StoredBatches
+from sprawl.broker.reading.budget import size_of
+from sprawl.broker.reading.left_out import LeftOut
+from sprawl.broker.reading.reader import RecordReader
+from sprawl.server.api.declarations import ApiCall, EncodedAnswer, HttpRoutes, LongRunning, PathNumber, route
+from sprawl.server.api.decoded_records import shown_record
+from sprawl.server.api.problems import Problem, problem_of
+from sprawl_protocol.compression import Codec
+from sprawl_protocol.errors import ApiError, ErrorCode, ProtocolError
+from sprawl_protocol.messages import PartitionData
+from sprawl_protocol.records import Record
+from sprawl_protocol.text import check_text
+
+PAGE_BYTES: Final = 1024 * 1024
+"""Decompressed bytes of the records in a response; the record that exceeds them begins the next response."""
+QUOTA_SECONDS: Final = 1.0
+"""Longest wait for the caller's quota, after which a read gets status 429."""
+_REDRIVE_BYTES: Final = 64 * 1024 * 1024
+_ENDS: Final = {"earliest": EARLIEST, "latest": LATEST}
+
+_OFFSET: Final = Spec(pattern="^(earliest|latest|[0-9]{1,19})$")
+_ESCAPED_BYTE: Final = re.compile(r"[\udc80-\udcff]")
+
+
+class RecordRoutes(HttpRoutes):
+    @route("POST", "/v1/topics/{topic}/records", problems=(404, 413, 422))
+    async def produce(self, call: ApiCall, topic: str, body: PostedRecords) -> list[RecordPosition]:
+        """Append records. Returns once all in-sync replicas have them."""
+        leaders = self._cluster.leaders(call.caller, topic)
+        await self._check_schemas(call, topic, body.records)
+        lines = await self._cluster.runtime.in_thread(
+            lambda: [_line(record, f"the body.records[{at}]") for at, record in enumerate(body.records)]
+        )
+        for at, line in enumerate(lines):
+            if line.contents:
+                lines[at] = await self._encoded(topic, line, f"the body.records[{at}]")
+        if body.validate_only:
+            resource = Resource(ResourceType.TOPIC, topic)
+            if not self._cluster.authorizer.authorize(call.caller, Operation.WRITE, resource, quiet=True):
+                message = f"{call.caller.principal} may not write to {topic}"
+                raise Problem(403, message, "TOPIC_AUTHORIZATION_FAILED")
+            return []
+        writer = Writer(self._cluster.of(call.caller), topic, Codec.NONE, leaders, self._cluster.runtime.in_thread)
+        placed = {
+            place: RecordPosition(written.partition, offset)
+            for written in await writer.write(lines)
+            for offset, place in enumerate(written.places, written.offset)
+        }
+        return [placed[at] for at in sorted(placed)]
+
+    async def _encoded(self, topic: str, line: RecordLine, position: str) -> RecordLine:
+        """Encodes parts that name a schema. Raises `Problem`."""
+        try:
+            return await self._cluster.readers.schemas.encode(topic, line, {})
+        except SchemaError as problem:
+            if isinstance(problem, RegistryError) and not isinstance(problem, UnknownSchema):
+                raise Problem(503, f"{position}: {problem}", Retry_After="1") from None
+            raise Problem(422, f"{position}: {problem}") from None
+
+    async def _check_schemas(self, call: ApiCall, topic: str, records: Sequence[PostedRecord]) -> None:
+        """Raises `Problem` if the caller may not see a schema that a record names."""
+        parts = (part for record in records for part in _parts(record).items())
+        named = ((part, content.schema) for part, content in parts if isinstance(content, JsonBySchema))
+        for part, schema in dict.fromkeys(named):
+            try:
+                is_admitted = await self._cluster.readers.admits(call.caller, schema, TopicPart(topic, part))
+            except RegistryError as problem:
+                raise Problem(503, str(problem), Retry_After="1") from None
+            if not is_admitted:
+                message = f"{call.caller.principal} may not describe a subject that has schema {schema}"
+                raise Problem(403, message, "TOPIC_AUTHORIZATION_FAILED")
+
+    @route(
+        "GET",
+        "/v1/topics/{topic}/partitions/{partition}/records",
+        problems=(404, 413, 416, 429),
+        long=LongRunning(WorkKind.CONSUME),
+    )
+    async def consume(
+        self,
+        call: ApiCall,
+        topic: str,
+        partition: PathNumber,
+        offset: Annotated[str, "First offset: a number, `earliest` or `latest`.", _OFFSET] = "earliest",
+        limit: Annotated[int, "Most records per response.", Spec(1, MOST_RECORDS)] = 100,
+        wait_ms: Annotated[int, "Longest wait for the first record.", Spec(0, 30_000)] = 0,
+    ) -> EncodedAnswer[RecordPage]:
+        """Read records from an offset, without a consumer group."""
+        leaders = self._cluster.leaders(call.caller, topic)
+        part = topic, partition
+        if part not in leaders:
+            raise Problem(404, f"topic {topic!r} has no partition {partition}", "UNKNOWN_TOPIC_OR_PARTITION")
+        if offset in _ENDS:
+            offsets = await self._cluster.offsets(call.caller, {part: leaders[part]}, _ENDS[offset])
+            if partition not in offsets:
+                raise Problem(503, f"{topic}-{partition}: the leader does not answer", Retry_After="1")
+            first = offsets[partition]
+        else:
+            first = min(int(offset), INT64)
+        readers = self._cluster.readers
+        quota = readers.quota(call.caller, max(QUOTA_SECONDS, wait_ms / 1000))
+        reader = readers.of(call.caller, topic, quota)
+        data = await read_partition(self._cluster.of(call.caller), reader, partition, leaders[part], first, wait_ms)
+        records, following = await _page(reader, partition, reader.batches(data, first), limit)
+        quota.charge_answer(sum(map(size_of, records)))
+        return await reader.run(
+            lambda: EncodedAnswer.of(RecordPage(list(map(shown_record, records)), following, data.high_watermark))
+        )
+
+    @route("POST", "/v1/topics/{topic}/redrive", problems=(404, 413, 429), long=LongRunning(WorkKind.SEARCH))
+    async def redrive_letters(self, call: ApiCall, topic: str, body: ChosenLetters) -> list[ReturnedLetter]:
+        """Write dead letters to their original topics again. The letters stay in this topic."""
+        cluster = self._cluster.of(call.caller)
+        in_thread = partial(self._cluster.budget.in_thread, call.caller)
+        places = list(dict.fromkeys((letter.partition, letter.offset) for letter in body.letters))
+        quota = self._cluster.readers.quota(call.caller, QUOTA_SECONDS)
+        source = LetterSource(
+            cluster, partial(RecordReader, mask=None, quota=quota, in_thread=in_thread), _REDRIVE_BYTES
+        )
+        returns = await plan_redrive(source, await source.letters_at(topic, places))
+        await redrive(cluster, returns, in_thread)
+        return [planned.row(with_reason=False) for planned in returns]  # reasons may quote masked fields
+
+
+async def read_partition(
+    cluster: ClusterQueries,
+    reader: RecordReader,
+    partition: int,
+    leader: int,
+    offset: int,
+    wait_ms: int = 0,
+    *,
+    most_bytes: int = PAGE_BYTES,
+) -> PartitionData:
+    """Returns whole batches with committed records. The first one may begin before `offset`. Raises `Problem`,
+    `ClusterRefusedError`, `QuotaUsedUp`."""
+    name = f"{reader.topic}-{partition}"
+    if leader < 0:
+        raise problem_of(ApiError(ErrorCode.LEADER_NOT_AVAILABLE, f"{name} has no leader now"))
+    data = await reader.fetch(cluster, partition, leader, offset, wait_ms=wait_ms, most_bytes=most_bytes)
+    if code := ErrorCode(data.error_code):
+        raise problem_of(ApiError(code, f"{name} at offset {offset}: {code.name}"))
+    return data
+
+
+async def _page(reader: RecordReader, partition: int, batches: StoredBatches, limit: int) -> tuple[list[Record], int]:
+    """Returns the records before the first one that cannot be read, and the next offset. That record is an error,
+    because a loop over `next_offset` would not notice a gap. Raises `Problem`, `ClusterRefusedError`."""
+    try:
+        page = await reader.page(batches, PAGE_BYTES, limit)
+    except ProtocolError as problem:
+        raise Problem(500, f"record batch at offset {batches.start} cannot be read: {problem}") from problem
+    records: list[Record] = []
+    for record in page:
+        if isinstance(record, LeftOut):
+            if not records:
+                raise refusal_for(f"{reader.topic}-{partition}@{record.offset}", record)
+            break
+        records.append(record)
+    return records, records[-1].offset + 1 if records else batches.next_offset
+
+
+def _parts(record: PostedRecord) -> dict[RecordPart, NewContent]:
+    return {RecordPart.KEY: record.key, RecordPart.VALUE: record.value}
+
+
+def _line(record: PostedRecord, position: str) -> RecordLine:
+    """Converts a record to bytes, except for the parts that name a schema. Raises `Problem`."""
+    parts = _parts(record).items()
+    contents = {part: _content(new, f"{position}.{part}") for part, new in parts if isinstance(new, JsonBySchema)}
+    key, value = (_bytes(new, f"{position}.{part}") for part, new in parts)
+    headers = tuple(_header(header, f"{position}.headers[{at}]") for at, header in enumerate(record.headers))
+    return RecordLine(key, value, headers, or_none(record.partition), or_none(record.timestamp), contents)
+
+
+def _header(header: ShownHeader, position: str) -> tuple[str, bytes | None]:
+    """In a name, U+DC80 to U+DCFF stand for bytes that are not UTF-8, as they do in responses."""
+    check_text(_ESCAPED_BYTE.sub("?", header.name), f"{position}.name", max_bytes=None)
+    return header.name, _bytes(header.value, f"{position}.value")
+
+
+def _content(content: JsonBySchema, position: str) -> Content:
+    try:
+        return Content(json.loads(content.text, parse_float=exact_number), content.schema)
+    except (ValueError, RecursionError) as problem:
+        raise Problem(422, f"{position} is invalid JSON: {problem}") from None
+
+
+def _bytes(content: NewContent, position: str) -> bytes | None:
+    if content is None or isinstance(content, JsonBySchema):
+        return None
+    try:
+        if isinstance(content, PlainJson):
+            plain = write_json(content.json, COMPACT, allow_nan=False)
+            return plain.encode(errors="backslashreplace")  # half a surrogate pair can only be written as an escape
+        return bytes_of_json(to_builtins(content))
+    except UnicodeEncodeError:
+        reason = "contains half a surrogate pair, which is invalid text"
+    except RecursionError:
+        reason = "is nested too deeply"
+    except ValueError as problem:
+        is_json = isinstance(content, PlainJson)
+        reason = "contains a number that JSON does not have: NaN or infinity" if is_json else f"is {problem}"
+    raise Problem(400, f"{position} {reason}")

@@ -1,0 +1,23 @@
+"""Tells over HTTP why a topic has refused records for their schema."""
+
+from __future__ import annotations
+
+from sprawl.base.contract.topic_activity import SCHEMA_REFUSALS, TopicRefusals
+from sprawl.base.contract.topics import OneTopic
+from sprawl.features.validation.refusals import without_content
+from sprawl.server.api.declarations import ApiCall, HttpRoutes, route
+
+
+class SchemaRefusalRoutes(HttpRoutes):
+    @route("GET", "/v1/topics/{topic}/refusals", problems=(404,))
+    async def list_schema_refusals(self, call: ApiCall, topic: str) -> TopicRefusals:
+        """Clients whose records broke the topic's schema rules, with the latest reasons."""
+        self._cluster.visible.one(call.caller, topic)  # raises a problem if the caller may not see it
+        guarding = {guard for guard, _ in self._cluster.services.validation.rules_of(topic)}
+        answers = await self._cluster.calls.ask(SCHEMA_REFUSALS, OneTopic(topic), call.caller)
+        if guarding:
+            call.silent.update(answers.silent)
+        refusals = sorted(answers.rows(), key=lambda refusal: -refusal.latest)
+        if not all(self._cluster.readers.sees_all(call.caller, name) for name in {topic, *guarding}):
+            refusals = [without_content(refusal) for refusal in refusals]
+        return TopicRefusals(bool(guarding), refusals)

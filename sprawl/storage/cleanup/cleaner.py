@@ -1,0 +1,369 @@
+"""Runs compaction: chooses the next log, and writes its segments anew by the rules of `compaction.py`.
+
+In: logs, how far they are committed, settings. Out: logs whose closed segments have the newest record of each key. The
+cleaner takes one log at a time, run of segments by run of segments, and the event loop for some milliseconds at a time.
+
+A log is due when the share of bytes that were never compacted reaches `min.cleanable.dirty.ratio`, or when a record has
+waited for `max.compaction.lag.ms` (KIP-354). Records stay as they are in the active segment, from the last stable
+offset on, and while they are younger than `min.compaction.lag.ms`. A topic's table gets a day to read them.
+
+After a crash at any step the list of aborted transactions fits the segments. Their records go with a swap of segments
+(`log/segment_replacement.py`). The index forgets the transaction in a later run, and the marker goes in one after that,
+whose swap begins with a flush of the index.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from asyncio.tasks import sleep
+from collections.abc import AsyncIterator, Callable, Iterator, Sequence
+from dataclasses import dataclass
+from typing import Final, Self
+from uuid import UUID
+
+from sprawl.base.config.log_settings import CleanerConfig
+from sprawl.base.config.topics import TopicConfig
+from sprawl.base.runtime import Buffer, Runtime
+from sprawl.base.runtime.turns import in_turns
+from sprawl.storage.cleanup.compaction import BYTES_PER_KEY, Compactor, KeyMap, Rules
+from sprawl.storage.cleanup.log_retention import WAITS_FOR_TABLE_MS, awaited_from
+from sprawl.storage.cleanup.walking import Pace, batches
+from sprawl.storage.files.large_batches import InThread, look_inside
+from sprawl.storage.files.segment import DamagedError, Segment
+from sprawl.storage.files.segments import MAX_OFFSET_DELTA
+from sprawl.storage.files.tombstones import WaitingTombstones
+from sprawl.storage.files.transactions import AbortedBatches
+from sprawl.storage.log.log import Log
+from sprawl.storage.log.reading import CutError
+from sprawl.storage.log.segment_replacement import Replacement
+from sprawl_protocol.compression import TooLargeError
+from sprawl_protocol.errors import ApiError, ProtocolError
+from sprawl_protocol.records import BatchHeader, read_header
+
+log_ = logging.getLogger("sprawl.storage.cleaner")
+
+_WRITE_AT_ONCE: Final = 1024 * 1024
+_LEAST_PAUSE: Final = 0.05
+"""Least time between two looks at all logs, because each uses the event loop."""
+_LONGEST_PAUSE: Final = 5.0
+"""Time after which the settings are read again."""
+_RETRY_SECONDS: Final = (10.0, 30.0, 90.0, 600.0)
+
+
+def retry_seconds(failures: int) -> float:
+    """Returns the pause after so many failed runs in a row. The first is short, because erasures have deadlines."""
+    return _RETRY_SECONDS[min(failures, len(_RETRY_SECONDS)) - 1]
+
+
+@dataclass(frozen=True, slots=True)
+class CleanerSettings:
+    enabled: bool
+    backoff: float
+    """Seconds between two looks for work."""
+    memory_bytes: int
+    """Memory for the keys of one run."""
+    bytes_per_second: float
+    """Read and written together."""
+
+    @classmethod
+    def of(cls, config: CleanerConfig) -> Self:
+        return cls(
+            enabled=config.log_cleaner_enable,
+            backoff=config.log_cleaner_backoff_ms / 1000,
+            memory_bytes=config.log_cleaner_dedupe_buffer_size,
+            bytes_per_second=config.log_cleaner_io_max_bytes_per_second,
+        )
+
+    @property
+    def most_keys(self) -> int:
+        return max(self.memory_bytes // BYTES_PER_KEY, 1)
+
+
+@dataclass(slots=True)
+class CleanerCounters:
+    runs: int = 0
+    bytes_freed: int = 0
+    failures: int = 0
+
+
+@dataclass(frozen=True, slots=True)
+class Due:
+    """A log that may be compacted up to `until`."""
+
+    log: Log
+    start: int
+    """First offset that was never compacted."""
+    until: int
+    """Exclusive."""
+    stable_offset: int
+    ratio: float
+    overdue: bool
+
+
+def must_stay(config: TopicConfig, age_ms: int, end: int, lacking: int | None) -> bool:
+    """Returns True if records before the offset `end` must not be compacted yet. `lacking`: see `RetentionLimits`."""
+    if lacking is not None and end > lacking and age_ms < min(WAITS_FOR_TABLE_MS, config.max_compaction_lag_ms):
+        return True
+    return config.min_compaction_lag_ms > max(age_ms, 0)
+
+
+def due(
+    log: Log, stable_offset: int, now_ms: int, lacking: int | None = None, *, for_tombstones: bool = False
+) -> Due | None:
+    """None: nothing, for now. `stable_offset`: the last stable one. `lacking`: see `RetentionLimits`. Pure."""
+    config = log.config
+    if not config.compacts or log.damaged is not None or log.failed is not None:
+        return None
+    start = max(min(log.index.compacted_until(), log.log_end_offset), log.local_start_offset)
+    clean = dirty = 0
+    oldest, until = now_ms, start
+    for segment in log.segments:
+        if segment is log.segments.active or segment.next_offset > stable_offset:
+            break
+        written = segment.newest_ms
+        if segment.next_offset <= start:
+            clean += segment.size
+            continue
+        if must_stay(config, now_ms - written, segment.next_offset, lacking):
+            break
+        dirty += segment.size
+        oldest = min(oldest, segment.created_ms, written)
+        until = segment.next_offset
+    if not dirty and not for_tombstones:
+        return None
+    ratio = dirty / max(clean + dirty, 1)
+    overdue = now_ms - oldest > config.max_compaction_lag_ms
+    if not overdue and not for_tombstones and ratio < config.min_cleanable_dirty_ratio:
+        return None
+    return Due(log, start, until, stable_offset, ratio, overdue)
+
+
+async def learn_keys(
+    keys: KeyMap, batch: memoryview, header: BatchHeader, aborted: AbortedBatches, in_thread: InThread
+) -> None:
+    """Raises `ProtocolError`."""
+    if header.is_control or not header.record_count or aborted.transaction_of(header) is not None:
+        return
+    try:
+        await look_inside(batch, header, lambda content: keys.note(content, header), in_thread)
+    except TooLargeError:
+        keys.left_some = True
+
+
+async def compacted(
+    compactor: Compactor, batch: memoryview, header: BatchHeader, in_thread: InThread
+) -> Iterator[Buffer]:
+    """Returns what is to be written now. Raises `ProtocolError`."""
+    left: Buffer | None = batch
+    if compactor.looks_into(header):
+        try:
+            left = await look_inside(
+                batch, header, lambda content: compactor.compacted(batch, header, content), in_thread
+            )
+        except TooLargeError:
+            compactor.leaves_some()
+    return compactor.take(batch, header, left)
+
+
+class Cleaner:
+    def __init__(
+        self,
+        settings: Callable[[], CleanerSettings],
+        runtime: Runtime,
+        logs: Callable[[], Sequence[Log]],
+        high_watermark_of: Callable[[Log], int],
+        unwritten: Callable[[Log], int | None],
+        expirable_until: Callable[[Log], int],
+    ) -> None:
+        """`settings`: those in force now. `logs`: not those of the cluster's own topics, whose writers keep them
+        small. `unwritten`: see `RetentionLimits`. `expirable_until` returns the offset from which on another copy of
+        the log may still need tombstones and markers."""
+        self._expirable_until = expirable_until
+        self._waiting: dict[Log, WaitingTombstones] = {}
+        self._settings = settings
+        self._clock = runtime.clock
+        self._in_thread = runtime.in_thread
+        self._logs = logs
+        self._high_watermark_of = high_watermark_of
+        self._unwritten = unwritten
+        self.counters = CleanerCounters()
+        self._pace = Pace(lambda: settings().bytes_per_second)
+        self._set_aside: dict[tuple[UUID, int], float] = {}
+        """Logs that could not be compacted, and until when they are left alone."""
+        self._failures: dict[Log, int] = {}
+
+    @property
+    def set_aside(self) -> int:
+        """Number of logs that could not be compacted, and are not tried again yet."""
+        now = self._clock.monotonic()
+        return sum(until > now for until in self._set_aside.values())
+
+    def max_dirty_percent(self) -> float:
+        """The largest share of bytes that were never compacted, over the logs that are due; 0 if none is."""
+        return 100.0 * max((one.ratio for log in self._logs() if (one := self._due(log)) is not None), default=0.0)
+
+    async def run(self) -> None:
+        """Ends with the node."""
+        if not self._settings().enabled:
+            await asyncio.Event().wait()
+        while True:
+            await self._pause()
+            while (next_one := await self._filthiest()) is not None and await self.clean(next_one):
+                pass
+
+    async def _pause(self) -> None:
+        """Goes by the settings of each moment, so that a pause that is far too long can be corrected."""
+        began = self._clock.monotonic()
+        while True:
+            left = began + max(self._settings().backoff, _LEAST_PAUSE) - self._clock.monotonic()
+            if left <= 0:
+                return
+            await sleep(min(left, _LONGEST_PAUSE))
+
+    async def _filthiest(self) -> Due | None:
+        self._waiting = {log: waiting for log, waiting in self._waiting.items() if not log.closed}
+        self._failures = {log: count for log, count in self._failures.items() if not log.closed}
+        found = [one async for log in in_turns(self._logs()) if not log.closed and (one := self._due(log)) is not None]
+        return max(found, key=lambda one: (one.overdue, one.ratio), default=None)
+
+    def _due(self, log: Log) -> Due | None:
+        if not log.config.compacts or self._clock.in_doubt:  # tombstones go by their age
+            return None
+        now = self._clock.monotonic()
+        if self._set_aside.get((log.topic_id, log.partition), now) > now:
+            return None
+        stable_offset = log.last_stable_offset(self._high_watermark_of(log))
+        waiting, now_ms = self._waiting.get(log), self._clock.wall_ms()
+        for_tombstones = waiting is not None and waiting.are_due(self._expirable_until(log), now_ms)
+        return due(log, stable_offset, now_ms, self._unwritten(log), for_tombstones=for_tombstones)
+
+    async def clean(self, work: Due) -> bool:
+        """One run over one log. False: it did not succeed, which the log says; it is tried again later."""
+        log, before = work.log, work.log.size_bytes
+        try:
+            await log.replacement.mend(log.config.index_interval_bytes)
+            keys, until = await self._keys(work)
+            rules = self._rules(work, keys, until)
+            unfinished: set[int] = set()
+            for run in self._runs(log, until):
+                if not await self._compact(log, run, rules, unfinished):
+                    return False  # or a later tombstone would go before the records that it is about
+            log.index.note_compacted(until)
+            if log.config.remote_storage_enable:
+                self._waiting[log] = rules.tally.waiting
+            else:
+                self._waiting.pop(log, None)
+                log.index.note_tombstones(rules.tally)
+        except (CutError, ValueError):
+            return False  # the log was cut or closed meanwhile
+        except (ApiError, DamagedError, ProtocolError, OSError) as error:
+            self.counters.failures += 1
+            self._failures[log] = self._failures.get(log, 0) + 1
+            pause = retry_seconds(self._failures[log])
+            self._set_aside[log.topic_id, log.partition] = self._clock.monotonic() + pause
+            log_.error("%s: not compacted, retrying in %d s: %s", log, pause, error)
+            return False
+        self._failures.pop(log, None)
+        self.counters.runs += 1
+        self.counters.bytes_freed += max(before - log.size_bytes, 0)
+        log_.info("%s: compacted up to offset %d: %d bytes instead of %d", log, until, log.size_bytes, before)
+        return True
+
+    async def _keys(self, work: Due) -> tuple[KeyMap, int]:
+        """Learns the keys of records that were never compacted. Returns them, and the offset at which memory ended."""
+        keys = KeyMap(self._settings().most_keys)
+        for segment in work.log.segments.all[:]:
+            if segment.next_offset <= work.start or segment.next_offset > work.until:
+                continue
+            aborted = _aborted_in(work.log, [segment])
+            async for batch, header in batches(work.log, segment, self._pace):
+                if header.last_offset < work.start:
+                    continue
+                if not keys.has_room_for(header):
+                    return keys, header.base_offset
+                await learn_keys(keys, batch, header, aborted, self._in_thread)
+        return keys, work.until
+
+    def _runs(self, log: Log, until: int) -> list[list[Segment]]:
+        """Returns the segments that become one: as many small ones as fit."""
+        runs: list[list[Segment]] = []
+        size = 0
+        for segment in log.segments.all[:]:
+            if segment.base_offset >= until or segment is log.segments.active:
+                break
+            fits = runs and size + segment.size <= log.config.max_segment_bytes
+            if fits and segment.next_offset - runs[-1][0].base_offset <= MAX_OFFSET_DELTA:
+                runs[-1].append(segment)
+                size += segment.size
+            else:
+                runs.append([segment])
+                size = segment.size
+        return runs
+
+    def _rules(self, work: Due, keys: KeyMap, until: int) -> Rules:
+        log = work.log
+        return Rules(
+            newest=keys,
+            until=until,
+            now_ms=self._clock.wall_ms(),
+            delete_retention_ms=log.config.delete_retention_ms,
+            dated_from=until,
+            dated_until=min(self._expirable_until(log), until),
+            last_of_producers=log.producers.last_offsets(),
+            epochs_without_batches=log.producers.epochs_without_batches(),
+            stable_end=work.stable_offset,
+            awaited_from=awaited_from(log),
+            keeps_markers=log.config.remote_storage_enable,
+        )
+
+    async def _compact(self, log: Log, run: Sequence[Segment], rules: Rules, unfinished: set[int]) -> bool:
+        """False: the segments have changed, or cannot be replaced at present."""
+        compactor = Compactor(rules, run[0].base_offset, log.epochs.within, _aborted_in(log, run), unfinished)
+        new = log.replacement.begin(run)
+        try:
+            await self._write(log, run, compactor, new)
+            if len(run) == 1 and not compactor.changed:
+                log.replacement.drop(new)
+                log.forget_aborted(compactor.forgettable)
+                return True
+            await new.segment.file.sync()
+        except BaseException:
+            log.replacement.drop(new)
+            raise
+        log.index.forget_aborted(compactor.abort_markers_gone)  # again: a store that broke may have them back
+        swapped = await log.replacement.swap(run, new)
+        if swapped:
+            log.forget_aborted(compactor.forgettable)
+        return swapped
+
+    async def _write(self, log: Log, run: Sequence[Segment], compactor: Compactor, new: Replacement) -> None:
+        waiting: list[Buffer] = []
+        size = 0
+        async for batch in self._left(log, run, compactor):
+            new.pass_by(read_header(batch), log.index, log.config.index_interval_bytes)
+            waiting.append(batch)
+            size += len(batch)
+            if size >= _WRITE_AT_ONCE:
+                await self._written(new, waiting, size)
+                waiting, size = [], 0
+        await self._written(new, waiting, size)
+        if new.segment.next_offset != run[-1].next_offset:
+            raise ProtocolError(f"{log}: offsets from {new.segment.next_offset} on would be lost")
+
+    async def _left(self, log: Log, run: Sequence[Segment], compactor: Compactor) -> AsyncIterator[Buffer]:
+        for segment in run:
+            async for batch, header in batches(log, segment, self._pace):
+                for left in await compacted(compactor, batch, header, self._in_thread):
+                    yield left
+        for left in compactor.finish():
+            yield left
+
+    async def _written(self, new: Replacement, waiting: list[Buffer], size: int) -> None:
+        if waiting:
+            new.segment.file.append(waiting)
+            await self._pace.keep(size)
+
+
+def _aborted_in(log: Log, run: Sequence[Segment]) -> AbortedBatches:
+    return AbortedBatches(log.aborted_transactions(run[0].base_offset, run[-1].next_offset))

@@ -1,0 +1,346 @@
+"""Compacts a log: keeps the newest record of each key (`cleanup.policy=compact`).
+
+In: first all batches that are new since the last run, from which a `KeyMap` learns the newest offset of each key; then
+all batches of the log, in order. Out: the bytes that take their place. Pure.
+
+- A record goes if a newer one has its key, or if it has no key.
+- A tombstone (no value) stays until its batch's delete horizon, `delete.retention.ms` after it was first compacted, so
+  that a consumer that reads along sees the deletion. The batch carries the horizon (attribute bit 6, in place of the
+  base timestamp: KIP-534). Where older records of its key may be left (`broker/tiers/upload/compacting.py`), it stays.
+- Offsets stay. A batch with records left keeps its range of offsets. Whole batches that go leave an empty batch over
+  all of their offsets. So a compacted log has no gaps, a missing batch is still known from a compacted one, and the
+  rest of storage needs no rule for compaction. (Kafka leaves gaps. Its clients know empty batches, since Kafka keeps
+  one for the newest sequence number of a producer.)
+- The batch with a producer's newest sequence number leaves an empty batch with that number (KIP-98), so that the
+  producers' states can be derived from the files again.
+
+Transactions, after Kafka's `CleanedTransactionMetadata`. All that is compacted lies below the last stable offset, so
+that each transaction there is decided:
+
+- Records of aborted transactions go, and never count as the newest of their key. Committed ones count like others.
+- A marker stays as long as a batch of its transaction does, because without it the transaction would seem to be open.
+  Then it gets a delete horizon, as a tombstone does, and goes once that is past.
+- The index lists an aborted transaction until the horizon of its marker is past. The marker goes in the run after
+  that: a consumer that was told of the transaction skips the producer's records until it sees the marker.
+- The marker with a producer's newest epoch stays, if the producer has no batch behind it; so does the last record
+  before the last stable offset, because consumers wait for the end of the log.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Container, Iterable, Iterator, Mapping
+from dataclasses import dataclass, field
+from hashlib import blake2b
+from typing import Final
+
+from sprawl.base.contract.unread import TombstoneSpan
+from sprawl.storage.files.tombstones import TombstoneTally
+from sprawl.storage.files.transactions import AbortedBatches, TransactionIndexEntry
+from sprawl_protocol.batches import CODEC_MASK, DELETE_HORIZON, HEADER_SIZE, NO_TIMESTAMP, empty_batch, pack_batch
+from sprawl_protocol.compression import Codec, compress
+from sprawl_protocol.keyed_records import keyed_records, with_times_from
+from sprawl_protocol.primitives import INT64_MAX, Buffer
+from sprawl_protocol.records import BatchHeader, content_of
+from sprawl_protocol.transaction_markers import read_marker
+
+_LONGEST_KEPT: Final = 40
+"""A UUID has 36 characters. A digest takes ten times as long as all else that is done with a key."""
+_DIGEST: Final = 41
+"""Longer than any key that is kept as it is: no digest can be taken for a key."""
+BYTES_PER_KEY: Final = 200
+"""Bytes of memory, about: the key or its digest, the offset, and their place in a dict."""
+
+
+class KeyMap:
+    """The newest offset of each key. Keys longer than 40 bytes count by a digest of 41 bytes (BLAKE2b)."""
+
+    def __init__(self, most: int) -> None:
+        """`most`: so many keys are noted, and some thousand more."""
+        self._last: dict[bytes, int] = {}
+        self._most = most
+        self.left_some = False
+        """Records were passed over that may have any key: tombstones and markers behind them stay."""
+
+    def __len__(self) -> int:
+        return len(self._last)
+
+    def has_room_for(self, header: BatchHeader) -> bool:
+        """There is always room for the first batch, of which the last keys may be passed over."""
+        return not self._last or len(self._last) + header.record_count <= self._most
+
+    def note(self, content: Buffer, header: BatchHeader) -> None:
+        """The records of a batch, of offsets behind all that were noted. Raises `ProtocolError`."""
+        last, base = self._last, header.base_offset
+        for some in keyed_records(bytes(content), header.record_count):
+            if len(last) > self._most:
+                self.left_some = True
+                return
+            for key, offset in zip(some.keys, some.offsets, strict=True):
+                if key is not None:
+                    last[key if len(key) <= _LONGEST_KEPT else _digest(key)] = base + offset
+
+    def newest_of(self, keys: Iterable[bytes | None], offsets: Iterable[int], base: int) -> list[int]:
+        """The records, counted from 0, that have a key without a newer record."""
+        find = self._last.get
+        return [
+            at
+            for at, (key, offset) in enumerate(zip(keys, offsets, strict=True))
+            if key is not None and find(key if len(key) <= _LONGEST_KEPT else _digest(key), -1) <= base + offset
+        ]
+
+
+def _digest(key: bytes) -> bytes:
+    return blake2b(key, digest_size=_DIGEST).digest()
+
+
+@dataclass(frozen=True, slots=True)
+class Rules:
+    """Settings of one run over one log."""
+
+    newest: KeyMap
+    until: int
+    """Exclusive: what lies behind is not compacted."""
+    now_ms: int
+    delete_retention_ms: int
+    dated_from: int
+    """Horizons that are noted below were noted by these rules; others are not believed."""
+    dated_until: int
+    """Tombstones below get a horizon, and go when it is past."""
+    last_of_producers: Container[int]
+    """Last offsets of the batches with producers' newest sequence numbers."""
+    epochs_without_batches: Mapping[int, int]
+    """Newest epochs, by producer id, of producers that only a marker is known of."""
+    stable_end: int
+    """The last stable offset."""
+    awaited_from: int = INT64_MAX
+    """Tombstones from this offset on stay, because a group that the topic waits for has not read them."""
+    tally: TombstoneTally = field(default_factory=TombstoneTally)
+    keeps_markers: bool = False
+    """True on the disk of a tiered log: a new replica needs the ends of the transactions that the tier has."""
+
+    def note_waiting(self, header: BatchHeader) -> None:
+        """Notes a batch whose tombstones stay."""
+        waiting, horizon = self.tally.waiting, self.horizon_of(header) or self.new_horizon
+        if header.last_offset >= self.dated_until:
+            waiting.first_undated = min(waiting.first_undated, header.last_offset)
+        elif horizon >= self.now_ms and not self.newest.left_some:
+            waiting.last_horizon_ms = max(waiting.last_horizon_ms or 0, horizon)
+
+    def may_expire(self, header: BatchHeader) -> bool:
+        """Returns True if the batch's tombstones, or its marker, get a delete horizon and go when it is past."""
+        return header.last_offset < self.dated_until and not self.newest.left_some
+
+    @property
+    def new_horizon(self) -> int:
+        """The delete horizon of what gets one in this run. `delete.retention.ms` may be the largest long."""
+        return min(self.now_ms + self.delete_retention_ms, INT64_MAX)
+
+    def horizon_of(self, header: BatchHeader) -> int | None:
+        """The batch's delete horizon; None if it has none that is believed."""
+        return header.base_timestamp if header.has_delete_horizon and header.last_offset < self.dated_from else None
+
+
+EpochsWithin = Callable[[int, int], Iterable[tuple[int, int]]]
+"""(leader epoch, first offset) of those that wrote the offsets from one up to another: `LeaderEpochs.within`."""
+
+
+class Compactor:
+    """Compacts a run of consecutive segments. `take` gets every batch, and `finish` returns the rest."""
+
+    def __init__(
+        self, rules: Rules, start: int, epochs: EpochsWithin, aborted: AbortedBatches, unfinished: set[int]
+    ) -> None:
+        """`aborted`: those of the run's batches. `unfinished`: ids of producers that have a batch left before the run,
+        of a transaction whose marker comes later; kept up to date for the run behind this one."""
+        self._rules = rules
+        self._epochs = epochs
+        self._aborted = aborted
+        self._unfinished = unfinished
+        self._due = self._end = start
+        """Offsets in between, if any, get an empty batch of leader epoch `_epoch`."""
+        self._epoch = -1
+        self.changed = False
+        self.forgettable: list[TransactionIndexEntry] = []
+        """Aborted transactions that the index need not list any more. Their markers go in a later run."""
+        self.abort_markers_gone: list[int] = []
+        """Offsets of removed abort markers. The index must not list these transactions, or consumers would wait for
+        the markers."""
+
+    def looks_into(self, header: BatchHeader) -> bool:
+        """Returns True if `take` needs the result of `compacted`."""
+        return (
+            bool(header.record_count)
+            and header.last_offset < self._rules.until
+            and not header.is_control
+            and self._aborted.transaction_of(header) is None
+        )
+
+    def take(self, batch: memoryview, header: BatchHeader, compacted: Buffer | None) -> Iterator[Buffer]:
+        """Returns what is to be written now. `compacted`: the batch itself, if it is not looked into."""
+        yield from self._leave_gap(header)
+        is_old = header.last_offset < self._rules.until
+        if header.is_control:
+            compacted = self._marker(batch, header)
+        elif is_old and header.record_count and self._aborted.transaction_of(header) is not None:
+            compacted = _without_records(header) if self._keeps_sequence(header) else None
+        self.changed |= compacted is not batch
+        if is_old and not header.record_count and not header.is_control and not self._keeps_sequence(header):
+            compacted = None
+        if compacted is None:
+            yield from self._leave_empty(header.base_offset, header.next_offset, header.partition_leader_epoch)
+            return
+        if header.is_transactional and not header.is_control and (compacted is batch or len(compacted) > HEADER_SIZE):
+            self._unfinished.add(header.producer_id)
+        yield from self.finish()
+        self._due = self._end = header.next_offset
+        yield compacted
+
+    def _marker(self, batch: memoryview, header: BatchHeader) -> Buffer | None:
+        """Returns the control batch as it stays, or None if it is removed."""
+        rules = self._rules
+        has_batches = header.producer_id in self._unfinished
+        self._unfinished.discard(header.producer_id)
+        if has_batches or rules.keeps_markers or header.producer_id < 0 or not rules.may_expire(header):
+            return batch
+        horizon = rules.horizon_of(header)
+        if horizon is None:
+            return _with_horizon(batch, header, rules.new_horizon)
+        if horizon >= rules.now_ms:
+            return batch
+        transaction = self._aborted.transaction_of(header)
+        if transaction is not None:
+            self.forgettable.append(transaction)
+            return batch
+        has_newest_epoch = rules.epochs_without_batches.get(header.producer_id) == header.producer_epoch
+        if has_newest_epoch or header.next_offset == rules.stable_end:
+            return batch
+        marker = read_marker(batch, 0, header)
+        if marker is not None and not marker.commit:
+            self.abort_markers_gone.append(header.base_offset)
+        return None
+
+    def leaves_some(self) -> None:
+        """Notes that a batch stays unread. It may have any key, so later tombstones must stay."""
+        self._rules.newest.left_some = True
+
+    def finish(self) -> Iterator[Buffer]:
+        if self._due < self._end:
+            yield empty_batch(self._due, self._end, self._epoch)
+            self._due = self._end
+
+    def _leave_gap(self, header: BatchHeader) -> Iterator[Buffer]:
+        """Fills the gap before a batch with empty batches. Kafka's compaction leaves such gaps."""
+        end = header.base_offset
+        if self._end < end:
+            found = list(self._epochs(self._end, end)) or [(header.partition_leader_epoch, self._end)]
+            for (epoch, _), upto in zip(found, [*(first for _, first in found[1:]), end], strict=True):
+                yield from self._leave_empty(self._end, upto, epoch)
+
+    def _leave_empty(self, start: int, end: int, epoch: int) -> Iterator[Buffer]:
+        """Extends the next empty batch. Ends it first if the epoch changes, because a batch has one leader epoch."""
+        if epoch != self._epoch:
+            yield from self.finish()
+        assert start == self._end, "batches follow each other"
+        self._end, self._epoch = end, epoch
+
+    def _keeps_sequence(self, header: BatchHeader) -> bool:
+        return header.producer_id >= 0 and header.last_offset in self._rules.last_of_producers
+
+    def compacted(self, batch: memoryview, header: BatchHeader, content: Buffer) -> Buffer | None:
+        """Returns the batch without removed records, or None if none remain. Changes only the tally.
+
+        `content`: its records, decompressed. Raises `ProtocolError`.
+        """
+        rules = self._rules
+        noted = header.base_timestamp if header.has_delete_horizon else None
+        horizon, may_go = rules.horizon_of(header), rules.may_expire(header)
+        past = may_go and horizon is not None and horizon < rules.now_ms
+        past = past and header.last_offset < rules.awaited_from
+        records = bytes(content)
+        left: list[bytes] = []
+        count, first, newest, has_tombstones = 0, 0, -INT64_MAX, False
+        for some in keyed_records(records, header.record_count):
+            begins, times = some.begins, some.times
+            kept = rules.newest.newest_of(some.keys, some.offsets, header.base_offset)
+            if some.tombstones:
+                tombstones = set(some.tombstones)
+                if may_go and (deletions := tombstones.intersection(kept)):
+                    due_ms = rules.new_horizon if horizon is None else horizon
+                    last_offset = header.base_offset + some.offsets[max(deletions)]
+                    rules.tally.note(TombstoneSpan(last_offset, due_ms - rules.delete_retention_ms, due_ms, past))
+                if past:
+                    kept = [at for at in kept if at not in tombstones]
+                else:
+                    has_tombstones = has_tombstones or not tombstones.isdisjoint(kept)
+            if len(kept) == len(times):
+                left.append(records[begins[0] : begins[-1]])
+            elif kept:
+                left += [records[begins[at] : begins[at + 1]] for at in kept]
+                times = [times[at] for at in kept]
+            else:
+                continue
+            first = first if count else times[0]
+            count += len(kept)
+            newest = max(newest, max(times))
+        if has_tombstones:
+            rules.note_waiting(header)
+        if horizon is None and has_tombstones and may_go:
+            horizon = rules.new_horizon
+        elif count == header.record_count and horizon == noted:
+            return batch
+        if not count:
+            return _without_records(header) if self._keeps_sequence(header) else None
+        return rebuilt_batch(header, b"".join(left), count, horizon, first, newest)
+
+
+def rebuilt_batch(
+    header: BatchHeader, records: bytes, count: int, horizon: int | None, first: int, newest: int
+) -> bytearray:
+    """`first`, `newest`: times of those records, less the base timestamp."""
+    codec = Codec(header.attributes & CODEC_MASK)
+    base = header.base_timestamp
+    if horizon is not None:
+        base = horizon
+    elif header.has_delete_horizon:
+        base += first
+    content: Buffer = records
+    if base != header.base_timestamp:
+        content = with_times_from(records, count, header.base_timestamp - base)
+    largest = max(min(header.base_timestamp + newest, INT64_MAX), NO_TIMESTAMP)
+    return pack_batch(
+        compress(codec, content),
+        base_offset=header.base_offset,
+        leader_epoch=header.partition_leader_epoch,
+        attributes=header.attributes & ~DELETE_HORIZON | (0 if horizon is None else DELETE_HORIZON),
+        last_offset_delta=header.last_offset_delta,
+        base_timestamp=base,
+        max_timestamp=header.max_timestamp if header.log_append_time else largest,
+        producer_id=header.producer_id,
+        producer_epoch=header.producer_epoch,
+        base_sequence=header.base_sequence,
+        record_count=count,
+    )
+
+
+def _with_horizon(batch: memoryview, header: BatchHeader, horizon: int) -> bytearray:
+    """The same marker with a delete horizon. Raises `ProtocolError`."""
+    content = bytes(content_of(batch, 0, header))
+    times = [time for some in keyed_records(content, header.record_count) for time in some.times] or [0]
+    return rebuilt_batch(header, content, header.record_count, horizon, times[0], max(times))
+
+
+def _without_records(header: BatchHeader) -> bytearray:
+    """Keeps the producer's sequence number. The batch is of no transaction any more, and needs no marker."""
+    return pack_batch(
+        b"",
+        base_offset=header.base_offset,
+        leader_epoch=header.partition_leader_epoch,
+        attributes=0,
+        last_offset_delta=header.last_offset_delta,
+        base_timestamp=NO_TIMESTAMP,
+        max_timestamp=header.max_timestamp,
+        producer_id=header.producer_id,
+        producer_epoch=header.producer_epoch,
+        base_sequence=header.base_sequence,
+        record_count=0,
+    )

@@ -1,0 +1,286 @@
+"""Removes the segments that a log no longer needs on this disk.
+
+- With `cleanup.policy=delete`, committed segments beyond `retention.ms` or `retention.bytes`.
+- Segments below the log's start, which DeleteRecords moves, whatever `cleanup.policy` is.
+- Segments that are in the cloud tier too, beyond local retention or after a time without readers.
+
+The files follow after `file.delete.delay.ms`.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Callable, Hashable, Iterable, Sequence
+from dataclasses import dataclass
+from typing import Final, Protocol
+
+from sprawl.base.runtime import FileSystem
+from sprawl.storage.files.segment import Segment
+from sprawl.storage.log.log import Log
+from sprawl_protocol.errors import ApiError
+from sprawl_protocol.primitives import INT64_MAX
+
+log_ = logging.getLogger("sprawl.storage.log_retention")
+
+
+@dataclass(frozen=True, slots=True)
+class RetentionLimits:
+    """Limits of retention beyond a log's own settings."""
+
+    producer_expiration_ms: Callable[[], int]
+    """Returns `producer.id.expiration.ms`."""
+    high_watermark_of: Callable[[Log], int]
+    """Returns the end of a log's committed records. Retention deletes no others."""
+    tiered_until: Callable[[Log], int]
+    """Returns the end of the records that the cloud tier has too. Local retention deletes only these."""
+    unwritten: Callable[[Log], int | None]
+    """Returns the first offset that the topic's table lacks; None without a table. Retention waits a day for it."""
+
+
+class LogRetention:
+    def __init__(
+        self,
+        files: FileSystem,
+        remove_later: Callable[[int, Callable[[], None]], None],
+        tier_idle_ms: int,
+        limits: RetentionLimits,
+    ) -> None:
+        """`remove_later` does work after a delay in ms, or at once if space is scarce. `tier_idle_ms`: see
+        `StorageSettings`."""
+        self._files = files
+        self._remove_later = remove_later
+        self._tier_idle_ms = tier_idle_ms
+        self._limits = limits
+        self._idle = IdleSegments()
+
+    def limit(self, limits: RetentionLimits) -> None:
+        """Follows other limits from now on. The metadata log is needed before the partitions that know them."""
+        self._limits = limits
+
+    def forget_all_but(self, logs: Iterable[Log]) -> None:
+        """Forgets the readers of deleted logs."""
+        self._idle.keep((log.topic_id, log.partition) for log in logs)
+
+    async def apply(self, log: Log, now_ms: int) -> None:
+        """Removes the segments of one log that are due, and forgets producers that are.
+
+        `now_ms` is 0 while the node's clock is in doubt. Then only the size of the log counts.
+        """
+        if len(log.producers):
+            log.producers.expire(now_ms, self._limits.producer_expiration_ms())
+        if log.failed is not None:
+            return
+        # Batches in memory belong to the newest segment, whose age and size depend on them.
+        _try(log, log.write_pending)
+        if log.config.remote_storage_enable:
+            await self._retain_locally(log, now_ms)
+            if not log.config.remote_log_copy_disable:
+                return  # records stay until they are in the tier
+        await self.drop_below_start(log)  # needs no high watermark: the metadata log has none here
+        if not log.config.deletes or log.closed:
+            return
+        count = self._expired(log, now_ms, self._limits.high_watermark_of(log))
+        if count:
+            await self._drop(log, count)
+
+    async def drop_below_start(self, log: Log) -> None:
+        """Removes segments below the log's start, which DeleteRecords moves, whatever `cleanup.policy` is."""
+        gone = _below_start(log)
+        if gone == len(log.segments):
+            _try(log, log.write_pending)  # records in memory belong to the newest segment
+            gone = _below_start(log)
+        if gone and log.failed is None and not log.closed:
+            await self._drop(log, gone)
+
+    async def _retain_locally(self, log: Log, now_ms: int) -> None:
+        """Segments that are in the cloud tier, too, leave the disk; so do those that lie below the log's start."""
+        await self.drop_below_start(log)
+        if log.closed:
+            return
+        keep_ms = log.config.local_ms
+        if 0 <= keep_ms < now_ms - log.segments.active.newest_ms and not log.config.diskless_enable:
+            _try(log, log.roll)  # only closed segments are uploaded, and deleted then
+        until = min(self._limits.high_watermark_of(log), self._limits.tiered_until(log))
+        idle_ms = self._tier_idle_ms
+        count = self._expired(log, now_ms, until, local=True)
+        if now_ms:
+            key = (log.topic_id, log.partition)
+            idle = self._idle.count(key, log.segments.all, until=until, idle_ms=idle_ms, now_ms=now_ms)
+            count = max(idle, count)
+        if count:
+            await self._drop(log, count, tiered=True)
+
+    def _expired(self, log: Log, now_ms: int, until: int, *, local: bool = False) -> int:
+        """Returns the number of segments that may be deleted. None of them ends behind `until`."""
+        config = log.config
+        count = expired(
+            log.segments.all,
+            retention_ms=config.local_ms if local else config.retention_ms,
+            retention_bytes=config.local_bytes if local else config.retention_bytes,
+            now_ms=now_ms,
+            high_watermark=until,
+            log_start_offset=log.log_start_offset,
+            lacking=None if local else self._limits.unwritten(log),
+            wait=None if local else wait_of(log),
+        )
+        return 0 if count == 1 and log.segments.active.is_empty and len(log.segments) == 1 else count
+
+    async def _drop(self, log: Log, count: int, *, tiered: bool = False) -> None:
+        try:
+            taken = await log.start.drop_segments(count, tiered=tiered)
+        except (ApiError, OSError) as error:
+            if not log.closed:  # or else it was deleted meanwhile
+                log_.error("%s: %s", log, error)
+            return
+        if not taken:
+            return
+        if tiered:
+            log_.info(
+                "%s: %d uploaded segments deleted from the disk, which has offsets from %d on",
+                log,
+                len(taken),
+                log.local_start_offset,
+            )
+        else:
+            log_.info(
+                "%s: %d segments deleted by retention; the log starts at offset %d",
+                log,
+                len(taken),
+                log.log_start_offset,
+            )
+        self._remove_later(log.config.file_delete_delay_ms, lambda: self._remove_segments(taken))
+
+    def _remove_segments(self, taken: list[Segment]) -> None:
+        for segment in taken:
+            segment.file.close()
+            path = f"{segment.file.path}.deleted"
+            if self._files.exists(path):
+                self._files.remove(path)
+
+
+def _try(log: Log, work: Callable[[], None]) -> None:
+    try:
+        work()
+    except (ApiError, OSError) as error:
+        log_.error("%s: %s", log, error)
+
+
+def _below_start(log: Log) -> int:
+    """Returns the number of segments that end before the log's start."""
+    active = log.segments.active
+    if active.next_offset <= log.log_start_offset and not active.is_empty:
+        return len(log.segments)
+    return log.segments.holding(log.log_start_offset)
+
+
+class IdleSegments:
+    """Finds segments of all logs of a node that were not read from the disk for a while.
+
+    A segment counts as read when it is seen first. So no segment is idle right after a start.
+    """
+
+    def __init__(self) -> None:
+        self._seen: dict[Hashable, dict[int, tuple[int, int]]] = {}
+        """Number of reads and the time of its last change, by log and base offset."""
+
+    def count(self, log: Hashable, segments: Sequence[Segment], *, until: int, idle_ms: int, now_ms: int) -> int:
+        """Counts a log's oldest closed segments that were not read for `idle_ms` and end by `until`.
+
+        The last of `segments` is the active one. With -1 for `idle_ms`, no segment is ever idle.
+        """
+        if idle_ms < 0:
+            self._seen.pop(log, None)
+            return 0
+        before = self._seen.get(log, {})
+        seen: dict[int, tuple[int, int]] = {}
+        for segment in segments[:-1]:
+            reads, since_ms = before.get(segment.base_offset, (segment.reads, now_ms))
+            seen[segment.base_offset] = segment.reads, since_ms if reads == segment.reads else now_ms
+        self._seen[log] = seen
+        count = 0
+        for segment in segments[:-1]:
+            if segment.next_offset > until or now_ms - seen[segment.base_offset][1] < idle_ms:
+                break
+            count += 1
+        return count
+
+    def keep(self, logs: Iterable[Hashable]) -> None:
+        """Forget all others."""
+        kept = set(logs)
+        for gone in [log for log in self._seen if log not in kept]:
+            del self._seen[gone]
+
+
+WAITS_FOR_TABLE_MS: Final = 86_400_000
+
+
+class Extent(Protocol):
+    """Facts about a segment that retention depends on."""
+
+    @property
+    def size(self) -> int: ...
+
+    @property
+    def newest_ms(self) -> int:
+        """The time of the newest record, or of the file where no record has one."""
+        ...
+
+    @property
+    def next_offset(self) -> int: ...
+
+
+@dataclass(frozen=True, slots=True)
+class GroupWait:
+    """Retention keeps the records from `offset` on, as long as the log is no larger than `most_bytes`."""
+
+    offset: int
+    most_bytes: int
+
+
+def wait_of(log: Log) -> GroupWait | None:
+    """Returns None if retention waits for no group."""
+    if not log.config.sprawl_retention_wait_groups or log.waits_from is None:
+        return None
+    return GroupWait(log.waits_from, log.config.sprawl_retention_wait_bytes)
+
+
+def awaited_from(log: Log) -> int:
+    """Returns the offset from which compaction keeps tombstones for the groups that retention waits for."""
+    wait = wait_of(log)
+    return INT64_MAX if wait is None or log.size_bytes > wait.most_bytes else wait.offset
+
+
+def expired(
+    segments: Sequence[Extent],
+    *,
+    retention_ms: int,
+    retention_bytes: int,
+    now_ms: int,
+    high_watermark: int,
+    log_start_offset: int,
+    lacking: int | None = None,
+    wait: GroupWait | None = None,
+) -> int:
+    """Returns the number of oldest segments to delete. -1 means no limit.
+
+    `lacking` is the first offset that the topic's table lacks. Its records stay for a day longer, and for a day if the
+    log is too large.
+
+    A segment is deleted if all its records are too old, if the log is large enough without it, or if DeleteRecords
+    moved the start behind it; but never before all of it is committed.
+    """
+    total = sum(segment.size for segment in segments) if retention_bytes >= 0 or wait is not None else 0
+    count = 0
+    for segment in segments:
+        age_ms = now_ms - segment.newest_ms
+        waits = lacking is not None and segment.next_offset > lacking
+        too_old = retention_ms >= 0 and age_ms > retention_ms + waits * WAITS_FOR_TABLE_MS
+        too_much = retention_bytes >= 0 and total - segment.size >= retention_bytes
+        too_much = too_much and not (waits and age_ms <= WAITS_FOR_TABLE_MS)
+        cut_off = segment.next_offset <= log_start_offset
+        is_awaited = wait is not None and segment.next_offset > wait.offset and total <= wait.most_bytes
+        if segment.next_offset > high_watermark or not (cut_off or ((too_old or too_much) and not is_awaited)):
+            break
+        total -= segment.size
+        count += 1
+    return count

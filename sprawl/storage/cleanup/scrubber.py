@@ -1,0 +1,74 @@
+"""Finds damaged records on the disk while other replicas still have sound copies.
+
+The scrubber slowly reads and checks every closed segment once per `sprawl.scrub.interval.ms`. A damaged replica leaves
+the ISR and is repaired from its leader, as when a client's read finds the damage. The index of each log stores the time
+of the last complete check, so that a node does not check all logs again after a restart.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from asyncio.tasks import sleep
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass
+from typing import Final
+
+from sprawl.base.runtime import Clock
+from sprawl.base.runtime.turns import in_turns
+from sprawl.storage.cleanup.walking import Pace, batches
+from sprawl.storage.log.log import Log
+from sprawl.storage.log.reading import CutError
+from sprawl_protocol.errors import ApiError
+
+log_ = logging.getLogger("sprawl.storage.scrubber")
+
+_LOOK_SECONDS: Final = 60.0
+_AT_ONCE: Final = 64
+"""Logs in one turn of the event loop, because each needs a look into the index: 2 ms."""
+
+
+@dataclass(frozen=True, slots=True)
+class ScrubSettings:
+    interval_ms: int
+    """-1 turns the scrubber off."""
+    bytes_per_second: float
+
+
+class Scrubber:
+    def __init__(self, settings: ScrubSettings, clock: Clock, logs: Callable[[], Sequence[Log]]) -> None:
+        self._settings = settings
+        self._clock = clock
+        self._logs = logs
+        self._pace = Pace(lambda: settings.bytes_per_second)
+        self.bytes_read = 0
+        self.found_damaged = 0
+
+    async def run(self) -> None:
+        """Ends with the node."""
+        interval_ms = self._settings.interval_ms
+        if interval_ms < 0:
+            await asyncio.Event().wait()
+        while True:
+            await sleep(min(_LOOK_SECONDS, interval_ms / 1000))
+            async for log in in_turns(self._logs(), _AT_ONCE):
+                if self._clock.wall_ms() - log.index.scrubbed_ms() >= interval_ms:
+                    await self.scrub(log)
+
+    async def scrub(self, log: Log) -> None:
+        """Checks all closed segments of a log."""
+        if log.closed or log.failed is not None or log.damaged is not None:
+            return
+        try:
+            for segment in log.segments.all[:-1]:
+                async for _ in batches(log, segment, self._pace):
+                    pass
+                self.bytes_read += segment.size
+            log.index.note_scrubbed(self._clock.wall_ms())
+        except ApiError as damage:
+            self.found_damaged += 1
+            log_.error("segment check: damage found: %s", damage.message)
+        except OSError as problem:
+            log_.error("segment check: %s cannot be read: %s", log, problem)
+        except (CutError, ValueError):
+            return  # compacted, cut or deleted meanwhile: the next time

@@ -1,0 +1,75 @@
+"""Reads a segment from its beginning to its end, and lets other tasks run in between.
+
+`batches` reads and verifies a closed segment of a log, for compaction and the scrubber. `whole_batches` takes the bytes
+of a segment from anywhere else, such as the bucket.
+"""
+
+from __future__ import annotations
+
+from asyncio.tasks import sleep
+from collections.abc import AsyncIterator, Callable
+from functools import partial
+from typing import Final
+
+from sprawl.base.runtime import Buffer
+from sprawl.base.runtime.turns import InThread
+from sprawl.storage.files.large_batches import cost_of
+from sprawl.storage.files.segment import Segment, size_at
+from sprawl.storage.log.log import Log
+from sprawl_protocol.batches import end_of_whole
+from sprawl_protocol.errors import ProtocolError
+from sprawl_protocol.records import HEADER_SIZE, BatchHeader, read_header
+
+_STEP: Final = 32 * 1024
+"""Work after which other tasks run, as `cost_of` counts it."""
+_LEAST_PAUSE: Final = 0.01
+_LONGEST_PAUSE: Final = 1.0
+"""Time after which the pace is read again, so that an operator can correct a much too slow one."""
+
+
+class Pace:
+    """Limits the average bytes per second. The limit is read each time, because it may change."""
+
+    def __init__(self, bytes_per_second: Callable[[], float]) -> None:
+        self._bytes_per_second = bytes_per_second
+        self._debt = 0.0
+        """Bytes that were taken too early."""
+
+    async def keep(self, size: int) -> None:
+        self._debt += size
+        while self._debt >= _LEAST_PAUSE * (rate := self._bytes_per_second()):
+            pause = min(self._debt / rate, _LONGEST_PAUSE)
+            self._debt -= pause * rate
+            await sleep(pause)
+
+
+async def batches(log: Log, segment: Segment, pace: Pace) -> AsyncIterator[tuple[memoryview, BatchHeader]]:
+    """Yields each batch, and its header.
+
+    Raises `ApiError` where the segment is damaged, which the log knows of then; `OSError`, `CutError`, and `ValueError`
+    once the segment is gone.
+    """
+    position, due, step = 0, segment.base_offset, 0
+    while position < segment.size:
+        data, found = await log.reader.batches_at(segment, position, due)
+        for pos, header in found:
+            yield data[pos : pos + header.size], header
+            position, due, step = position + header.size, header.next_offset, step + cost_of(header)
+            if step >= _STEP:
+                step = 0
+                await sleep(0)
+        await pace.keep(len(data))
+
+
+async def whole_batches(pieces: AsyncIterator[Buffer], in_thread: InThread) -> AsyncIterator[memoryview]:
+    """Cuts the pieces anew, so that no batch spans two. Raises `ProtocolError` for bytes that are no whole batch."""
+    rest = b""
+    async for piece in pieces:
+        data = memoryview(rest + piece)
+        end = await in_thread(partial(end_of_whole, data, 0))
+        yield data[:end]
+        if max(HEADER_SIZE, size_at(data, end)) <= len(data) - end:
+            read_header(data, end)  # names the damage, which further pieces cannot mend
+        rest = bytes(data[end:])
+    if rest:
+        raise ProtocolError("the segment ends within a batch")

@@ -1,0 +1,58 @@
+"""Small files in the directory of a damaged log, which carry the knowledge of the damage over a restart.
+
+    records-lost       a replay could not bring back records; the segments alone may look sound
+    damage-found       wrong bytes are damage, and must not pass for a write that a power failure has torn
+    no-other-replica   no replica can repair the log, so an operator may accept the loss (`storage/salvage.py`)
+
+The functions raise `OSError`. Only `note_lost_records` syncs.
+"""
+
+from __future__ import annotations
+
+from contextlib import closing
+from typing import Final
+
+from sprawl.base.runtime import FileSystem
+
+RECORDS_LOST: Final = "records-lost"
+_DAMAGE_FOUND: Final = "damage-found"
+_NO_OTHER_REPLICA: Final = "no-other-replica"
+
+
+def note_lost_records(files: FileSystem, directory: str, reason: str) -> None:
+    files.write_atomic(f"{directory}/{RECORDS_LOST}", f"{reason}\n".encode())
+
+
+def lost_records(files: FileSystem, directory: str) -> str | None:
+    """Returns the reason of `note_lost_records`; None if there is none."""
+    path = f"{directory}/{RECORDS_LOST}"
+    return files.read_bytes(path).decode(errors="replace").strip() if files.exists(path) else None
+
+
+def note_damage_found(files: FileSystem, directory: str) -> None:
+    files.open(f"{directory}/{_DAMAGE_FOUND}", create=True).close()
+
+
+def was_damage_found(files: FileSystem, directory: str) -> bool:
+    return files.exists(f"{directory}/{_DAMAGE_FOUND}")
+
+
+def note_no_other_replica(files: FileSystem, directory: str, leader_epoch: int) -> None:
+    if only_replicas_epoch(files, directory) != leader_epoch:
+        with closing(files.open(f"{directory}/{_NO_OTHER_REPLICA}", create=True)) as file:
+            file.truncate(0)
+            file.append([f"{leader_epoch}\n".encode()])
+
+
+def only_replicas_epoch(files: FileSystem, directory: str) -> int | None:
+    """Returns the partition's leader epoch if the log is damaged and has no other replica; None otherwise."""
+    try:
+        return int(files.read_bytes(f"{directory}/{_NO_OTHER_REPLICA}"))
+    except (FileNotFoundError, ValueError):
+        return None
+
+
+def forget_damage(files: FileSystem, directory: str) -> None:
+    for name in (RECORDS_LOST, _NO_OTHER_REPLICA, _DAMAGE_FOUND):
+        if files.exists(f"{directory}/{name}"):
+            files.remove(f"{directory}/{name}")

@@ -1,0 +1,99 @@
+"""The partition directories of a data directory: their names, and their topics.
+
+Named as Kafka names them, `topic-0`, with Kafka's `partition.metadata` inside, which holds the topic's id: a topic that
+was deleted and made again by the same name has another. A directory to be deleted is renamed first.
+
+Call functions that make or rename a directory in a thread, because they wait for the disk.
+"""
+
+from __future__ import annotations
+
+import itertools
+import logging
+import posixpath
+from dataclasses import dataclass
+from typing import Final
+from uuid import UUID
+
+from sprawl.base.runtime import FileSystem
+from sprawl_protocol.identifiers import text_of, uuid_of
+
+log = logging.getLogger("sprawl.storage.directories")
+
+METADATA_FILE: Final = "partition.metadata"
+DELETED: Final = "-delete"
+STRAY: Final = "-stray"
+_LONGEST_PREFIX: Final = 200
+"""Part of the topic's name that a renamed directory keeps. File systems allow 255 bytes, and a topic may have 249."""
+
+
+@dataclass(frozen=True, slots=True)
+class PartitionDirectory:
+    topic_id: UUID
+    topic: str
+    partition: int
+    path: str
+
+
+def directory_name(topic: str, partition: int) -> str:
+    return f"{topic}-{partition}"
+
+
+def write_metadata(files: FileSystem, path: str, topic_id: UUID) -> None:
+    files.write_atomic(f"{path}/{METADATA_FILE}", f"version: 0\ntopic_id: {text_of(topic_id)}\n".encode())
+
+
+def read_metadata(files: FileSystem, path: str) -> UUID | None:
+    """Returns the topic's id; None if the file is missing or unreadable."""
+    try:
+        lines = files.read_bytes(f"{path}/{METADATA_FILE}").decode().splitlines()
+        fields = dict(line.split(": ", 1) for line in lines if line)
+        return uuid_of(fields["topic_id"])
+    except (FileNotFoundError, UnicodeDecodeError, ValueError, KeyError):
+        return None
+
+
+def claim(files: FileSystem, path: str, topic_id: UUID) -> None:
+    """Make the directory the topic's, durably; what another topic of the same name left there is set aside.
+
+    The metadata is written last. So a directory that has it needs nothing more, and a start with thousands of them does
+    not wait for the disk.
+    """
+    owner = read_metadata(files, path)
+    if owner == topic_id:
+        return
+    if owner is not None:
+        aside = set_aside(files, path, owner, STRAY)
+        log.warning("%s belongs to a deleted topic of the same name; renamed to %s", path, aside)
+    files.make_dirs(path)
+    files.sync_dir(posixpath.dirname(path))
+    write_metadata(files, path, topic_id)
+
+
+def set_aside(files: FileSystem, path: str, topic_id: UUID, ending: str) -> str:
+    """Renames a directory durably to a unique name, and returns that name.
+
+    A replica may come and go again before its former directory is deleted. The name keeps the partition's number,
+    because other threads rename the topic's other partitions meanwhile.
+    """
+    parent, own_name = posixpath.split(path)
+    topic, dash, number = own_name.rpartition("-")
+    name = posixpath.join(parent, f"{topic[:_LONGEST_PREFIX]}{dash}{number}.{text_of(topic_id)}")
+    names = itertools.chain([name + ending], (f"{name}.{count}{ending}" for count in itertools.count(1)))
+    aside = next(candidate for candidate in names if not files.exists(candidate))
+    files.rename(path, aside)
+    files.sync_dir(posixpath.dirname(path))
+    return aside
+
+
+def partition_directories(files: FileSystem, root: str) -> list[PartitionDirectory]:
+    found = []
+    for name in files.list(root):
+        topic, dash, number = name.rpartition("-")
+        if not dash or not topic or not number.isdigit():
+            continue
+        path = f"{root}/{name}"
+        topic_id = read_metadata(files, path)
+        if topic_id is not None:
+            found.append(PartitionDirectory(topic_id, topic, int(number), path))
+    return found

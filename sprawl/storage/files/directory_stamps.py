@@ -1,0 +1,144 @@
+"""Stores the stamps of this data directory, and those that other nodes have shown (`base/contract/stamps.py`)."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Callable
+from functools import partial
+from typing import Final
+
+import msgspec
+from crc32c import crc32c
+
+from sprawl.base.contract.stamps import DirectoryPast, DirectoryStamp, ShownPast
+from sprawl.base.runtime import Runtime
+from sprawl.base.runtime.durations import moment_text
+
+log = logging.getLogger("sprawl.storage.directory_stamps")
+
+STAMPS_FILE: Final = "stamps"
+_REMEMBERED_RUNS: Final = 32
+_REMEMBERED_DIRECTORIES: Final = 256
+_RUNS_SKIPPED: Final = 1_000_000
+_CHECKSUM_DIGITS: Final = 8
+
+
+class _StampsFile(msgspec.Struct, frozen=True):
+    past: DirectoryPast = DirectoryPast()
+    witnessed: dict[str, DirectoryStamp] = {}
+    running_at: tuple[str, int] | None = None
+
+    def pack(self) -> bytes:
+        body = msgspec.json.encode(self)
+        return b"%08x" % crc32c(body) + body
+
+
+def _read(runtime: Runtime, path: str) -> _StampsFile:
+    """Raises `OSError`."""
+    if not runtime.files.exists(path):
+        return _StampsFile()
+    raw = runtime.files.read_bytes(path)
+    body = raw[_CHECKSUM_DIGITS:]
+    if body and raw[:_CHECKSUM_DIGITS] == b"%08x" % crc32c(body):
+        return msgspec.json.decode(body, type=_StampsFile)
+    log.error("%s is damaged, so this start cannot tell whether the directory is an old copy. Check the disk", path)
+    return _without_past(runtime, DirectoryPast())
+
+
+def _without_past(runtime: Runtime, past: DirectoryPast) -> _StampsFile:
+    return _StampsFile(DirectoryPast(first_run=max(past.next_run + _RUNS_SKIPPED, runtime.clock.wall_ms())))
+
+
+def forget_stamps(runtime: Runtime, directory: str) -> None:
+    """Makes a stopped directory the present one, whatever its witnesses know. Raises `OSError`."""
+    path = f"{directory}/{STAMPS_FILE}"
+    runtime.files.write_atomic(path, _without_past(runtime, _read(runtime, path).past).pack())
+
+
+class DirectoryStamps:
+    def __init__(self, runtime: Runtime, directory: str, directory_id: str, on_stale: Callable[[str], None]) -> None:
+        """`on_stale` gets the evidence that the directory is an old copy. Raises `OSError`."""
+        self._runtime = runtime
+        self._path = f"{directory}/{STAMPS_FILE}"
+        self.directory_id = directory_id
+        self.on_stale = on_stale
+        self._stored = _read(runtime, self._path)
+        self.witnessed = dict(self._stored.witnessed)
+        """The newest stamps of other nodes, by directory id."""
+        self.running_at = self._stored.running_at
+        """The node's address; None after an orderly stop. Until the listeners are open, that of the last run."""
+        self.progress: Callable[[], object] = tuple
+        """Returns a value that changes when the directory gets records or metadata."""
+        self.newest: DirectoryStamp | None = None
+        """The stamp that witnesses may see. None until this run has stored one."""
+        self._stamped_progress: object = None
+        self._storing: asyncio.Task[None] | None = None
+        self._is_failing = False
+
+    @property
+    def past(self) -> DirectoryPast:
+        return self._stored.past
+
+    def check(self, stamp: DirectoryStamp | None, witness: str) -> bool:
+        """Returns False, and stops the node, if this directory lacks the stamp that a witness has of it."""
+        if stamp is None or self.past.has(stamp):
+            return True
+        own = f"is from {moment_text(self.past.stamps[-1].time_ms)}" if self.past.stamps else "is older"
+        self.on_stale(f"{witness} knows its state of {moment_text(stamp.time_ms)}, and this copy {own}")
+        return False
+
+    def witness(self, shown: ShownPast) -> DirectoryStamp | None:
+        """Notes the newest stamp of another node, unless that node is an old copy. Returns the stamp that counts."""
+        known = self.witnessed.pop(shown.directory_id, None)
+        if shown.past.stamps and (known is None or shown.past.has(known)):
+            known = shown.past.stamps[-1]
+        if known is not None:
+            self.witnessed[shown.directory_id] = known
+        if len(self.witnessed) > _REMEMBERED_DIRECTORIES:
+            del self.witnessed[next(iter(self.witnessed))]
+        return known
+
+    async def advance(self) -> None:
+        """Stores a new stamp if the directory has changed, and those of other nodes. Keeps the last on a full disk."""
+        await self._until_idle()
+        progress = self.progress()
+        stamp = self.newest if self.newest is not None and progress == self._stamped_progress else self._next_stamp()
+        stamps = (*(own for own in self.past.stamps if own.run < stamp.run), stamp)[-_REMEMBERED_RUNS:]
+        wanted = _StampsFile(DirectoryPast(stamps, stamps[0].run), dict(self.witnessed), self.running_at)
+        if wanted != self._stored:
+            self._storing = asyncio.create_task(self._store(wanted, progress), name="store the directory's stamp")
+            await asyncio.shield(self._storing)  # or an older write could overtake the next one
+
+    async def close(self) -> None:
+        await self._until_idle()
+        if self.newest is not None:
+            self.running_at = None
+            await self.advance()
+
+    def _next_stamp(self) -> DirectoryStamp:
+        now_ms, last = self._runtime.clock.wall_ms(), self.newest
+        if last is None:
+            return DirectoryStamp(self.past.next_run, self._runtime.token_bytes(8).hex(), 1, now_ms)
+        return DirectoryStamp(last.run, last.token, last.tick + 1, now_ms)
+
+    async def _until_idle(self) -> None:
+        while self._storing is not None and not self._storing.done():
+            await asyncio.wait({self._storing})
+
+    async def _store(self, wanted: _StampsFile, progress: object) -> None:
+        try:
+            await self._runtime.in_disk_thread(partial(self._runtime.files.write_atomic, self._path, wanted.pack()))
+        except OSError as problem:
+            log.log(
+                logging.DEBUG if self._is_failing else logging.WARNING,
+                "%s not written, retrying: %s",
+                self._path,
+                problem,
+            )
+            self._is_failing = True
+            return
+        self._is_failing = False
+        self._stored = wanted
+        self._stamped_progress = progress
+        self.newest = wanted.past.stamps[-1]

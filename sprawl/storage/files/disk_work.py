@@ -1,0 +1,34 @@
+"""Runs work that waits for the disk in threads, so that a slow disk does not hold up the event loop."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+from typing import Any, TypeVar, TypeVarTuple
+
+from sprawl.base.runtime import Runtime
+
+R = TypeVar("R")
+Ts = TypeVarTuple("Ts")
+
+
+class DiskWork:
+    """The work of one owner. A thread cannot be cancelled, so the owner awaits `ended` before it gives up its files."""
+
+    __slots__ = ("_running", "_runtime")
+
+    def __init__(self, runtime: Runtime) -> None:
+        self._runtime = runtime
+        self._running: set[asyncio.Future[Any]] = set()
+
+    async def run(self, work: Callable[[*Ts], R], *arguments: *Ts) -> R:
+        """Calls `work` in a thread. The call goes on if the caller is cancelled."""
+        running = asyncio.ensure_future(self._runtime.in_disk_thread(lambda: work(*arguments)))
+        self._running.add(running)
+        running.add_done_callback(self._running.discard)
+        return await asyncio.shield(running)
+
+    async def ended(self) -> None:
+        """Waits for the work that has begun."""
+        if self._running:
+            await asyncio.wait(self._running)

@@ -1,0 +1,111 @@
+"""Looks into a batch, for example for the first record of a time, without holding up the event loop.
+
+Looks at once if the batch is small, in a thread otherwise.
+"""
+
+from __future__ import annotations
+
+import logging
+from asyncio.tasks import sleep
+from collections.abc import Awaitable, Callable, Iterable
+from typing import Any, Final, NamedTuple, TypeVar
+
+from sprawl_protocol.compression import MAX_DECOMPRESSED, TooLargeError
+from sprawl_protocol.contents import FEW_RECORDS, read_contents
+from sprawl_protocol.errors import ProtocolError
+from sprawl_protocol.records import BatchHeader, content_of
+
+log = logging.getLogger("sprawl.storage.large_batches")
+
+_SMALL: Final = 32 * 1024
+"""Bytes that are decompressed, or compressed, at once: a millisecond's work for the slowest codec."""
+
+_LONG: Final = 8 * 1024
+"""Decompressed bytes after which other tasks run."""
+_LIKE: Final = 50
+"""Looking at a record takes as long as reading so many bytes."""
+
+InThread = Callable[[Callable[[], Any]], Awaitable[Any]]
+T = TypeVar("T")
+
+
+def cost_of(header: BatchHeader) -> int:
+    """The bytes that take as long to read as the batch takes to look into, if it is small."""
+    return header.size + _LIKE * min(header.record_count, FEW_RECORDS)
+
+
+async def look_inside(
+    batch: memoryview,
+    header: BatchHeader,
+    look: Callable[[memoryview], T],
+    in_thread: InThread,
+    limit: int = MAX_DECOMPRESSED,
+) -> T:
+    """Calls `look` with the batch's decompressed records. Raises as `content_of`, and what `look` raises."""
+    if header.record_count <= FEW_RECORDS:
+        try:
+            content = content_of(batch, 0, header, _SMALL)
+        except TooLargeError:
+            pass
+        else:
+            if header.codec_number and len(content) > _LONG:
+                await sleep(0)
+            return look(content)
+    found: T = await in_thread(lambda: look(content_of(batch, 0, header, limit)))
+    return found
+
+
+Times = Iterable[tuple[int, int]]
+"""Timestamps and offsets of records, in the order of the batch."""
+
+
+class Located(NamedTuple):
+    """A record found by its time."""
+
+    offset: int
+    timestamp: int
+    leader_epoch: int
+
+
+async def first_record(
+    batch: memoryview, header: BatchHeader, timestamp: int, from_offset: int, in_thread: InThread
+) -> Located | None:
+    """The first record at or behind `from_offset` whose timestamp is not below `timestamp`."""
+
+    def find(times: Times) -> Located | None:
+        for time, offset in times:
+            if time >= timestamp and offset >= from_offset:
+                return Located(offset, time, header.partition_leader_epoch)
+        return None
+
+    return await _search(batch, header, from_offset, find, in_thread)
+
+
+async def newest_time(batch: memoryview, header: BatchHeader, from_offset: int, in_thread: InThread) -> int:
+    """The largest timestamp of the records from `from_offset` on; -1 if there are none."""
+
+    def find(times: Times) -> int:
+        return max((time for time, offset in times if offset >= from_offset), default=-1)
+
+    return await _search(batch, header, from_offset, find, in_thread)
+
+
+async def _search(
+    batch: memoryview, header: BatchHeader, from_offset: int, find: Callable[[Times], T], in_thread: InThread
+) -> T:
+    if not header.record_count:
+        return find(())  # compaction has left the offsets only
+    try:
+        return await look_inside(batch, header, lambda content: find(_times(content, header)), in_thread)
+    except ProtocolError as error:
+        # The checksum is correct, so a producer wrote it like this: treat the whole batch as one record.
+        log.warning("the batch at offset %d cannot be searched by time: %s", header.base_offset, error)
+        return find([(header.max_timestamp, max(header.base_offset, from_offset))])
+
+
+def _times(content: memoryview, header: BatchHeader) -> Times:
+    found = read_contents(content, header.record_count, gaps=True)
+    base_time, base_offset = header.base_timestamp, header.base_offset
+    if header.log_append_time:
+        return ((header.max_timestamp, base_offset + offset) for _, offset in found.times_and_offsets())
+    return ((base_time + time, base_offset + offset) for time, offset in found.times_and_offsets())

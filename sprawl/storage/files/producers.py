@@ -1,0 +1,387 @@
+"""The last batches and the open transaction of each producer in one log. Finds repeated batches and gaps.
+
+Pure, after KIP-98 and KIP-360. In: batch headers, in log order. Out: the place of a repeated batch, or a refusal. The
+last five batches of each producer are kept: as many as a client may have in flight.
+
+    incoming batch                                    decision
+    epoch below the known one                         INVALID_PRODUCER_EPOCH
+    one of the last five, before an abort marker      UNKNOWN_PRODUCER_ID
+    one of the last five, same epoch, same sequences  duplicate: answered with its first place
+    next sequence after the last                      append
+    newer epoch, sequence 0                           append
+    sequence 0 after a marker that raised the epoch   append
+    producer not known                                append (its state may have expired)
+    any other sequence                                OUT_OF_ORDER_SEQUENCE_NUMBER
+    not transactional, while a transaction is open    INVALID_TXN_STATE
+
+An older sequence is out of order too, because it may carry new records: Sarama up to 1.46.2 begins at 0 again after a
+broken connection.
+
+librdkafka keeps its epoch when it aborts, and uses the sequences of unanswered batches again for new records. Apache
+Kafka takes these for duplicates, so that the next transaction commits without them. UNKNOWN_PRODUCER_ID makes the
+client abort that transaction, and raise its epoch (KIP-360).
+
+A transaction begins with its producer's first transactional batch and ends with a marker (KIP-890: a marker of
+protocol version 2 also raises the producer's epoch, so that late batches are refused).
+
+Format of a dump: version 1, then the producers. With transactions: version 2, the transactions, then the same.
+"""
+
+from __future__ import annotations
+
+import struct
+from itertools import islice
+from typing import Final
+
+from librt.vecs import vec
+from mypy_extensions import i64
+
+from sprawl.storage.files.producer_state import REMEMBERED_BATCHES, Batch, Producer
+from sprawl.storage.files.transactions import EndedTransaction, TransactionIndexEntry, UnstableTransactions
+from sprawl_protocol.batches import CONTROL, TRANSACTIONAL
+from sprawl_protocol.errors import ApiError, ErrorCode
+from sprawl_protocol.primitives import Buffer
+from sprawl_protocol.records import BatchHeader
+from sprawl_protocol.transaction_markers import TransactionMarker, read_marker
+
+_VERSION: Final = b"\x01"
+_WITH_TRANSACTIONS: Final = b"\x02"
+_COUNTS: Final = struct.Struct(">II")
+_TRANSACTION: Final = struct.Struct(">qiq")
+_ENDED: Final = struct.Struct(">qq")
+_MARKERS_RAISE_EPOCH: Final = 2
+"""First transaction version whose markers raise the epoch (KIP-1228)."""
+_LARGEST_EPOCH: Final = 2**15 - 1
+MOST_PRODUCERS: Final = 20_000
+"""Producers that one log remembers, in about 7 MB. Only those with an open transaction can exceed it."""
+_FORGOTTEN_AT_ONCE: Final = 1000
+MOST_SHORT_LIVED: Final = 1000
+SHORT_LIVED_MS: Final = 600_000
+"""Twice the time for which librdkafka repeats a batch by default, and five times that of Java's producer."""
+_NONE: Final = -1
+_ENTRY: Final = struct.Struct(">qhiqB")
+_BATCH: Final = "iqiq"
+
+
+class ProducerStates:
+    def __init__(self) -> None:
+        self._producers: dict[int, Producer] = {}
+        """The producer that has been silent for the longest time comes first."""
+        self._undo: list[tuple[int, int, Producer | None]] = []
+        """Offset, producer id and former state for each draft since the last `commit`."""
+        self.unstable = UnstableTransactions()
+
+    def __len__(self) -> int:
+        return len(self._producers)
+
+    def __getitem__(self, producer_id: int) -> Producer:
+        return self._producers[producer_id]
+
+    def __contains__(self, producer_id: int) -> bool:
+        return producer_id in self._producers
+
+    def get(self, producer_id: int) -> Producer | None:
+        return self._producers.get(producer_id)
+
+    def items(self) -> list[tuple[int, Producer]]:
+        return list(self._producers.items())
+
+    def last_offsets(self) -> set[int]:
+        """Returns the last offsets of the batches with each producer's newest sequence number."""
+        return {each.last_offset for each in self._producers.values() if each.batch_count}
+
+    def epochs_without_batches(self) -> dict[int, int]:
+        """Returns the epochs of producers that have sent no batch since a marker raised their epoch, by producer id."""
+        return {key: each.epoch for key, each in self._producers.items() if not each.batch_count}
+
+    def in_transaction(self, producer_id: int, epoch: int) -> bool:
+        """Returns whether a transaction of the producer is open that began in this epoch."""
+        known = self._producers.get(producer_id)
+        return known is not None and known.transaction_start >= 0 and known.epoch == epoch
+
+    # -- checking -------------------------------------------------------------------------------------------
+
+    def check(self, header: BatchHeader) -> Batch | None:
+        """Returns the earlier append of a repeated batch, or None for a new batch. Raises `ApiError`."""
+        known = self._producers.get(header.producer_id)
+        if known is None:
+            return None
+        if header.producer_epoch < known.epoch:
+            raise _stale_epoch(header.producer_id, header.producer_epoch, known.epoch)
+        duplicate = self._check_sequence(header, known) if header.base_sequence >= 0 else None
+        if known.transaction_start >= 0 and duplicate is None and not header.attributes & TRANSACTIONAL:
+            raise ApiError(
+                ErrorCode.INVALID_TXN_STATE,
+                f"producer {header.producer_id} has an open transaction since offset {known.transaction_start} and "
+                "sent a batch outside of it: end the transaction first",
+            )
+        return duplicate
+
+    def _check_sequence(self, header: BatchHeader, known: Producer) -> Batch | None:
+        if header.producer_epoch > known.epoch:
+            if header.base_sequence != 0:
+                raise _out_of_order(header, "a new epoch begins with sequence 0")
+            return None
+        expected = known.next_sequence
+        if header.base_sequence == expected:
+            return None
+        if not known.batch_count:
+            raise _out_of_order(header, "after a transaction marker that raised the epoch the next one is 0")
+        if header.attributes & TRANSACTIONAL and known.sent_before_abort(header.base_sequence):
+            raise ApiError(
+                ErrorCode.UNKNOWN_PRODUCER_ID,
+                f"producer {header.producer_id} sent sequence {header.base_sequence} before it aborted a transaction, "
+                "and now sends it again: abort this transaction too, which raises the epoch",
+            )
+        if (batch := known.batch_with(header.base_sequence, header.last_offset_delta)) is not None:
+            return batch
+        raise _out_of_order(header, f"the next one is {expected}")
+
+    def check_marker(
+        self, producer_id: int, producer_epoch: int, coordinator_epoch: int, transaction_version: int
+    ) -> None:
+        """Raises `ApiError` if the marker must not be appended.
+
+        A marker of version 2 has a higher epoch than the transaction. One with the same epoch is a repeated marker if
+        no transaction is open: a coordinator writes it again after a restart (KAFKA-19999).
+        """
+        known = self._producers.get(producer_id)
+        if known is None:
+            return
+        stale = producer_epoch < known.epoch
+        if transaction_version >= _MARKERS_RAISE_EPOCH and producer_epoch == known.epoch:
+            # Epoch 32767 should never be in use; Kafka lets a transaction end that has it nonetheless.
+            stale = known.transaction_start >= 0 and producer_epoch != _LARGEST_EPOCH
+        if stale:
+            raise _stale_epoch(producer_id, producer_epoch, known.epoch)
+        if coordinator_epoch < known.coordinator_epoch:
+            raise ApiError(
+                ErrorCode.TRANSACTION_COORDINATOR_FENCED,
+                f"the marker for producer {producer_id} is of coordinator epoch {coordinator_epoch}, but there is one "
+                f"of epoch {known.coordinator_epoch}",
+            )
+
+    # -- noting ---------------------------------------------------------------------------------------------
+
+    def update(self, header: BatchHeader, now_ms: int) -> None:
+        """Note a batch of records that is now in the log, at the offset its header has."""
+        producer_id = header.producer_id
+        producer = self._take_out(producer_id)
+        is_outside_transaction = producer is None or producer.transaction_start < 0
+        opens_transaction = header.is_transactional and is_outside_transaction
+        if producer is None or not producer.is_draft or producer.epoch != header.producer_epoch or opens_transaction:
+            producer = self._new_draft(producer, header, header.base_sequence)
+        if header.base_sequence >= 0:  # a coordinator's batches have none
+            producer.add(header)
+        if opens_transaction:
+            producer.transaction_start = header.base_offset
+            self.unstable.begin(producer_id, header.base_offset)
+        producer.heard_ms = now_ms
+        self._producers[producer_id] = producer
+
+    def _take_out(self, producer_id: int) -> Producer | None:
+        """Removes a producer, so that its next state goes to the end of the line."""
+        producer = self._producers.get(producer_id)
+        if producer is not None:
+            del self._producers[producer_id]
+        return producer
+
+    def _new_draft(self, known: Producer | None, header: BatchHeader, first_sequence: int) -> Producer:
+        """Returns the state that a batch or a marker may change. `first_sequence` counts if its epoch is new."""
+        self._undo.append((header.base_offset, header.producer_id, known))
+        if known is not None and known.epoch == header.producer_epoch:
+            draft = Producer(known.epoch, known.first_sequence, known.remembered_numbers(), known.heard_ms)
+        else:
+            draft = Producer(header.producer_epoch, first_sequence, vec[i64](), heard_ms=0)
+        if known is not None:
+            draft.coordinator_epoch = known.coordinator_epoch
+            draft.transaction_start = known.transaction_start
+        draft.is_draft = True
+        return draft
+
+    def end_transaction(
+        self, header: BatchHeader, marker: TransactionMarker, now_ms: int
+    ) -> TransactionIndexEntry | None:
+        """Note a marker that is now in the log. Returns the transaction if it was aborted."""
+        producer_id, offset = header.producer_id, header.base_offset
+        known = self._take_out(producer_id)
+        producer = self._producers[producer_id] = self._new_draft(known, header, first_sequence=0)
+        if producer.batch_count and not marker.commit:
+            producer.first_sequence = producer.next_sequence
+        producer.heard_ms = now_ms
+        producer.coordinator_epoch = marker.coordinator_epoch
+        producer.transaction_start = _NONE
+        if known is None or known.transaction_start < 0:
+            return None
+        stable = self.unstable.end(producer_id, offset)
+        return None if marker.commit else TransactionIndexEntry(producer_id, known.transaction_start, offset, stable)
+
+    def end_open_transactions(self) -> None:
+        """Ends transactions without markers, because no coordinator would end those of a restored log."""
+        for producer_id in self._open_transactions():
+            producer = self._producers[producer_id] = self._producers[producer_id].copy()
+            producer.transaction_start = _NONE
+        self.unstable = UnstableTransactions()
+
+    def note(self, header: BatchHeader, buffer: Buffer, pos: int, now_ms: int) -> TransactionIndexEntry | None:
+        """Note the batch at `pos`, of whatever kind it is. Returns the transaction that it aborts, if it does.
+
+        Raises `ProtocolError` if it is a marker that cannot be read.
+        """
+        if header.producer_id < 0:
+            return None
+        if header.attributes & CONTROL:
+            marker = read_marker(buffer, pos, header)
+            return None if marker is None else self.end_transaction(header, marker, now_ms)
+        self.update(header, now_ms)
+        return None
+
+    def commit(self) -> None:
+        """Forgets how to undo the noted batches, because they are in the file. Keeps at most `MOST_PRODUCERS`."""
+        self._seal(self._with_drafts())
+        if (excess := len(self._producers) - MOST_PRODUCERS) > 0:
+            silent = (producer_id for producer_id, state in self._producers.items() if state.transaction_start < 0)
+            for producer_id in list(islice(silent, excess + _FORGOTTEN_AT_ONCE)):
+                del self._producers[producer_id]
+
+    def _with_drafts(self) -> set[int]:
+        return {producer_id for _, producer_id, _ in self._undo}
+
+    def _seal(self, with_drafts: set[int]) -> None:
+        for producer_id in with_drafts:
+            self._producers[producer_id] = self._producers[producer_id].sealed()
+        self._undo.clear()
+
+    def roll_back(self, offset: int) -> None:
+        """Reverts the changes of batches from `offset` on since the last `commit`. Copies the drafts that stay."""
+        undo = self._undo
+        drafts = len(undo)
+        while undo and undo[-1][0] >= offset:
+            _, producer_id, before = undo.pop()
+            if before is None:
+                del self._producers[producer_id]
+            else:
+                self._producers[producer_id] = before
+        for producer_id in self._with_drafts():
+            self._producers[producer_id] = self._producers[producer_id].before(offset)
+        if len(undo) < drafts:  # a transaction begins and ends with a new draft
+            self.unstable = UnstableTransactions(self._open_transactions(), self.unstable.ended_before(offset))
+
+    def _open_transactions(self) -> dict[int, int]:
+        return {key: each.transaction_start for key, each in self._producers.items() if each.transaction_start >= 0}
+
+    def restore(self, state: ProducerStates) -> None:
+        """Takes over all producers of `state`. `roll_back` cannot revert this."""
+        self._producers = dict(state._producers)
+        self._seal(state._with_drafts())
+        self.unstable = state.unstable.copy()
+
+    def as_of(self, offset: int) -> ProducerStates:
+        """Returns the states without the batches at or behind `offset`, which is not below the last `commit`."""
+        state = ProducerStates()
+        state._producers = dict(self._producers)
+        state._undo = list(self._undo)
+        state.unstable = self.unstable.copy()
+        state.roll_back(offset)
+        return state
+
+    def expire(self, now_ms: int, expiration_ms: int) -> None:
+        """Forget producers that have been silent for longer than `producer.id.expiration.ms`, unless a transaction of
+        theirs is open.
+
+        Dumps of earlier versions hold the records' time instead of the broker's: where that is missing, the producer
+        counts as heard of now.
+
+        Some applications make a producer for each record. So of the producers that have sent only a few batches, all
+        but the latest thousand are forgotten once they have been silent for longer than clients repeat a batch.
+        """
+        short_lived = 0
+        for producer_id, producer in reversed(list(self._producers.items())):
+            kept_ms = expiration_ms
+            if producer.batch_count < REMEMBERED_BATCHES and producer.coordinator_epoch == _NONE:
+                short_lived += 1
+                kept_ms = expiration_ms if short_lived <= MOST_SHORT_LIVED else min(expiration_ms, SHORT_LIVED_MS)
+            if producer.heard_ms <= 0:
+                dated = self._producers[producer_id] = producer.copy()
+                dated.heard_ms = now_ms
+            elif producer.is_silent_since(now_ms - kept_ms) and not producer.is_draft:
+                del self._producers[producer_id]
+
+    def clear(self) -> None:
+        self._producers.clear()
+        self._undo.clear()
+        self.unstable = UnstableTransactions()
+
+    # -- dumping --------------------------------------------------------------------------------------------
+
+    def dump(self) -> bytes:
+        """Version 1 where it can be, because nodes of an earlier version read the tier's dumps."""
+        out = self._dump_transactions()
+        for producer_id, producer in self._producers.items():
+            count = producer.batch_count
+            out += _ENTRY.pack(producer_id, producer.epoch, producer.first_sequence, producer.heard_ms, count)
+            out += struct.pack(">" + _BATCH * count, *list(producer.remembered_numbers()))
+        return bytes(out)
+
+    def _dump_transactions(self) -> bytearray:
+        ended = self.unstable.ended
+        known = [
+            (producer_id, each.coordinator_epoch, each.transaction_start)
+            for producer_id, each in self._producers.items()
+            if each.transaction_start >= 0 or each.coordinator_epoch >= 0
+        ]
+        if not known and not ended:
+            return bytearray(_VERSION if self._producers else b"")
+        out = bytearray(_WITH_TRANSACTIONS)
+        out += _COUNTS.pack(len(known), len(ended))
+        for numbers in known:
+            out += _TRANSACTION.pack(*numbers)
+        for transaction in ended:
+            out += _ENDED.pack(transaction.first_offset, transaction.last_offset)
+        return out
+
+    @classmethod
+    def load(cls, data: bytes) -> ProducerStates:
+        """Raises `ValueError` if the data is not what `dump` wrote."""
+        if data and data[:1] not in (_VERSION, _WITH_TRANSACTIONS):
+            raise ValueError("producer states of another version")
+        states = cls()
+        pos = len(_VERSION)
+        transactions: dict[int, tuple[int, int]] = {}
+        ended: list[EndedTransaction] = []
+        try:
+            if data.startswith(_WITH_TRANSACTIONS):
+                known, count = _COUNTS.unpack_from(data, pos)
+                pos += _COUNTS.size
+                for _ in range(known):
+                    producer_id, *numbers = _TRANSACTION.unpack_from(data, pos)
+                    transactions[producer_id] = (numbers[0], numbers[1])
+                    pos += _TRANSACTION.size
+                for _ in range(count):
+                    ended.append(EndedTransaction(*_ENDED.unpack_from(data, pos)))
+                    pos += _ENDED.size
+            while pos < len(data):
+                producer_id, epoch, first, heard_ms, count = _ENTRY.unpack_from(data, pos)
+                pos += _ENTRY.size
+                layout = ">" + _BATCH * count
+                producer = Producer(epoch, first, vec[i64](struct.unpack_from(layout, data, pos)), heard_ms)
+                pos += struct.calcsize(layout)
+                producer.coordinator_epoch, producer.transaction_start = transactions.get(producer_id, (_NONE, _NONE))
+                states._producers[producer_id] = producer
+        except struct.error:
+            raise ValueError("producer states end within an entry") from None
+        states.unstable = UnstableTransactions(states._open_transactions(), ended)
+        return states
+
+
+def _stale_epoch(producer_id: int, epoch: int, known: int) -> ApiError:
+    return ApiError(
+        ErrorCode.INVALID_PRODUCER_EPOCH, f"producer {producer_id} is at epoch {known}, this has the epoch {epoch}"
+    )
+
+
+def _out_of_order(header: BatchHeader, expected: str) -> ApiError:
+    return ApiError(
+        ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER,
+        f"producer {header.producer_id} epoch {header.producer_epoch} sent sequence {header.base_sequence}: {expected}",
+    )

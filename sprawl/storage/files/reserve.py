@@ -1,0 +1,59 @@
+"""Reserves disk space for operations that free space on a full disk.
+
+The reserve is a useless file in the data directory that can be released once. Trimming a topic, changing its
+retention and starting a node write a little before they free anything. After the release no log accepts records, so
+that nothing else uses the space, until there is enough for both (`LogManager`).
+"""
+
+from __future__ import annotations
+
+import hashlib
+from contextlib import closing
+from typing import Final
+
+from sprawl.base.runtime import FileSystem
+
+_FILE: Final = "disk-reserve"
+_SIZE: Final = 2 * 1024 * 1024
+"""A partition's new start takes one or two blocks while it is noted: enough for 250 partitions at once."""
+
+
+class DiskReserve:
+    def __init__(self, files: FileSystem, directory: str) -> None:
+        self._files = files
+        self._directory = directory
+        self._path = f"{directory}/{_FILE}"
+
+    @property
+    def given_up(self) -> bool:
+        """True if the reserve was released, and the disk has had no room for it since. Survives restarts."""
+        return self._size() == 0
+
+    def hold(self, least_free: int) -> bool:
+        """Creates the reserve if more than `least_free` bytes stay free. True if it exists. Raises `OSError`."""
+        if self._size():
+            return True
+        if self._files.free_bytes(self._directory) <= least_free + _SIZE:
+            return False
+        self._files.write_atomic(self._path, _incompressible())
+        return True
+
+    def give_up(self) -> bool:
+        """Frees the space of the reserve. Returns False if there is no reserve. Raises `OSError`."""
+        if not self._size():
+            return False
+        with closing(self._files.open(self._path)) as file:
+            file.truncate(0)
+        return True
+
+    def _size(self) -> int | None:
+        """Returns None if the reserve was never held."""
+        if not self._files.exists(self._path):
+            return None
+        with closing(self._files.open(self._path)) as file:
+            return file.size
+
+
+def _incompressible() -> bytes:
+    """File systems that compress would keep no room for zeros."""
+    return hashlib.shake_128(_FILE.encode()).digest(_SIZE)

@@ -1,0 +1,126 @@
+"""The segment files of one log, in order: which holds an offset, which is written to, when the next one begins."""
+
+from __future__ import annotations
+
+from bisect import bisect_right
+from collections.abc import Iterator, Sequence
+from operator import attrgetter
+from typing import Final
+
+from sprawl.base.config.append_rules import AppendRules
+from sprawl.base.config.topics import TopicConfig
+from sprawl.base.runtime import FileSystem
+from sprawl.storage.files.segment import DELETED, Segment, base_offsets_in, file_name
+
+_BASE_OFFSET: Final = attrgetter("base_offset")
+MAX_OFFSET_DELTA = 2**31 - 1
+"""Kafka's offset index counts from the base offset in 32 bits; a segment it could not index is not made."""
+
+
+class Segments:
+    def __init__(self, files: FileSystem, directory: str, segments: list[Segment]) -> None:
+        self._files = files
+        self._directory = directory
+        self.all = segments
+
+    def __iter__(self) -> Iterator[Segment]:
+        return iter(self.all)
+
+    def __len__(self) -> int:
+        return len(self.all)
+
+    def __getitem__(self, at: int) -> Segment:
+        return self.all[at]
+
+    @property
+    def active(self) -> Segment:
+        return self.all[-1]
+
+    @property
+    def size_bytes(self) -> int:
+        return sum(segment.size for segment in self.all)
+
+    def holding(self, offset: int) -> int:
+        """The number of the segment that holds `offset`, or would."""
+        return max(bisect_right(self.all, offset, key=_BASE_OFFSET) - 1, 0)
+
+    def has(self, run: Sequence[Segment]) -> bool:
+        """Returns True if these very segments follow each other in the log."""
+        at = self.holding(run[0].base_offset)
+        here = self.all[at : at + len(run)]
+        return len(here) == len(run) and all(one is other for one, other in zip(here, run, strict=True))
+
+    def after(self, segment: Segment) -> Segment | None:
+        at = self.holding(segment.base_offset) + 1
+        return self.all[at] if at < len(self.all) else None
+
+    def add(self, base_offset: int, now_ms: int) -> Segment:
+        """Begins a new active segment. The caller syncs the directory. Raises `OSError`."""
+        file = self._files.open(f"{self._directory}/{file_name(base_offset)}", create=True)
+        segment = Segment(base_offset, file, file.size, base_offset, created_ms=now_ms, modified_ms=now_ms)
+        assert file.size == 0, "a new segment's file is new"
+        self.all.append(segment)
+        return segment
+
+    def is_full(self, rules: AppendRules, jitter_ms: int, size: int, last_offset: int, timestamp: int) -> bool:
+        """Returns True if a batch of `size` bytes needs a new segment. `timestamp` is that of its newest record.
+
+        segment.ms counts from record to record, as in Kafka. So old records that are produced today use their own
+        time.
+        """
+        active = self.all[-1]
+        if not active.size:
+            return False
+        return (
+            active.size + size > rules.max_segment_bytes
+            or last_offset - active.base_offset > MAX_OFFSET_DELTA
+            or (active.first_timestamp >= 0 and timestamp - active.first_timestamp > rules.roll_ms - jitter_ms)
+        )
+
+    def is_old(self, config: TopicConfig, jitter_ms: int, now_ms: int) -> bool:
+        """Returns True if the active segment is so old that it must be closed without a further record."""
+        active = self.all[-1]
+        return now_ms - active.created_ms > config.closing_ms - jitter_ms and not active.is_empty
+
+    def take_first(self, count: int) -> list[Segment]:
+        """Takes the oldest segments out. Their files are marked deleted, and are the caller's to remove.
+
+        They must be synced, or a power failure could bring one back torn, and recovery would remove all later ones.
+        """
+        taken, self.all[:count] = self.all[:count], []
+        for segment in taken:
+            self._files.rename(segment.file.path, segment.file.path + DELETED)
+        return taken
+
+    def replace(self, run: Sequence[Segment], new: Segment) -> None:
+        """One segment over the offsets of several, whose files are closed."""
+        at = self.holding(run[0].base_offset)
+        self.all[at : at + len(run)] = [new]
+        for segment in run:
+            segment.file.close()
+
+    def remove_files_behind(self, segment: Segment) -> None:
+        """Removes the files behind `segment` durably, the newest first, so that the rest never has a gap. Blocks.
+
+        Also files that are not in the list: those of a damaged log that lie behind the damage. Raises `OSError`.
+        """
+        behind = [base for base in base_offsets_in(self._files, self._directory) if base > segment.base_offset]
+        for base in reversed(behind):
+            self._files.remove(f"{self._directory}/{file_name(base)}")
+        if behind:
+            self._files.sync_dir(self._directory)
+
+    def end_with(self, segment: Segment) -> None:
+        """Closes the segments behind `segment`, whose files are removed."""
+        while self.active is not segment:
+            self.all.pop().file.close()
+
+    def begin_anew(self, base_offset: int, now_ms: int) -> None:
+        """There is one empty segment now, which begins at `base_offset`. Raises `OSError`."""
+        file = self._files.open(f"{self._directory}/{file_name(base_offset)}")
+        self.close()
+        self.all[:] = [Segment(base_offset, file, file.size, base_offset, created_ms=now_ms, modified_ms=now_ms)]
+
+    def close(self) -> None:
+        for segment in self.all:
+            segment.file.close()

@@ -1,0 +1,151 @@
+"""Stores how far a log is whole and committed, so that the next start reads only later records."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable
+from typing import TYPE_CHECKING, Final
+
+from sprawl.base.config.topics import Durability
+from sprawl.storage.files.index import Change, Checkpoint
+from sprawl.storage.log.syncing import LogSync
+from sprawl.storage.log.writing import LogWriter
+
+if TYPE_CHECKING:
+    from sprawl.storage.log.log import Log
+
+_NOTE_BYTES: Final = 16 * 1024 * 1024
+"""Bytes between two written checkpoints. A start after `kill -9` reads no more of a log: 10 ms."""
+_NOTE_BYTES_PER_PRODUCER: Final = 64 * 1024
+"""Added for each producer, because a checkpoint has all of their states."""
+_FEW_PRODUCERS: Final = 1000
+_READ_PER_PRODUCER: Final = 1024
+"""Bytes that a start reads in the time in which a checkpoint notes one producer: 1 µs."""
+
+
+class LogCheckpoints:
+    __slots__ = ("_is_wanted", "_log", "_place", "_stored_high_watermark", "_sync", "_writer", "is_outdated")
+
+    def __init__(self, log: Log, sync: LogSync, writer: LogWriter, place: str | None) -> None:
+        """`place`: see `LogIndex.note_written`; None if the system cannot tell."""
+        self.is_outdated = True
+        """False while the last checkpoint is still true."""
+        self._log = log
+        self._sync = sync
+        self._writer = writer
+        self._place = place
+        self._is_wanted = False
+        """True if the next sync must store a checkpoint."""
+        self._stored_high_watermark = 0
+
+    @property
+    def is_current(self) -> bool:
+        """Returns True if `sync_and_store` has nothing to do."""
+        log = self._log
+        return not self.is_outdated and log.index.has_checkpoint and log.stored_start_offset == log.log_start_offset
+
+    async def sync_and_store(self, *, may_wait: bool = False) -> None:
+        """Syncs the log and stores a checkpoint, also while further records arrive. `may_wait`: see `store`.
+
+        Raises `ApiError`."""
+        self._is_wanted = not (may_wait and self._may_put_off())
+        try:
+            await self._log.make_stable()
+        finally:
+            self._is_wanted = False
+        self.store(may_wait=may_wait)
+        await self._log.start.until_stored()
+
+    def store(self, *, may_wait: bool = False) -> None:
+        """Stores a checkpoint if the whole log is stable, so that a restart reads only later records.
+
+        With `may_wait`, a log of many producers waits until a restart would read for as long as the checkpoint takes.
+        """
+        log = self._log
+        if not log.is_steady() or not self._sync.is_complete:
+            return
+        self._writer.write_index()
+        if log.index.broken:
+            return
+        checkpoint = self._newest()
+        if not log.index.has(checkpoint):
+            if may_wait and self._may_put_off():
+                return
+            log.index.checkpoint(checkpoint, log.producers.as_of(checkpoint.offset).dump(), log.aborted)
+            self._writer.unnoted_bytes = 0
+        self.is_outdated = log.tail.unwritten_bytes > 0
+
+    def _may_put_off(self) -> bool:
+        return self._writer.unnoted_bytes < (len(self._log.producers) - _FEW_PRODUCERS) * _READ_PER_PRODUCER
+
+    def due_with_sync(self) -> Callable[[], Awaitable[None]] | None:
+        """Returns the work that stores a checkpoint after the next sync: after a gap, after many bytes, or for
+        `sync_and_store`."""
+        log = self._log
+        after_gap = log.segments.active.ends_after_gap
+        if not (after_gap or self._is_wanted or self._is_note_due()):
+            return None
+        if log.truncation.running is not None and self._sync.stable_offset >= log.segments.active.next_offset:
+            return None  # the truncation may have lowered the checkpoint already
+        self._writer.write_index()
+        self._writer.unnoted_bytes = 0
+        self._is_wanted = False
+        checkpoint = self._newest()
+        producers = log.producers.as_of(checkpoint.offset).dump()
+
+        async def store() -> None:
+            if not log.index.broken and (after_gap or log.damaged is None):
+                log.index.checkpoint(checkpoint, producers, log.aborted)
+                if after_gap:
+                    await log.index.flush()
+
+        return store
+
+    def note_written_if_due(self) -> None:
+        """Notes how far the log is written, so that a start after `kill -9` reads little."""
+        log = self._log
+        if self._place is None or log.config.durability is Durability.FSYNC or not self._is_note_due():
+            return
+        if log.failed is None and log.damaged is None and not log.segments.active.ends_after_gap:
+            self._writer.write_index()
+            checkpoint = self._newest()
+            log.index.note_written(checkpoint, log.producers.as_of(checkpoint.offset).dump(), self._place)
+            self._writer.unnoted_bytes = 0
+
+    def _is_note_due(self) -> bool:
+        return self._writer.unnoted_bytes >= _NOTE_BYTES + len(self._log.producers) * _NOTE_BYTES_PER_PRODUCER
+
+    def _newest(self) -> Checkpoint:
+        active = self._log.segments.active
+        return Checkpoint(
+            active.next_offset,
+            active.base_offset,
+            active.size,
+            active.max_timestamp,
+            active.max_timestamp_base,
+            self._log.epochs.before(active.next_offset),
+        )
+
+    @property
+    def clean_end(self) -> int | None:
+        """Returns the end of the log if its files and its part of the index are complete and on stable storage."""
+        log = self._log
+        active = log.segments.active
+        unfit = not log.is_steady() or log.flusher.was_full
+        if unfit or log.tail.unwritten_bytes or not self._sync.is_complete or active.synced < active.size:
+            return None
+        return active.next_offset if log.index.has(self._newest()) else None
+
+    def restore_high_watermark(self, offset: int, epoch: int) -> None:
+        """Takes a stored high watermark, unless the records before it are no longer those that were committed."""
+        log = self._log
+        offset = min(offset, log.log_end_offset)
+        if log.config.durability is not Durability.STORE and log.epochs.epoch_of(offset - 1) == epoch >= 0:
+            log.high_watermark = offset
+
+    def high_watermark_changes(self) -> list[Change]:
+        """Returns the changes of the index that store the high watermark. The caller writes them."""
+        log = self._log
+        if log.high_watermark == self._stored_high_watermark or log.closed:
+            return []
+        self._stored_high_watermark = log.high_watermark
+        return [log.index.committed(log.high_watermark, log.epochs.epoch_of(log.high_watermark - 1))]

@@ -1,0 +1,114 @@
+"""Marks a log as damaged when a reader finds wrong bytes, and as sound again after a repair or a truncation."""
+
+from __future__ import annotations
+
+import logging
+from typing import TYPE_CHECKING
+
+from sprawl.storage.files.damage_notes import forget_damage, note_damage_found, note_no_other_replica
+from sprawl.storage.files.segment import DamagedError
+from sprawl.storage.log.log_state import LogState
+from sprawl.storage.log.syncing import LogSync
+from sprawl_protocol.errors import ApiError, ErrorCode
+
+if TYPE_CHECKING:
+    from sprawl.storage.log.log import Log
+
+log_ = logging.getLogger("sprawl.storage.damage")
+
+
+class LogDamage:
+    """Only this class changes `Log.damaged` and the fields beside it."""
+
+    __slots__ = ("_log", "_state", "_sync")
+
+    def __init__(self, log: Log, state: LogState, sync: LogSync) -> None:
+        self._log = log
+        self._state = state
+        self._sync = sync
+
+    def note(self, error: DamagedError) -> ApiError:
+        """Takes no more records from now on. Returns the error for the reader that found the damage."""
+        log = self._log
+        log.write_index()
+        offset = max(log.index.offset_at(error.segment, error.position), log.log_start_offset)
+        if log.damaged is None:
+            log.damaged = str(error)
+            log.damaged_from = offset
+            log.index.forget_written()
+            self.update_notes()
+            log_.error(
+                "%s is damaged from offset %d on; refusing new records until it is repaired: %s", log, offset, error
+            )
+        log.damaged_from = min(log.damaged_from, offset)
+        log.damaged_segments.add(error.segment)
+        log.owner.log_damaged()
+        return ApiError(ErrorCode.KAFKA_STORAGE_ERROR, f"{log} is damaged: {error}")
+
+    def check_epochs(self, newest: int) -> None:
+        """Notes damage where batches have a later leader epoch than `newest`, the present one of the partition.
+
+        Checksums do not cover the epoch. A batch vouches for the epoch of the one before it, but none for the last one.
+        Call this once the log is open, before the replica has a role. Later records may be ahead of `newest`.
+        """
+        log = self._log
+        if log.epochs.latest <= newest or log.damaged is not None:
+            return
+        epoch, start = next(entry for entry in log.epochs.entries if entry[0] > newest)
+        log.damaged = f"offset {start} has leader epoch {epoch}, but the partition's newest one is {newest}"
+        log.damaged_from = max(start, log.log_start_offset)
+        log.is_cut_short = True
+        self.update_notes()
+        log_.error("%s is damaged; refusing new records until it is repaired: %s", log, log.damaged)
+
+    async def healed(self, base_offset: int) -> None:
+        """Notes that the damaged segment with this base offset was replaced by a sound one. Raises `OSError`."""
+        log = self._log
+        log.damaged_segments.discard(base_offset)
+        if log.damaged_segments or log.is_cut_short:
+            return
+        # If a power failure brought the note back, a torn write behind the repair would count as damage.
+        forget_damage(self._state.files, log.directory)
+        await self._state.sync_directory()
+        if log.damaged_segments:
+            self.update_notes()  # a reader has found more meanwhile
+        else:
+            log_.warning("%s: damaged segment replaced; accepting records again", log)
+            self._mark_sound()
+
+    def truncated(self, end_offset: int) -> None:
+        log = self._log
+        if log.damaged is not None and end_offset <= log.damaged_from:
+            log_.warning("%s: damaged part truncated; accepting records again from offset %d on", log, end_offset)
+            self._mark_sound()
+
+    def emptied(self, end_offset: int) -> None:
+        if self._log.damaged is not None:
+            self._log.damaged_from = max(self._log.damaged_from, end_offset)
+
+    def _mark_sound(self) -> None:
+        log = self._log
+        log.damaged = None
+        log.damaged_from = -1
+        log.is_cut_short = False
+        log.damaged_segments.clear()
+        self.update_notes()
+        log.owner.log_changed()
+
+    def update_notes(self, *, only_replica_in: int | None = None) -> None:
+        """Lets the next start know whether the log is damaged. `only_replica_in` is the partition's leader epoch, if
+        the partition has no other replica."""
+        log = self._log
+        if log.closed:
+            return
+        files = self._state.files
+        try:
+            if log.damaged is None:
+                forget_damage(files, log.directory)
+            else:
+                note_damage_found(files, log.directory)
+                if only_replica_in is not None:
+                    note_no_other_replica(files, log.directory, only_replica_in)
+        except OSError as error:
+            log_.error("%s: the next start may not know whether the log is damaged: %s", log, error)
+        self._sync.names_changed()

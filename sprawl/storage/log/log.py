@@ -1,0 +1,517 @@
+"""The log of one partition replica: it gives offsets to batches, and keeps them in its tail. Its offsets:
+
+    log_start_offset <= local_start_offset <= durable_offset <= servable_offset <= log_end_offset
+      first record kept   first one on disk     may count towards  in a segment, or     next record
+                                                the high watermark in the write-ahead log
+
+Records below `local_start_offset` are in the cloud tier. Without a tier there are none.
+
+A leader appends with `append_batch`, a follower with `append_replicated`. All else is done by the log's parts:
+
+    flusher      brings batches to files, and decides when they are durable
+    reader       finds batches in the tail and in the segments
+    start        moves `log_start_offset`, and drops segments
+    truncation   moves the end back
+    replacement  exchanges segments for compacted or repaired ones
+    checkpoints  spare the next start from reading the log
+    damage       notes wrong bytes, and their repair
+
+The `LogOwner` is told of each step.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Callable, Iterable
+from dataclasses import dataclass
+from typing import Final
+
+from sprawl.base.config.topics import Durability, TopicConfig
+from sprawl.storage.files.directories import PartitionDirectory
+from sprawl.storage.files.producers import ProducerStates
+from sprawl.storage.files.transactions import TransactionIndexEntry
+from sprawl.storage.log.checkpoints import LogCheckpoints
+from sprawl.storage.log.damage import LogDamage
+from sprawl.storage.log.flusher import DISK_FULL, LogFlusher
+from sprawl.storage.log.log_reader import LogReader
+from sprawl.storage.log.log_start import LogStart
+from sprawl.storage.log.log_state import LogState
+from sprawl.storage.log.reading import LogFiles
+from sprawl.storage.log.segment_replacement import SegmentReplacement
+from sprawl.storage.log.syncing import LogSync
+from sprawl.storage.log.tail import MemoryBudget, Tail
+from sprawl.storage.log.truncation import Truncation
+from sprawl.storage.log.write_ahead import WriteAheadLog
+from sprawl.storage.log.writing import LogWriter
+from sprawl_protocol.batches import CONTROL, stamped
+from sprawl_protocol.buffers import cut, writable
+from sprawl_protocol.errors import ApiError, ErrorCode
+from sprawl_protocol.primitives import Buffer
+from sprawl_protocol.records import BatchHeader, newest_timestamp, stamp_log_append_time
+from sprawl_protocol.transaction_markers import read_marker
+
+log_ = logging.getLogger("sprawl.storage.log")
+
+_NO_TIME: Final = -1
+
+
+def _ignore(*_: object) -> None:
+    pass
+
+
+class LogOwner:
+    """Gets the calls of a log, each in the turn of the event loop in which the event happened."""
+
+    def log_advanced(self) -> None:
+        """`Log.durable_offset` moved, or the log failed."""
+
+    def log_written(self) -> None:
+        """Records were written that are not durable yet. Followers may have them."""
+
+    def log_rejected(self, first_offset: int, reason: ApiError) -> None:
+        """The log took back all records from `first_offset` on, because the disk is full."""
+
+    def log_damaged(self) -> None:
+        """A read found damage, or more of it."""
+
+    def log_changed(self) -> None:
+        """Something else changed that leaders and followers tell each other: the log's start, its end without an
+        append, its soundness, or the room on the disk."""
+
+
+class LogCallbacks(LogOwner):
+    """Stands for an owner that is not compiled, and so cannot inherit from `LogOwner`."""
+
+    def __init__(
+        self, advanced: Callable[[], None] = _ignore, rejected: Callable[[int, ApiError], None] = _ignore
+    ) -> None:
+        self._advanced = advanced
+        self._rejected = rejected
+
+    def log_advanced(self) -> None:
+        self._advanced()
+
+    def log_rejected(self, first_offset: int, reason: ApiError) -> None:
+        self._rejected(first_offset, reason)
+
+
+@dataclass(slots=True)
+class AppendInfo:
+    base_offset: int
+    last_offset: int
+    log_append_time_ms: int
+    """-1 where the producer's own times are kept."""
+
+
+class Log:
+    """Built by `LogManager.open`, which has recovered what it is made of."""
+
+    __slots__ = (
+        "__weakref__",
+        "_clock",
+        "_in_trouble",
+        "_state",
+        "_sync",
+        "_writer",
+        "aborted",
+        "checkpoints",
+        "closed",
+        "config",
+        "damage",
+        "damaged",
+        "damaged_from",
+        "damaged_segments",
+        "directory",
+        "durable_offset",
+        "epochs",
+        "failed",
+        "flusher",
+        "full",
+        "generation",
+        "high_watermark",
+        "index",
+        "is_cut_short",
+        "log_end_offset",
+        "log_start_offset",
+        "make_room",
+        "may_use_reserve",
+        "owner",
+        "partition",
+        "producers",
+        "reader",
+        "replacement",
+        "round",
+        "rules",
+        "segments",
+        "start",
+        "stored_start_offset",
+        "tail",
+        "topic",
+        "topic_id",
+        "truncation",
+        "waits_from",
+    )
+
+    def __init__(
+        self,
+        at: PartitionDirectory,
+        config: TopicConfig,
+        state: LogState,
+        *,
+        log_start_offset: int,
+        damaged: str | None,
+        budget: MemoryBudget,
+        roll_jitter_ms: int,
+        full: bool,
+        make_room: Callable[[], bool],
+        may_use_reserve: Callable[[], bool],
+        in_trouble: Callable[[Log], None],
+        place: str | None,
+        write_ahead: WriteAheadLog,
+    ) -> None:
+        """`make_room` gives up the space that is kept in reserve for a full disk; it returns False if there is none.
+        `may_use_reserve` returns True if this log may write to a full disk, because some of its records make room.
+        `in_trouble` is called when this log is `full`, or `failed`. `place`: see `LogIndex.note_written`;
+        None if the system cannot tell."""
+        self.topic_id = at.topic_id
+        self.topic = at.topic
+        self.partition = at.partition
+        self.directory = at.path
+        self.config = config
+        self.rules = config.append_rules
+        self.segments = segments = state.segments
+        self.index = state.index
+        self.epochs = state.epochs
+        self.waits_from: int | None = 0
+        """First offset that a group of `sprawl.retention.wait.groups` has not read; None while the disk fills."""
+        self.producers = state.producers
+        self.aborted = state.aborted
+        self.log_start_offset = log_start_offset
+        self.stored_start_offset = log_start_offset
+        """The start that a restart would find. It follows `log_start_offset` within a sync."""
+        self.damaged = damaged
+        """Description of the damage; None for a sound log. A damaged log takes no records."""
+        self.damaged_from = segments.active.next_offset if damaged is not None else -1
+        """First damaged offset; -1 for an undamaged log."""
+        self.damaged_segments: set[int] = set()
+        """Base offsets of the segments in which damage was found since the log was opened."""
+        self.is_cut_short = damaged is not None
+        """True if the log was damaged when it was opened. The segments behind the damage are not open then, or the last
+        batches have an impossible leader epoch."""
+        self.failed: str | None = None
+        """Reason for which the log cannot be used until the node restarts; None for a working log."""
+        self.full = full
+        """True while the disk has no room. Only a log that `may_use_reserve` takes records then."""
+        self.closed = False
+        end = segments.active.next_offset
+        self.log_end_offset = end
+        self.durable_offset = end
+        self.high_watermark = 0
+        """End of the records that are known to be committed. The log's replica raises it, and the log stores it."""
+        self.owner = LogOwner()
+        """The log's one owner sets this."""
+        self.round = write_ahead.round
+        self.may_use_reserve = may_use_reserve
+        self.make_room = make_room
+        self._in_trouble = in_trouble
+        self._state = state
+        self._clock = state.clock
+        self.tail = Tail(budget, lambda: self.flusher.write_logged(), end)
+        reading = LogFiles(segments, state.index, state.epochs, state.in_thread)
+        self._sync = sync = LogSync(
+            state,
+            lambda: self.checkpoints.due_with_sync(),
+            lambda offset: self.flusher.became_stable(offset),
+            self._cannot_sync,
+        )
+        self._writer = writer = LogWriter(state, self.tail, sync, roll_jitter_ms, reading.recent)
+        self.flusher: LogFlusher = LogFlusher(self, writer, sync, write_ahead, budget)
+        self.generation = write_ahead.generation_of(at, self.flusher.sync_logged)
+        self.reader = LogReader(self, state, self.tail, reading)
+        self.start = LogStart(self, state, reading, sync)
+        self.truncation = Truncation(self, state, reading, sync, writer)
+        self.replacement = SegmentReplacement(self, state, reading, self.tail, sync)
+        self.checkpoints: LogCheckpoints = LogCheckpoints(self, sync, writer, place)
+        self.damage = LogDamage(self, state, sync)
+
+    def __str__(self) -> str:
+        return f"{self.topic}-{self.partition}"
+
+    @property
+    def size_bytes(self) -> int:
+        return self.segments.size_bytes + self.tail.logged_bytes
+
+    @property
+    def local_start_offset(self) -> int:
+        """Returns the offset of the first record that is on this node, not only in the cloud tier."""
+        return max(self.log_start_offset, self.segments.all[0].base_offset)
+
+    @property
+    def written_offset(self) -> int:
+        """Returns the end of the segments."""
+        return self.tail.written_offset
+
+    @property
+    def servable_offset(self) -> int:
+        """Exclusive. Records below it are not removed when the disk is full, because followers may have them."""
+        return self.log_end_offset if self.flusher.durability is Durability.MEMORY else self.tail.logged_offset
+
+    @property
+    def last_epoch(self) -> int:
+        """The leader epoch of the last record; -1 if there is none, or if that is not known."""
+        return self.epochs.epoch_of(self.log_end_offset - 1) if self.log_end_offset > self.log_start_offset else -1
+
+    def last_stable_offset(self, high_watermark: int) -> int:
+        """Returns the offset below which every record is committed, and its transaction decided. Exclusive (KIP-98)."""
+        unstable = self.producers.unstable.first_offset
+        if unstable is None or unstable >= high_watermark:
+            return high_watermark
+        return max(unstable, self.log_start_offset)
+
+    def transactions_replicated(self, high_watermark: int) -> None:
+        """Transactions whose markers are below `high_watermark` are decided for good."""
+        self.producers.unstable.replicated(high_watermark)
+
+    def aborted_transactions(self, start: int, end: int) -> list[TransactionIndexEntry]:
+        """Returns the aborted transactions that have offsets from `start` up to `end`, exclusive."""
+        return self.aborted.overlapping(start, end)
+
+    def forget_aborted(self, transactions: Iterable[TransactionIndexEntry]) -> None:
+        """Compaction has removed all records of these transactions. They come in the order of their markers."""
+        # The log may have been cut since they were found, and have others at these offsets.
+        markers = [each.last_offset for each in transactions if self.aborted.ended_at(each.last_offset) == each]
+        self.aborted.forget(markers)
+        self.index.forget_aborted(markers)
+
+    # -- appending ------------------------------------------------------------------------------------------
+
+    def append(
+        self, buffer: memoryview, batches: list[tuple[int, BatchHeader]], leader_epoch: int, now_ms: int
+    ) -> AppendInfo:
+        """Appends several batches, as `append_batch` does."""
+        first = self.log_end_offset
+        for pos, header in batches:
+            self.append_batch(buffer[pos : pos + header.size], header, leader_epoch, now_ms)
+        return AppendInfo(first, self.log_end_offset - 1, now_ms if self.config.log_append_time else _NO_TIME)
+
+    def append_batch(
+        self, batch: Buffer, header: BatchHeader, leader_epoch: int, now_ms: int, heard_ms: int | None = None
+    ) -> None:
+        """Assigns offsets to a validated batch and its `header`. May change `batch`, and keep a reference to it.
+
+        `now_ms` is needed for topics with the time of the append. `heard_ms` is the clock's `expiry_ms`, if the caller
+        has read it for a whole request.
+
+        Raises `ApiError` KAFKA_STORAGE_ERROR without any change if the log accepts nothing now. The same error is
+        raised if the log has records of a newer epoch: either they are damaged, or the leader of this epoch has a
+        successor.
+        """
+        self.refuse_if_unfit()
+        offset = self.log_end_offset
+        if leader_epoch != (latest := self.epochs.latest):
+            if leader_epoch < latest:
+                newer = f"{self} has records of leader epoch {latest}, and refuses records of epoch {leader_epoch}"
+                raise ApiError(ErrorCode.KAFKA_STORAGE_ERROR, newer)
+            self.epochs.assign(leader_epoch, offset)
+        if self.rules.log_append_time:
+            batch = writable(batch)
+            stamp_log_append_time(batch, 0, header, now_ms)
+        header.base_offset = offset
+        header.partition_leader_epoch = leader_epoch
+        self._take(stamped(batch, offset, leader_epoch), header, heard_ms)
+
+    def append_replicated(
+        self,
+        buffer: Buffer,
+        batches: list[tuple[int, BatchHeader]],
+        *,
+        after_gap: bool = False,
+        heard_ms: int | None = None,
+    ) -> None:
+        """Take batches as a leader has them, checked by the caller; offsets, epochs and times stay. Keeps `buffer`.
+
+        The first begins at the log's end, the others where the one before ends or behind: compaction leaves gaps.
+        `after_gap`: the first, too, may begin behind the log's end, for the leader has nothing in between.
+        Raises `ValueError` if they do not fit, `ProtocolError` for an unreadable transaction marker, `ApiError` as
+        `append_batch`; then nothing was changed.
+        """
+        self.refuse_if_unfit()
+        due, epoch = self.log_end_offset, self.last_epoch
+        gap = after_gap
+        for pos, header in batches:
+            if header.max_timestamp < header.base_timestamp:
+                header.max_timestamp = newest_timestamp(buffer, pos, header)
+            if header.partition_leader_epoch < epoch:
+                reason = f"a batch of leader epoch {header.partition_leader_epoch} cannot follow one of {epoch}"
+                raise ValueError(f"{self}: {reason}")
+            if header.base_offset != due and not (gap and header.base_offset > due):
+                raise ValueError(
+                    f"{self}: a batch at offset {header.base_offset} cannot follow; the next offset is {due}"
+                )
+            if header.attributes & CONTROL and header.producer_id >= 0:
+                read_marker(buffer, pos, header)
+            due, epoch = header.next_offset, header.partition_leader_epoch
+            gap = True
+        for pos, header in batches:
+            if header.base_offset != self.log_end_offset:
+                self.flusher.writes_directly = True  # only a checkpoint confirms a gap (`syncing.py`)
+            self.epochs.assign(header.partition_leader_epoch, header.base_offset)
+            self._take(cut(buffer, pos, pos + header.size), header, heard_ms)
+
+    def _take(self, batch: Buffer, header: BatchHeader, heard_ms: int | None) -> None:
+        end = self.log_end_offset = header.base_offset + header.last_offset_delta + 1
+        self.tail.append(header.base_offset, end, header.max_timestamp, batch)
+        if header.producer_id >= 0:
+            if heard_ms is None:
+                heard_ms = (
+                    self._clock.expiry_ms()
+                )  # a right clock would at once expire a producer that a wrong one dated
+            if not header.attributes & CONTROL:
+                self.producers.update(header, heard_ms)
+            elif (aborted := self.producers.note(header, batch, 0, heard_ms)) is not None:
+                self.aborted.add(aborted)
+        self.checkpoints.is_outdated = True
+        self.flusher.schedule(header.size)
+
+    def mark_durable(self, end: int) -> None:
+        """Moves `durable_offset`, which has no other writer. It goes back only with the end of the log."""
+        assert min(self.durable_offset, self.log_end_offset) <= end <= self.log_end_offset, f"{self}: durable at {end}"
+        self.durable_offset = end
+
+    def write_pending(self) -> None:
+        """Writes all records that the segments lack."""
+        self.flusher.write_pending()
+
+    async def make_stable(self) -> None:
+        """Returns when everything appended so far is on stable storage. Raises `ApiError`."""
+        await self.flusher.make_stable()
+
+    def write_index(self) -> None:
+        self._writer.write_index()
+
+    def roll(self) -> None:
+        """Begin a new segment, unless the active one is empty, or cannot be written to now. Raises `ApiError`."""
+        self.write_pending()
+        if self.is_steady() and not self.segments.active.is_empty and not self.tail.logged_bytes:
+            self.checkpoints.is_outdated = True
+            try:
+                self._writer.roll()
+                self._writer.write_index()  # an upload of the closed segment needs the producer states at its end
+            except OSError as error:
+                raise ApiError(ErrorCode.KAFKA_STORAGE_ERROR, f"{self}: cannot create a new segment: {error}") from None
+
+    def apply_config(self, config: TopicConfig) -> None:
+        self.config = config
+        self.rules = config.append_rules
+        self.flusher.config_changed()
+
+    # -- taking records back --------------------------------------------------------------------------------
+
+    def drop_unwritten(self, offset: int) -> None:
+        """Drops the batches that are only in memory, from the first one on that ends behind `offset`."""
+        end = self.tail.drop_unlogged(offset)
+        if end is not None:
+            self.epochs.truncate_end(end)
+            self.producers.roll_back(end)
+            self.aborted.truncate(end)
+            self._move_end(end)
+
+    def end_at(self, offset: int, producers: ProducerStates) -> None:
+        """Takes the new end of the files, with the producer states that belong to it."""
+        self.epochs.truncate_end(offset)
+        self.producers.restore(producers)
+        self.aborted.truncate(offset)
+        self.tail.truncate(offset)
+        self._sync.cut(offset)
+        self._ends(offset)
+
+    def begin_at(self, offset: int, start: int) -> None:
+        """Takes the one empty segment that is left. The log's first record is `start`, in the cloud tier."""
+        self.epochs.truncate_end(0)
+        self.producers.clear()
+        self.aborted.clear()
+        self.tail.begin_at(offset)
+        self._sync.begin_anew(offset)
+        self.log_start_offset = self.stored_start_offset = start
+        self.damage.emptied(offset)
+        self._ends(offset)
+        self.mark_durable(offset)
+
+    def _ends(self, offset: int) -> None:
+        self._move_end(offset)
+        self.high_watermark = min(self.high_watermark, offset)
+        self.checkpoints.is_outdated = True
+        self.flusher.truncated()
+        self.damage.truncated(offset)
+
+    def _move_end(self, end: int) -> None:
+        self.log_end_offset = end
+        self.mark_durable(min(self.durable_offset, end))
+
+    def truncated(self) -> None:
+        self.owner.log_changed()
+        self.owner.log_advanced()
+
+    # -- fitness --------------------------------------------------------------------------------------------
+
+    def is_steady(self) -> bool:
+        """Returns True if the log has not failed, is not damaged, and is not being truncated."""
+        return self.failed is None and self.damaged is None and self.truncation.running is None
+
+    def refuse_if_unfit(self) -> None:
+        """Raises `ApiError` if nothing can be appended now."""
+        if self.failed is not None or self.closed:
+            self.refuse_if_beyond_use()
+        if self.damaged is not None:
+            raise ApiError(
+                ErrorCode.KAFKA_STORAGE_ERROR,
+                f"{self} is damaged and refuses records until it is repaired: {self.damaged}",
+            )
+        if self.truncation.running is not None:
+            raise ApiError(ErrorCode.KAFKA_STORAGE_ERROR, f"{self} is being truncated: retry")
+        if self.full and not self.may_use_reserve():
+            raise ApiError(ErrorCode.KAFKA_STORAGE_ERROR, f"{self}: {DISK_FULL}")
+
+    def refuse_if_beyond_use(self) -> None:
+        """Raises `ApiError` if the log has failed or is closed."""
+        if self.failed is not None or self.closed:
+            raise ApiError(ErrorCode.KAFKA_STORAGE_ERROR, f"{self}: {self.failed or 'the log is closed'}")
+
+    def may_replace(self, *, heals: bool) -> bool:
+        """Returns whether segments may be replaced now. A damaged log allows only what heals it."""
+        if self.closed or self.failed is not None or self.truncation.running is not None:
+            return False
+        return self.damaged is None or heals
+
+    def no_room(self) -> None:
+        """The disk is full."""
+        self.full = True
+        self._in_trouble(self)
+        self.owner.log_changed()
+
+    def fail(self, reason: str) -> None:
+        """The log is beyond use, because nothing is known of its files any more."""
+        self.failed = reason
+        self.index.forget_written()
+        log_.critical("%s: %s", self, reason)
+        self.owner.log_advanced()
+        self._in_trouble(self)
+
+    def _cannot_sync(self, error: BaseException) -> None:
+        if not self.closed:
+            self.fail(f"sync failed, so the disk may lack any unsynced record: {error}")
+
+    def close(self) -> None:
+        """Free everything. `checkpoints.sync_and_store` first, for a restart without reading."""
+        self.closed = True
+        self.owner = LogOwner()
+        self._sync.close()
+        self.truncation.close()
+        self.generation.close()
+        self.start.close()
+        self.tail.clear()
+        self.segments.close()
+
+    async def until_closed(self) -> None:
+        """Waits until no thread works in the directory of the closed log."""
+        await self._state.disk.ended()

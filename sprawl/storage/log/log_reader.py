@@ -1,0 +1,278 @@
+"""Reads the records of one log, by offset and by time.
+
+The newest records come from memory (`tail.py`), all others from the segment files (`reading.py`). A read begins again
+if segments were removed or truncated meanwhile. The reader reports damaged batches to the log, which then takes no more
+records.
+
+Replicas close their segments at different offsets. So a new leader may continue a copy in the middle of a segment.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, TypeVar
+
+from sprawl.base.runtime import Buffer
+from sprawl.storage.files.batches_in_file import BatchesInFile
+from sprawl.storage.files.large_batches import Located
+from sprawl.storage.files.segment import DamagedError, Segment
+from sprawl.storage.files.transactions import TransactionIndexEntry
+from sprawl.storage.log.log_state import LogState
+from sprawl.storage.log.reading import CutError, LogFiles, LogPart, LogRead
+from sprawl.storage.log.tail import Tail
+from sprawl_protocol.errors import ApiError, ErrorCode
+from sprawl_protocol.records import BatchHeader
+
+if TYPE_CHECKING:
+    from sprawl.storage.log.log import Log
+
+T = TypeVar("T")
+
+
+@dataclass(frozen=True, slots=True)
+class ClosedPart:
+    """A part of a log that no longer changes, with the facts that a copy needs."""
+
+    segment: Segment
+    position: int
+    """Position in the segment's file at which the part begins."""
+    size: int
+    base_offset: int
+    end_offset: int
+    """Exclusive."""
+    epochs: tuple[tuple[int, int], ...]
+    """(leader epoch, first offset in this part), ascending."""
+    producers: bytes | None
+    """Producer states at its end, as dumped; None if they were not noted."""
+    aborted: tuple[TransactionIndexEntry, ...]
+    """All aborted transactions that have records in it, wherever their markers are. This is complete if the part is
+    below the last stable offset."""
+
+    async def read(self, at: int, size: int) -> Buffer:
+        """`at` counts from the part's beginning. Raises `OSError`, `ValueError` once the segment is gone."""
+        return await self.segment.file.read(self.position + at, min(size, self.size - at))
+
+
+@dataclass(frozen=True, slots=True)
+class SegmentEnd:
+    """The end of a segment at one moment. A copy can end there while the segment grows."""
+
+    segment: Segment
+    position: int
+    offset: int
+    producers: bytes | None
+
+
+class LogReader:
+    """All methods raise `ApiError` KAFKA_STORAGE_ERROR for records that are damaged or cannot be read."""
+
+    def __init__(self, log: Log, state: LogState, tail: Tail, files: LogFiles) -> None:
+        self._log = log
+        self._state = state
+        self._tail = tail
+        self._files = files
+
+    # -- by offset ------------------------------------------------------------------------------------------
+
+    def in_memory(self, offset: int) -> bool:
+        """Returns True if a record is among the newest ones, which are read without their files."""
+        start = self._tail.start_offset
+        return start is not None and offset >= start
+
+    def read_now(self, offset: int, max_bytes: int, until: int, minimum_one: bool = True) -> LogRead | None:
+        """Returns whole batches below `until`, from the one with `offset` on; None if that has to wait for the disk.
+
+        They have at most `max_bytes` bytes. With `minimum_one`, the first batch comes whatever its size. Raises
+        `ApiError` OFFSET_OUT_OF_RANGE, OFFSET_MOVED_TO_TIERED_STORAGE.
+        """
+        self._check_offset(offset)
+        tail = self._tail
+        found = tail.find(offset, until, max_bytes, minimum_one)
+        if found is None and offset >= self._log.written_offset and tail.start_offset is not None:
+            # The offset lies in a gap behind the files, and the next record is in memory.
+            found = tail.find(tail.start_offset, until, max_bytes, minimum_one)
+        if found is not None:
+            if not found.size:
+                found.next_offset = offset
+            return found
+        try:
+            return self._files.read_now(offset, max_bytes, until, minimum_one)
+        except DamagedError as error:
+            raise self._log.damage.note(error) from None
+        except (OSError, ValueError) as error:
+            raise self._unreadable(error) from None
+
+    def part_now(
+        self, offset: int, max_bytes: int, until: int, now_ms: int, *, minimum_one: bool, verify: bool = False
+    ) -> LogPart | LogRead | None:
+        """Returns whole batches as a part of a file, if they were written lately; None if `read_now` must read them.
+
+        Between two places where parts begin, it returns the batches up to the next one. With `verify`, it reads and
+        verifies all other batches, too. Keeps the limits of `read_now`, and raises as it does.
+        """
+        self._check_offset(offset)
+        if self._log.damaged is not None:
+            return None
+        try:
+            part = self._files.part_now(offset, max_bytes, until, now_ms)
+            if part is None and verify:
+                part = self._verified_part_now(offset, max_bytes, until, minimum_one)
+        except ValueError as error:
+            raise self._unreadable(error) from None
+        if part is not None or verify:
+            return part
+        place = self._files.recent.next_after(offset)
+        return None if place is None or place >= until else self.read_now(offset, max_bytes, place, minimum_one)
+
+    def _verified_part_now(self, offset: int, max_bytes: int, until: int, minimum_one: bool) -> LogPart | None:
+        log = self._log
+        if offset >= log.written_offset:
+            return None
+        try:
+            found = self._files.read_now(offset, max_bytes, min(until, log.written_offset), minimum_one)
+        except DamagedError as error:
+            raise log.damage.note(error) from None
+        except OSError as error:
+            raise self._unreadable(error) from None
+        return None if found is None else self._files.as_part(found)
+
+    def as_part(self, read: LogRead) -> LogPart | None:
+        """Returns batches that were just read as a part of their file, which needs no memory, if that is possible."""
+        return self._files.as_part(read)
+
+    async def read(self, offset: int, max_bytes: int, until: int, minimum_one: bool = True) -> LogRead:
+        """Reads as `read_now` does, from the disk if necessary."""
+
+        async def read() -> LogRead:
+            found = self.read_now(offset, max_bytes, until, minimum_one)
+            if found is None:
+                found = await self._files.read(offset, max_bytes, until, minimum_one)
+            return found
+
+        return await self._from_files(read)
+
+    def batches_in_file(self, offset: int, max_bytes: int, until: int) -> BatchesInFile | None:
+        """Returns what `LogFiles.batches_in_file` does; None also for records that have left the disk."""
+        log = self._log
+        if log.damaged is not None or not log.local_start_offset <= offset < log.written_offset:
+            return None
+        return self._files.batches_in_file(offset, max_bytes, until)
+
+    def _check_offset(self, offset: int) -> None:
+        log = self._log
+        if log.log_start_offset <= offset <= log.log_end_offset:
+            if log.damaged is not None and offset == log.log_end_offset:
+                raise ApiError(ErrorCode.KAFKA_STORAGE_ERROR, f"{log} is damaged from here on: {log.damaged}")
+            if offset < log.local_start_offset:
+                raise ApiError(
+                    ErrorCode.OFFSET_MOVED_TO_TIERED_STORAGE,
+                    f"{log} has only offsets from {log.local_start_offset} on this disk; {offset} is in the cloud tier",
+                )
+            return
+        if log.damaged is not None and offset > log.log_end_offset:
+            # Consumers that have read it before would begin anew if it were out of range.
+            raise ApiError(ErrorCode.KAFKA_STORAGE_ERROR, f"{log} is damaged before {offset}: {log.damaged}")
+        raise ApiError(
+            ErrorCode.OFFSET_OUT_OF_RANGE,
+            f"{log} has offsets {log.log_start_offset} to {log.log_end_offset}, not {offset}",
+        )
+
+    # -- by time --------------------------------------------------------------------------------------------
+
+    async def offset_for_timestamp(self, timestamp: int) -> Located | None:
+        """Returns the first record that is as new as `timestamp`."""
+        self._log.write_pending()
+        return await self._from_files(lambda: self._files.first_at_or_after(timestamp, self._log.log_start_offset))
+
+    async def max_timestamp_offset(self) -> Located | None:
+        """Returns the first record with the largest timestamp."""
+        self._log.write_pending()
+        return await self._from_files(lambda: self._files.newest(self._log.log_start_offset))
+
+    # -- by segment -----------------------------------------------------------------------------------------
+
+    def next_closed(self, offset: int, until: int) -> Segment | None:
+        """Returns the closed segment with `offset`, or the next one; None if its records are not all below `until`."""
+        segments = self._state.segments
+        segment = segments[segments.holding(offset)]
+        if segment.next_offset <= offset and segment is not segments.active:
+            following = segments.after(segment)
+            assert following is not None, "behind a closed segment there is another"
+            segment = following
+        if segment is segments.active or segment.is_empty or segment.next_offset > until:
+            return None
+        return segment
+
+    async def closed_part(self, offset: int, until: int) -> ClosedPart | None:
+        """Returns the segment of `next_closed`, from the batch with `offset` on."""
+        return await self._from_files(lambda: self._closed_part(offset, until))
+
+    async def _closed_part(self, offset: int, until: int) -> ClosedPart | None:
+        segment = self.next_closed(offset, until)
+        if segment is None:
+            return None
+        producers = self._state.index.producers_at(segment.next_offset)
+        return await self._part(offset, SegmentEnd(segment, segment.size, segment.next_offset, producers))
+
+    def active_end(self) -> SegmentEnd:
+        """Writes the records that wait in memory to the active segment, and returns its end."""
+        self._log.write_pending()
+        active = self._state.segments.active
+        producers = self._state.producers.as_of(active.next_offset).dump()
+        return SegmentEnd(active, active.size, active.next_offset, producers)
+
+    async def part_before(self, offset: int, end: SegmentEnd) -> ClosedPart | None:
+        """Returns the batches from `offset` up to an `active_end` below the last stable offset. Returns None if its
+        segment has been replaced or deleted since."""
+
+        async def read() -> ClosedPart | None:
+            return await self._part(offset, end) if self._state.segments.has([end.segment]) else None
+
+        return await self._from_files(read)
+
+    async def _part(self, offset: int, end: SegmentEnd) -> ClosedPart:
+        segment, state = end.segment, self._state
+        base = max(offset, segment.base_offset)
+        position = 0 if base == segment.base_offset else await self._files.position_of(segment, base)
+        return ClosedPart(
+            segment,
+            position,
+            end.position - position,
+            base,
+            end.offset,
+            state.epochs.within(base, end.offset),
+            end.producers,
+            tuple(state.aborted.overlapping(base, end.offset)),
+        )
+
+    async def batches_at(
+        self, segment: Segment, position: int, due: int
+    ) -> tuple[memoryview, list[tuple[int, BatchHeader]]]:
+        """Reads batches for a walk through a segment, as `LogFiles.batches_at`. Raises `OSError`, `CutError` too."""
+        try:
+            return await self._files.batches_at(segment, position, due)
+        except DamagedError as error:
+            raise self._log.damage.note(error) from None
+
+    async def batches_for_repair(
+        self, segment: Segment, position: int, due: int
+    ) -> tuple[memoryview, list[tuple[int, BatchHeader]]]:
+        """Reads as `batches_at` does, but raises `DamagedError` for damage, which the log knows already."""
+        return await self._files.batches_at(segment, position, due)
+
+    # -- problems -------------------------------------------------------------------------------------------
+
+    async def _from_files(self, read: Callable[[], Awaitable[T]]) -> T:
+        while True:
+            try:
+                return await read()
+            except CutError:
+                continue
+            except DamagedError as error:
+                raise self._log.damage.note(error) from None
+            except (OSError, ValueError) as error:
+                raise self._unreadable(error) from None
+
+    def _unreadable(self, error: Exception) -> ApiError:
+        return ApiError(ErrorCode.KAFKA_STORAGE_ERROR, f"{self._log} cannot be read: {error}")

@@ -1,0 +1,129 @@
+"""Moves the start of a log up, stores it, and takes the segments before it out of the log."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Callable
+from typing import TYPE_CHECKING
+
+from sprawl.base.runtime import FileSystem
+from sprawl.base.runtime.interface import is_full
+from sprawl.storage.files.log_start_file import note_start, note_tier_start
+from sprawl.storage.files.segment import Segment
+from sprawl.storage.log.log_state import LogState
+from sprawl.storage.log.reading import LogFiles
+from sprawl.storage.log.syncing import LogSync
+from sprawl_protocol.errors import ApiError, ErrorCode
+
+if TYPE_CHECKING:
+    from sprawl.storage.log.log import Log
+
+log_ = logging.getLogger("sprawl.storage.log_start")
+
+
+class LogStart:
+    __slots__ = ("_log", "_reading", "_state", "_storing", "_sync")
+
+    def __init__(self, log: Log, state: LogState, reading: LogFiles, sync: LogSync) -> None:
+        self._log = log
+        self._state = state
+        self._reading = reading
+        self._sync = sync
+        self._storing: asyncio.Task[OSError | None] | None = None
+
+    def advance(self, offset: int) -> None:
+        """Records below `offset` are gone. `until_stored` waits until that is durable. Raises `ApiError`."""
+        log = self._log
+        if offset > log.log_start_offset:
+            if log.truncation.running is not None:
+                raise ApiError(ErrorCode.KAFKA_STORAGE_ERROR, f"{log} is being truncated")
+            log.log_start_offset = offset
+            log.epochs.truncate_start(offset)
+            log.checkpoints.is_outdated = True
+            log.owner.log_changed()
+        last = self._storing
+        if log.stored_start_offset < log.log_start_offset and not log.closed and (last is None or last.done()):
+            is_retry = last is not None and not last.cancelled() and last.result() is not None
+            self._storing = asyncio.create_task(self._store(is_retry=is_retry), name="store a log's start")
+
+    async def until_stored(self) -> None:
+        """Waits until a restart would find the present start. Raises `ApiError`."""
+        log = self._log
+        start = log.log_start_offset
+        while log.stored_start_offset < min(start, log.log_start_offset):
+            log.refuse_if_beyond_use()
+            self.advance(log.log_start_offset)
+            storing = self._storing
+            assert storing is not None, "it has just begun, or runs"
+            await asyncio.wait({storing})
+            if not storing.cancelled() and (error := storing.result()) is not None:
+                raise ApiError(ErrorCode.KAFKA_STORAGE_ERROR, f"{log}: cannot store its new start offset: {error}")
+
+    async def _store(self, *, is_retry: bool) -> OSError | None:
+        """Returns the error of a failed write."""
+        log = self._log
+        while log.stored_start_offset < log.log_start_offset:
+            async with self._state.lock:
+                start = log.log_start_offset
+                try:
+                    await self._write(note_start, start)
+                except OSError as error:
+                    if not is_retry:
+                        log_.error("%s: new start not stored, so a restart brings records back: %s", log, error)
+                    return error
+                log.stored_start_offset = start
+            log.owner.log_changed()
+        return None
+
+    async def _write(self, note: Callable[[FileSystem, str, int], None], start: int) -> None:
+        """May use the reserve of a full disk, because a new start frees space. Raises `OSError`."""
+        log = self._log
+        try:
+            await self._state.disk.run(note, self._state.files, log.directory, start)
+        except OSError as error:
+            if not is_full(error) or not log.make_room():
+                raise
+            await self._state.disk.run(note, self._state.files, log.directory, start)
+
+    async def drop_segments(self, count: int, *, tiered: bool = False) -> list[Segment]:
+        """Takes the oldest `count` segments out of the log, unless they change meanwhile. Their files are the caller's
+        to remove.
+
+        `tiered`: their records are in the cloud tier, and stay in the log. Raises `ApiError`, `OSError`.
+        """
+        log = self._log
+        if count >= len(log.segments):
+            log.roll()
+        doomed = log.segments.all[: min(count, len(log.segments) - 1)]
+        if not doomed or log.truncation.running is not None:
+            return []
+        end = doomed[-1].next_offset
+        if not tiered and log.log_start_offset < doomed[0].base_offset:
+            self.advance(end)  # records in the tier are older than the segments, so they expire with them
+            await self.until_stored()
+        if not self._sync.is_done_with(doomed[-1]):
+            await self._sync.until_synced()
+        async with self._state.lock:
+            if tiered and not log.closed:
+                await self._write(note_tier_start, log.log_start_offset)
+            is_unchanged = log.segments.has(doomed) and doomed[-1].next_offset == end
+            if not (is_unchanged and log.may_replace(heals=True) and self._sync.is_done_with(doomed[-1])):
+                return []
+            log.segments.take_first(len(doomed))
+        log.checkpoints.is_outdated = True
+        for segment in doomed:
+            log.index.forget_segment(segment.base_offset)
+        self._reading.cut()
+        log.tail.forget_before(end)
+        if log.aborted.forget_before(end):
+            log.index.forget_aborted_before(end)
+        if end > log.log_start_offset and not tiered:
+            log.log_start_offset = log.stored_start_offset = end
+            log.epochs.truncate_start(end)
+        log.owner.log_changed()
+        return doomed
+
+    def close(self) -> None:
+        if self._storing is not None:
+            self._storing.cancel()

@@ -1,0 +1,464 @@
+"""Reads a log's segment files, by offset and by time, and checks every batch.
+
+A reader that continues where it stopped needs no index, because the last places are remembered.
+"""
+
+from __future__ import annotations
+
+import logging
+from asyncio.tasks import sleep
+from collections import OrderedDict
+from collections.abc import AsyncIterator, Sequence
+from dataclasses import dataclass
+from typing import Final
+
+from msgspec import Struct
+
+from sprawl.base.runtime import Buffer, FilePart
+from sprawl.storage.files.batches_in_file import BatchesInFile
+from sprawl.storage.files.epochs import LeaderEpochs
+from sprawl.storage.files.index import LogIndex, SegmentFacts
+from sprawl.storage.files.large_batches import InThread, Located, first_record, newest_time
+from sprawl.storage.files.segment import DamagedError, Segment, TornError, checked, size_at
+from sprawl.storage.files.segments import Segments
+from sprawl.storage.files.transactions import TransactionIndexEntry
+from sprawl.storage.log.recent_places import RecentPlaces
+from sprawl_protocol.batches import in_a_row
+from sprawl_protocol.records import HEADER_SIZE, BatchHeader, newest_timestamp
+
+log_ = logging.getLogger("sprawl.storage.reading")
+
+_REMEMBERED_PLACES: Final = 64
+_LEAST_READ: Final = 16 * 1024
+_LEAST_PART: Final = 64 * 1024
+"""Size from which on to send a part of a file takes less time than to send its bytes from memory."""
+_SCAN_CHUNK: Final = 256 * 1024
+_AT_ONCE: Final = 500
+"""Number of batches that are verified before other tasks run: 2 ms for the smallest batches."""
+
+
+class LogRead(Struct):
+    """Whole batches. The first may begin before the offset asked for: clients skip records that they did not
+    request."""
+
+    buffers: list[Buffer]
+    size: int
+    next_offset: int
+    aborted: Sequence[TransactionIndexEntry] = ()
+    """Aborted transactions that have records in the batches, wherever their markers are (KIP-98)."""
+    place: tuple[Segment, int] | None = None
+    """Segment and position of the batches; None for those that come from memory or from the cloud tier."""
+
+
+@dataclass(slots=True)
+class LogPart:
+    """Whole batches as a part of a file, to be sent without being read."""
+
+    buffers: list[FilePart]
+    size: int
+    next_offset: int
+    aborted: Sequence[TransactionIndexEntry] = ()
+
+
+class CutError(Exception):
+    """Segments were removed or truncated during a read, so the result may be outdated. Read again."""
+
+
+class LogFiles:
+    def __init__(self, segments: Segments, index: LogIndex, epochs: LeaderEpochs, in_thread: InThread) -> None:
+        self._segments = segments
+        self._index = index
+        self._epochs = epochs
+        self._in_thread = in_thread
+        self._cuts = 0
+        self.recent = RecentPlaces()
+        self._places: OrderedDict[int, tuple[int, int]] = OrderedDict()
+        """Offset to (segment, position): where readers stopped."""
+
+    def cut(self) -> None:
+        """Segments went, or were cut."""
+        self._cuts += 1
+        self._places.clear()
+        self.recent.clear()
+
+    def read_now(self, offset: int, max_bytes: int, until: int, minimum_one: bool) -> LogRead | None:
+        """None if the disk must be asked. Raises `DamagedError`."""
+        segment, position, due = self._place_of(offset)
+        wanted = 0
+        while True:
+            size = min(max(wanted, max_bytes, _LEAST_READ), segment.size - position)
+            data: Buffer | None = segment.file.read_now(position, size) if size > 0 else b""
+            if data is None or len(data) < size:
+                return None
+            order = Order(segment, self._epochs, due)
+            found = batches_in(order, segment, data, position, offset, until, max_bytes, minimum_one)
+            again = self._next_step(found, segment, position, until, minimum_one)
+            if again is None:
+                return self._result(found, offset, segment)
+            segment, position, due, wanted = again
+
+    def part_now(self, offset: int, max_bytes: int, until: int, now_ms: int) -> LogPart | None:
+        """Returns a part of a file with batches from `offset` on, which were written lately; None without such."""
+        found = self.recent.part(offset, max_bytes, until, now_ms)
+        if found is None or found.size < _LEAST_PART:
+            return None
+        part = found.segment.file.part(found.position, found.size)
+        if part is None:
+            return None
+        found.segment.reads += 1
+        return LogPart([part], found.size, found.next_offset)
+
+    def as_part(self, read: LogRead) -> LogPart | None:
+        """Returns batches that were read as a part of their file, which needs no memory until it is sent."""
+        if read.place is None or read.size < _LEAST_PART:
+            return None
+        segment, position = read.place
+        part = segment.file.part(position, read.size)
+        return None if part is None else LogPart([part], read.size, read.next_offset, read.aborted)
+
+    async def read(self, offset: int, max_bytes: int, until: int, minimum_one: bool) -> LogRead:
+        """Raises `DamagedError`, `OSError`, `CutError`."""
+        segment, position, due = self._place_of(offset)
+        wanted = 0
+        while True:
+            size = min(max(wanted, max_bytes, _LEAST_READ), segment.size - position)
+            data: Buffer = await self._bytes(segment, position, size) if size > 0 else b""
+            order = Order(segment, self._epochs, due)
+            found = batches_in(order, segment, data, position, offset, until, max_bytes, minimum_one)
+            again = self._next_step(found, segment, position, until, minimum_one)
+            if again is None:
+                return self._result(found, offset, segment)
+            segment, position, due, wanted = again
+
+    def batches_in_file(self, offset: int, max_bytes: int, until: int) -> BatchesInFile | None:
+        """Returns the place of about `max_bytes`, from the batch with `offset` on; None if there are far fewer."""
+        segment, position, begin = self._place_of(offset)
+        if segment.next_offset <= until and segment.size - position <= max_bytes:
+            behind, end = segment.size, segment.next_offset
+        else:
+            records = (segment.next_offset - segment.base_offset) * max_bytes // max(segment.size, 1)
+            behind, end = self._index.place_of(segment.base_offset, min(until, offset + records))
+        epochs, size = self._epochs.within(begin, end), behind - position
+        if len(epochs) != 1 or not max_bytes // 32 <= size <= 2 * max_bytes:
+            return None
+        segment.reads += 1
+        self._remember(end, segment, behind)
+        return BatchesInFile(segment.file.path, position, size, begin, end, epochs[0][0])
+
+    async def _bytes(self, segment: Segment, position: int, size: int) -> Buffer:
+        cuts = self._cuts
+        try:
+            data = await segment.file.read(position, size)
+        except (OSError, ValueError):
+            if cuts == self._cuts:
+                raise
+            raise CutError from None
+        if cuts != self._cuts:
+            raise CutError
+        return data
+
+    def _place_of(self, offset: int) -> tuple[Segment, int, int]:
+        """Returns the place at which to begin to read, and the offset due there."""
+        segment = self._segments[self._segments.holding(offset)]
+        known = self._places.get(offset)
+        if known is not None and known[0] == segment.base_offset:
+            return segment, known[1], offset
+        return segment, *self._index.place_of(segment.base_offset, offset)
+
+    def _next_step(
+        self, found: Found, segment: Segment, position: int, until: int, minimum_one: bool
+    ) -> tuple[Segment, int, int, int] | None:
+        """Returns the place to read next, the offset due there, and the size; None if there is enough, or no more."""
+        if len(found.data):
+            return None
+        if found.wanted:
+            return (segment, found.position, found.due, found.wanted) if minimum_one else None
+        if found.position >= segment.size:
+            following = self._segments.after(segment)
+            if following is None or following.base_offset >= until:
+                return None
+            return following, 0, following.base_offset, 0
+        if found.position > position:
+            return segment, found.position, found.due, 0  # these batches lie before the offset
+        return None
+
+    def _result(self, found: Found, offset: int, segment: Segment) -> LogRead:
+        segment.reads += 1
+        if not len(found.data):
+            return LogRead([], 0, offset)
+        self._remember(found.next_offset, segment, found.position + len(found.data))
+        return LogRead([found.data], len(found.data), found.next_offset, place=(segment, found.position))
+
+    def _remember(self, offset: int, segment: Segment, position: int) -> None:
+        if position >= segment.size and segment is not self._segments.active:
+            return
+        self._places[offset] = (segment.base_offset, position)
+        self._places.move_to_end(offset)
+        if len(self._places) > _REMEMBERED_PLACES:
+            self._places.popitem(last=False)
+
+    async def first_at_or_after(self, timestamp: int, from_offset: int) -> Located | None:
+        """The first record at or behind `from_offset` whose timestamp is not below `timestamp`.
+
+        Raises `DamagedError`, `OSError`, `CutError`, as does `newest`.
+        """
+        for segment in list(self._segments):
+            if segment.next_offset <= from_offset:
+                continue
+            await self._learn_times(segment)
+            if segment.max_timestamp < timestamp:
+                continue
+            place = self._index.place_before(segment.base_offset, timestamp)
+            found = await self._scan(segment, place, timestamp, from_offset)
+            if found is not None:
+                return found
+        return None
+
+    async def newest(self, from_offset: int) -> Located | None:
+        """The first of the records with the largest timestamp."""
+        best: Segment | None = None
+        largest = -1
+        for segment in list(self._segments):
+            if segment.next_offset <= from_offset:
+                continue
+            await self._learn_times(segment)
+            if segment.max_timestamp <= largest:
+                continue
+            timestamp = segment.max_timestamp
+            if segment.max_timestamp_base < from_offset:
+                timestamp = await self._newest_behind(segment, from_offset)
+            if timestamp > largest:
+                best, largest = segment, timestamp
+        if best is None:
+            return None
+        behind = max(best.max_timestamp_base, from_offset) if largest == best.max_timestamp else from_offset
+        return await self._scan(best, self._index.place_of(best.base_offset, behind), largest, from_offset)
+
+    async def _learn_times(self, segment: Segment) -> None:
+        """Look for the largest timestamp of a segment that seems to have none.
+
+        The index may say so only because the batches' headers did when it was written (see `newest_timestamp`). The
+        last batches tell it well enough for such a log, without reading all of it.
+        """
+        if segment.max_timestamp > 0 or segment.timeless or segment.is_empty:
+            return
+        last = self._index.place_of(segment.base_offset, segment.next_offset - 1)
+        async for _, header, _ in self.walk(segment, last):
+            if header.max_timestamp > segment.max_timestamp:
+                segment.max_timestamp, segment.max_timestamp_base = header.max_timestamp, header.base_offset
+        segment.timeless = segment.max_timestamp <= 0
+        if not segment.timeless and segment is not self._segments.active:
+            self._index.write(self._index.closed(segment.base_offset, SegmentFacts.of(segment)))
+
+    async def _newest_behind(self, segment: Segment, from_offset: int) -> int:
+        """The largest timestamp from an offset in the middle of a segment on: its newest record may lie before."""
+        largest = -1
+        async for data, header, _ in self.walk(segment, self._index.place_of(segment.base_offset, from_offset)):
+            if header.last_offset < from_offset or header.max_timestamp <= largest:
+                continue
+            if header.base_offset >= from_offset:
+                largest = header.max_timestamp
+            else:
+                largest = max(largest, await newest_time(data, header, from_offset, self._in_thread))
+        return largest
+
+    async def _scan(self, segment: Segment, place: tuple[int, int], timestamp: int, from_offset: int) -> Located | None:
+        async for data, header, _ in self.walk(segment, place):
+            if header.max_timestamp >= timestamp and header.last_offset >= from_offset:
+                found = await first_record(data, header, timestamp, from_offset, self._in_thread)
+                if found is not None:
+                    return found
+        return None
+
+    async def position_of(self, segment: Segment, offset: int) -> int:
+        """Returns the position of the first batch that ends behind `offset`. Raises as `first_at_or_after`."""
+        async for _, header, position in self.walk(segment, self._index.place_of(segment.base_offset, offset)):
+            if header.next_offset > offset:
+                return position
+        return segment.size
+
+    async def walk(
+        self, segment: Segment, place: tuple[int, int]
+    ) -> AsyncIterator[tuple[memoryview, BatchHeader, int]]:
+        """Yields each batch with its header and position. `place`: the first position, and the offset due there."""
+        position, due = place
+        while position < segment.size:
+            data, batches = await self.batches_at(segment, position, due)
+            for pos, header in batches:
+                yield data[pos : pos + header.size], header, position
+                position, due = position + header.size, header.next_offset
+
+    async def batches_at(
+        self, segment: Segment, position: int, due: int
+    ) -> tuple[memoryview, list[tuple[int, BatchHeader]]]:
+        """Reads at least one batch from `position` on, which must be before the segment's end.
+
+        No batch may have an offset below `due`. The headers have the right `max_timestamp`, whatever the file says.
+        Raises as `first_at_or_after`.
+        """
+        left = segment.size - position
+        data = memoryview(await self._bytes(segment, position, min(_SCAN_CHUNK, left)))
+        found = self._whole(segment, data, position, due)
+        if not found and len(data) < left:
+            # The first batch is large, or the one behind it must be seen to begin.
+            wanted = min(size_at(data, 0) + HEADER_SIZE, left)
+            data = memoryview(await self._bytes(segment, position, wanted))
+            found = self._whole(segment, data, position, due)
+        if not found:
+            raise TornError(segment, position)
+        if wrong := [(pos, header) for pos, header in found if _may_misstate_time(header)]:
+            await self._in_thread(lambda: _correct_times(data, wrong))
+        if len(found) == _AT_ONCE:
+            await sleep(0)
+        return data, found
+
+    def _whole(self, segment: Segment, data: memoryview, position: int, due: int) -> list[tuple[int, BatchHeader]]:
+        found: list[tuple[int, BatchHeader]] = []
+        order = Order(segment, self._epochs, due)
+        left = segment.size - position
+        pos = 0
+        while len(data) - pos >= HEADER_SIZE and not len(data) - pos < size_at(data, pos) <= left - pos:
+            if len(found) == _AT_ONCE:
+                break
+            try:
+                header = checked(segment, data, position, pos)
+                if not order.admit(data, position, pos, header):
+                    break
+            except DamagedError:
+                if found:
+                    break
+                raise
+            found.append((pos, header))
+            pos += header.size
+        return found
+
+
+def _may_misstate_time(header: BatchHeader) -> bool:
+    return header.max_timestamp < header.base_timestamp and not (header.log_append_time or header.has_delete_horizon)
+
+
+def _correct_times(data: memoryview, batches: list[tuple[int, BatchHeader]]) -> None:
+    for pos, header in batches:
+        header.max_timestamp = newest_timestamp(data, pos, header)
+
+
+_OFFSET_SIZE = 8
+
+
+class Order:
+    """Verifies the base offset and leader epoch of batches, which their checksums do not cover.
+
+    Takes batches in the order of their segment, and raises `DamagedError` if one does not fit. Offsets must ascend.
+    Gaps, as after compaction, are allowed. The log knows the epoch of each offset.
+    """
+
+    def __init__(self, segment: Segment, epochs: LeaderEpochs, due: int) -> None:
+        """`due`: no batch to be shown may begin below this offset."""
+        self._segment = segment
+        self._epochs = epochs
+        self.due = due
+
+    def admit(self, data: memoryview, position: int, pos: int, header: BatchHeader) -> bool:
+        """The next batch, at `pos` of `data`, which was read at `position` of the segment.
+
+        False: where the batch behind it begins must be known first, and was not read. Raises `DamagedError`.
+        """
+        if not self.due <= header.base_offset <= header.last_offset < self._segment.next_offset:
+            self._refuse(position + pos, f"{_offsets(header)} instead of {self.due}")
+        epoch = self._epochs.epoch_of(header.last_offset)
+        if epoch >= 0 and header.partition_leader_epoch != epoch:
+            self._refuse(position + pos, f"leader epoch {header.partition_leader_epoch}, not {epoch}")
+        if header.base_offset > self.due:
+            behind = pos + header.size
+            if position + behind < self._segment.size:
+                if behind + _OFFSET_SIZE > len(data):
+                    return False
+                following = int.from_bytes(data[behind : behind + _OFFSET_SIZE], "big")
+                if header.last_offset >= following:
+                    self._refuse(position + pos, f"{_offsets(header)} instead of {self.due}, followed by {following}")
+        self.due = header.next_offset
+        return True
+
+    def admit_row(self, data: memoryview, pos: int, end: int, until: int) -> int:
+        """Accepts batches between `pos` and `end` that are in order and below the offset `until`.
+
+        Returns the end of these batches. `admit` must judge the next one.
+        """
+        until = min(until, self._segment.next_offset)
+        written = self._epochs.within(self.due, until)
+        if not written or written[0][1] != self.due:
+            return pos
+        if len(written) > 1:
+            until = written[1][1]
+        end, self.due = in_a_row(data, pos, end, self.due, written[0][0], until)
+        return end
+
+    def _refuse(self, position: int, reason: str) -> None:
+        raise DamagedError(self._segment, position, reason)
+
+
+def _offsets(header: BatchHeader) -> str:
+    return f"offsets {header.base_offset} to {header.last_offset}"
+
+
+@dataclass(slots=True)
+class Found:
+    """Whole batches out of one read."""
+
+    data: memoryview
+    position: int
+    """Position of `data` in the file."""
+    next_offset: int
+    wanted: int
+    """Number of bytes to read for the first batch; 0 if something fitted."""
+    due: int = -1
+    """Without data: the offset expected at `position`."""
+
+
+def batches_in(
+    order: Order, segment: Segment, data: Buffer, position: int, offset: int, until: int, room: int, minimum_one: bool
+) -> Found:
+    """Returns the batches from the one with `offset` up to `until`, in `room` bytes. `data` was read at `position`.
+
+    Each returned batch has the right checksum and fits its predecessors. They end before any damage. Raises
+    `DamagedError` if there is no intact batch to return.
+    """
+    view = memoryview(data)
+    begin = end = wanted = 0
+    pos = order.admit_row(view, 0, len(view), min(offset, until))
+    next_offset, due = offset, order.due
+    while len(view) - pos >= HEADER_SIZE:
+        size = size_at(view, pos)
+        if size > len(view) - pos and HEADER_SIZE <= size <= segment.size - position - pos:
+            break  # the rest of it was not read
+        try:
+            header = checked(segment, view, position, pos)
+            is_admitted = order.admit(view, position, pos, header)
+        except DamagedError:
+            if end:
+                break  # the next read meets it
+            raise
+        if not is_admitted:
+            wanted = header.size + HEADER_SIZE
+            break
+        if header.base_offset >= until:
+            break
+        if header.last_offset >= offset:
+            if end == 0:
+                begin = pos
+            if pos + header.size - begin > room and (end or not minimum_one):
+                return Found(view[begin:end], position + begin, next_offset, 0)
+            end = order.admit_row(view, pos + header.size, min(len(view), begin + room), until)
+            pos, next_offset = end, order.due
+        else:
+            pos += header.size
+        due = order.due
+    if end:
+        return Found(view[begin:end], position + begin, next_offset, 0)
+    left = len(view) - pos
+    if left < HEADER_SIZE and position + pos + HEADER_SIZE <= segment.size:
+        wanted = HEADER_SIZE
+    elif left >= HEADER_SIZE and not wanted:
+        size = size_at(view, pos)
+        wanted = size if size > left else 0
+    return Found(view[:0], position + pos, offset, wanted, due)

@@ -1,0 +1,578 @@
+"""Recovers one log from its files after a restart.
+
+Takes the directory and the index. Returns segments, epochs and producer states, and the position of any damage.
+Recovery trusts only data that were synced before the last checkpoint. It reads every later batch and verifies its
+checksum.
+
+- After `kill -9` the page cache has every write. So recovery trusts the files up to the last written checkpoint, if the
+  machine has not restarted and the directory is no copy. It syncs nothing then, because `LogSync` does so later. Logs
+  with `fsync` durability begin at the last checkpoint in any case.
+- After a clean shutdown there is a checkpoint at the end of the files, so nothing has to be read. `storage/manager.py`
+  tells that nothing has to be synced.
+- A file that ends within a batch behind the checkpoint has a torn tail, because the process died while it wrote. The
+  tail is truncated. So are bytes at the end that are no batch, if a power failure is possible.
+- Any other wrong or misplaced batch is damage. So is a last batch after a gap, unless a checkpoint confirms it
+  (`syncing.py`). The log is served up to there and accepts no records until it is repaired. Nothing is truncated.
+- After a power failure, unsynced data may be torn anywhere, also before whole batches, and a segment may lack its end.
+  So the log is truncated at the first error behind the checkpoint. With `fsync` durability, all acknowledged records
+  lie before it. The other kinds of durability accept this risk.
+- A missing or wrong index is rebuilt from the files. Its entries behind the checkpoint are never used, because that
+  part may have been truncated and written again.
+- An unfinished reset (`files/log_start_file.py`) is completed first. So is a replacement of segments: a segment that
+  lies within its predecessor is a remainder of it.
+"""
+
+from __future__ import annotations
+
+import logging
+from asyncio.tasks import sleep
+from dataclasses import dataclass, field
+from itertools import zip_longest
+from typing import Final
+
+from crc32c import crc32c
+
+from sprawl.base.runtime import FileSystem
+from sprawl.storage.files.disk_work import DiskWork
+from sprawl.storage.files.epochs import LeaderEpochs
+from sprawl.storage.files.index import Change, Checkpoint, LogIndex, SegmentFacts
+from sprawl.storage.files.log_start_file import finish_reset, has_reset
+from sprawl.storage.files.producers import ProducerStates
+from sprawl.storage.files.segment import (
+    CLEANED,
+    DELETED,
+    DamagedError,
+    Segment,
+    TornError,
+    base_offsets_in,
+    checked,
+    size_at,
+)
+from sprawl.storage.files.transactions import AbortedTransactions
+from sprawl_protocol.errors import ProtocolError
+from sprawl_protocol.records import HEADER_SIZE, MAGIC, BatchHeader, check_crc, newest_timestamp, read_header
+
+log = logging.getLogger("sprawl.storage.recovery")
+
+_CHUNK: Final = 4 * 1024 * 1024
+_DELTA_AT: Final = 23
+"""Position of the last offset's delta in a batch."""
+_CRC_AT: Final = 17
+"""Position of the checksum, which covers everything behind it."""
+_INDEX_BATCH: Final = 4096
+_AT_ONCE: Final = 500
+"""Batches that are read in one turn of the event loop: about 4 ms, however small they are."""
+
+
+@dataclass(slots=True)
+class Recovered:
+    segments: list[Segment]
+    epochs: LeaderEpochs
+    producers: ProducerStates
+    aborted: AbortedTransactions
+    damaged: str | None = None
+    """Description of the damage at which the log ends; None for a sound log."""
+    cut_bytes: int = 0
+    read_bytes: int = 0
+
+
+@dataclass(slots=True)
+class _Start:
+    """The place from which recovery reads the files."""
+
+    segment: int = -1
+    position: int = 0
+    offset: int = 0
+    checkpoint: Checkpoint | None = None
+    producers: ProducerStates = field(default_factory=ProducerStates)
+    stable: tuple[int, int] | None = None
+    """Segment and position of the last checkpoint, if this is a written one behind it."""
+
+    def is_end_of(self, segments: list[Segment], clean_end: int | None) -> bool:
+        if not segments or clean_end is None:
+            return False
+        last = segments[-1]
+        return (self.segment, self.position, self.offset) == (last.base_offset, last.file.size, clean_end)
+
+
+async def recover(
+    files: FileSystem,
+    disk: DiskWork,
+    directory: str,
+    index: LogIndex,
+    index_interval: int,
+    *,
+    power_failed: bool | None,
+    clean_end: int | None,
+    place: str | None,
+) -> Recovered:
+    """Raises `OSError`. An empty directory is an empty log without segments. `power_failed`: None if not known.
+    `clean_end`: where the log ended when it was closed in order, if it was. `place`: see `LogIndex.note_written`; None
+    if a written checkpoint must not be used."""
+    for name in files.list(directory):
+        if name.endswith((DELETED, CLEANED)):
+            files.remove(f"{directory}/{name}")
+    if has_reset(files, directory):
+        await disk.run(finish_reset, files, directory)
+    segments: list[Segment] = []
+    for base in base_offsets_in(files, directory):
+        path = f"{directory}/{base:020d}.log"
+        file = files.open(path)
+        modified_ms = files.modified_ms(path)
+        segments.append(Segment(base, file, file.size, base, created_ms=modified_ms, modified_ms=modified_ms))
+    await _complete_swaps(files, directory, index, segments)
+    if segments:
+        _forget_gone_segments(directory, index, segments[0].base_offset)
+    start = await _written_point(index, segments, place) or await _starting_point(index, segments)
+    aborted = await _known_aborted(index, start.offset)
+    clean = start.checkpoint is not None and start.is_end_of(segments, clean_end)
+    if start.checkpoint is None:
+        index.forget()
+    elif clean:
+        index.confirm(start.checkpoint)
+    else:
+        index.forget_behind(max(start.segment, 0), start.offset)
+        if place is not None and start.stable is not None:
+            index.note_written(start.checkpoint, start.producers.dump(), place)
+    work = _Recovery(files, index, index_interval, start, aborted, power_failed, clean=clean)
+    found = await work.run(segments)
+    stable_segment, _ = start.stable or (start.segment, 0)
+    if segments and segments[-1].base_offset > stable_segment:
+        # Segments that were created or removed after the last checkpoint may not have durable names.
+        await disk.run(files.sync_dir, directory)
+    if found.cut_bytes:
+        log.warning("%s: removed an incomplete write of %d bytes at the end", directory, found.cut_bytes)
+    if found.damaged:
+        log.error(
+            "%s: %s; serving the records before, refusing new ones until it is repaired", directory, found.damaged
+        )
+    return found
+
+
+def _forget_gone_segments(directory: str, index: LogIndex, first: int) -> None:
+    """Missing oldest segments are no damage, because retention may have removed them just before a crash."""
+    if gone := index.closed_before(first):
+        log.warning(
+            "%s: the files with offsets %d to %d are gone; going on without them", directory, gone[0], first - 1
+        )
+    for base in gone:
+        index.forget_segment(base)
+
+
+async def _known_aborted(index: LogIndex, until: int) -> AbortedTransactions:
+    found, start = AbortedTransactions(), 0
+    while some := index.aborted_from(start, until, _AT_ONCE):
+        for each in some:
+            found.add(each)
+        start = some[-1].last_offset + 1
+        await sleep(0)
+    return found
+
+
+async def _complete_swaps(files: FileSystem, directory: str, index: LogIndex, segments: list[Segment]) -> None:
+    """Raises `OSError`."""
+    for base, facts in index.swaps().items():
+        swapped = next((each for each in segments if each.base_offset == base), None)
+        if swapped is None or swapped.file.size != facts.size or await _end_of(swapped) != facts.next_offset:
+            continue  # it never was in place, or has been cut since
+        index.write(index.closed(base, facts))
+        for left in [each for each in segments if base < each.base_offset < facts.next_offset]:
+            log.info(
+                "%s: removed offsets from %d on, because the previous segment has them too", directory, left.base_offset
+            )
+            left.file.close()
+            files.remove(left.file.path)
+            segments.remove(left)
+
+
+async def _written_point(index: LogIndex, segments: list[Segment], place: str | None) -> _Start | None:
+    known = None if place is None else index.written_checkpoint(place)
+    if known is None:
+        return None
+    start = await _point(index, segments, known)
+    last = index.last_checkpoint()
+    start.stable = (0, 0) if last is None else (last[0].segment, last[0].position)
+    return start if start.segment >= 0 else None
+
+
+async def _starting_point(index: LogIndex, segments: list[Segment]) -> _Start:
+    known = index.last_checkpoint()
+    return _Start() if known is None else await _point(index, segments, known)
+
+
+async def _point(index: LogIndex, segments: list[Segment], known: tuple[Checkpoint, bytes]) -> _Start:
+    checkpoint, dumped = known
+    for segment, following in zip_longest(segments, segments[1:]):
+        if segment.base_offset < checkpoint.segment:
+            facts = index.facts(segment.base_offset)
+            if facts is None or facts.size != segment.file.size:
+                return _Start()
+            if following is not None and facts.next_offset != following.base_offset:
+                return _Start()
+        elif segment.base_offset == checkpoint.segment:
+            if not await _fits(checkpoint, segment, following):
+                return _Start(checkpoint=checkpoint, segment=-1)  # read everything, and report missing records
+            try:
+                producers = ProducerStates.load(dumped)
+            except ValueError:
+                return _Start()
+            return _Start(segment.base_offset, checkpoint.position, checkpoint.offset, checkpoint, producers)
+    return _Start(checkpoint=checkpoint, segment=-1)
+
+
+async def _fits(checkpoint: Checkpoint, segment: Segment, following: Segment | None) -> bool:
+    """Returns False if the checkpoint's offset may not lie at its position.
+
+    Releases up to 0.2.0 kept a checkpoint when compaction replaced its segment. Only closed segments are replaced.
+    """
+    if following is None:
+        return checkpoint.position <= segment.file.size
+    if checkpoint.position >= segment.file.size:
+        return (checkpoint.position, checkpoint.offset) == (segment.file.size, following.base_offset)
+    base_offset = int.from_bytes(await segment.file.read(checkpoint.position, 8), "big")
+    return base_offset == checkpoint.offset and await _is_batch_at(segment, checkpoint.position)
+
+
+class _Recovery:
+    def __init__(
+        self,
+        files: FileSystem,
+        index: LogIndex,
+        interval: int,
+        start: _Start,
+        aborted: AbortedTransactions,
+        power_failed: bool | None,
+        *,
+        clean: bool,
+    ) -> None:
+        self._files = files
+        self._clean = clean
+        self._power_failed = power_failed
+        self._index = index
+        self._interval = interval
+        self._start = start
+        self._epochs = LeaderEpochs(start.checkpoint.epochs if start.checkpoint and start.segment >= 0 else ())
+        self._producers = start.producers
+        self._aborted = aborted
+        self._changes: list[Change] = []
+        self._read = 0
+
+    async def run(self, segments: list[Segment]) -> Recovered:
+        kept: list[Segment] = []
+        damaged, cut = None, 0
+        for at, segment in enumerate(segments):
+            due = kept[-1].next_offset if kept else segment.base_offset
+            if segment.base_offset < due:
+                self._remove([segment])  # left of a swap, of which the index knows nothing any more
+                continue
+            if segment.base_offset > due:
+                damaged, cut = self._end_before(segments[at:], due)
+                break
+            kept.append(segment)
+            following = segments[at + 1].base_offset if at + 1 < len(segments) else None
+            try:
+                if segment.base_offset < self._start.segment:
+                    self._trust(segment)
+                else:
+                    await self._read_segment(segment, following)
+            except DamagedError as error:
+                damaged, cut = await self._end_within(segment, error, segments[at + 1 :])
+                break
+        if damaged is None:
+            damaged = self._missing(kept)
+        await self._make_stable(kept)
+        self._producers.commit()
+        if not self._clean:
+            self._index.write(self._changes)
+        return Recovered(kept, self._epochs, self._producers, self._aborted, damaged, cut, self._read)
+
+    def _end_before(self, segments: list[Segment], due: int) -> tuple[str | None, int]:
+        """The log ends at `due`, and these lie behind a gap. Returns a description of the damage, or None, and the
+        number of truncated bytes."""
+        if self._may_cut(due):
+            return None, self._remove(segments)
+        _close(segments)
+        return f"offsets {due} to {segments[0].base_offset - 1} are missing", 0
+
+    async def _end_within(self, segment: Segment, error: DamagedError, behind: list[Segment]) -> tuple[str | None, int]:
+        """The log ends where the error is. Returns as `_end_before`."""
+        if self._may_cut(segment.next_offset):
+            return None, self._cut(segment, error.position) + self._remove(behind)
+        if not behind and await self._is_torn_tail(segment, error):
+            return None, self._cut(segment, error.position)
+        _close(behind)
+        return str(error), 0
+
+    async def _make_stable(self, kept: list[Segment]) -> None:
+        """Sync what was read, because it may be in the page cache only, and a cut may be undone. Raises `OSError`.
+
+        The process before this one may have ended because a sync failed, also after a power failure that is not yet
+        made good. What that sync should have written counts as clean since, and no sync will ever write it: it has to
+        be written again. After a failed sync there is no written checkpoint.
+        """
+        if self._start.stable is not None:
+            return
+        for segment in kept:
+            if segment.synced != segment.size:
+                begin = self._start.position if segment.base_offset == self._start.segment else 0
+                if begin < segment.size:
+                    await segment.file.rewrite(begin)
+                await segment.file.sync()
+                segment.synced = segment.size
+
+    def _may_cut(self, offset: int) -> bool:
+        """Returns whether records from `offset` on may have been lost in the power failure there was.
+
+        A log without a checkpoint is younger than the interval between checkpoints.
+        """
+        if not self._power_failed:
+            return False
+        checkpoint = self._start.checkpoint
+        return checkpoint is None or offset >= checkpoint.offset
+
+    def _cut(self, segment: Segment, position: int) -> int:
+        size = segment.file.size - position
+        segment.file.truncate(position)
+        segment.synced = -1
+        return size
+
+    def _remove(self, segments: list[Segment]) -> int:
+        """Removes segments behind a gap. They contain no acknowledged records."""
+        for segment in segments:
+            segment.file.close()
+            self._files.remove(segment.file.path)
+        return sum(segment.size for segment in segments)
+
+    def _missing(self, kept: list[Segment]) -> str | None:
+        """Returns what is missing of the records that were stable at the last checkpoint."""
+        checkpoint = self._start.checkpoint
+        if checkpoint is None:
+            return None
+        if not kept or kept[-1].base_offset < checkpoint.segment:
+            return f"the segment that began at offset {checkpoint.segment} is missing"
+        if (end := kept[-1].next_offset) < checkpoint.offset:
+            return (
+                f"records up to offset {checkpoint.offset - 1} were on stable storage, but the files end at offset "
+                f"{end}"
+            )
+        return None
+
+    def _trust(self, segment: Segment) -> None:
+        facts = self._index.facts(segment.base_offset)
+        assert facts is not None, "checked by _starting_point"
+        segment.next_offset = facts.next_offset
+        segment.max_timestamp = facts.max_timestamp
+        segment.max_timestamp_base = facts.max_timestamp_base
+        segment.synced = self._stable_part(segment)
+
+    def _stable_part(self, segment: Segment) -> int:
+        """Returns the bytes of a trusted segment that were on stable storage at the last checkpoint."""
+        stable, position = self._start.stable or (self._start.segment, 0)
+        return segment.size if segment.base_offset < stable else position if segment.base_offset == stable else 0
+
+    async def _read_segment(self, segment: Segment, following: int | None) -> None:
+        """Every batch from the starting point on. Raises `DamagedError` where they end before the file does.
+
+        `following`: where the next segment begins.
+        """
+        position = 0
+        if segment.base_offset != self._start.segment or self._start.position == 0:
+            self._changes += self._index.began(segment.base_offset, self._producers.dump())
+        if segment.base_offset == self._start.segment:
+            checkpoint = self._start.checkpoint
+            assert checkpoint is not None
+            position = checkpoint.position
+            segment.next_offset = checkpoint.offset
+            segment.max_timestamp = checkpoint.max_timestamp
+            segment.max_timestamp_base = checkpoint.max_timestamp_base
+            segment.first_timestamp = checkpoint.max_timestamp
+            segment.last_indexed = position
+            if self._start.stable is not None:
+                segment.synced = self._stable_part(segment)
+            else:  # after a mere kill its end may be a cut that only the page cache knows
+                segment.synced = position if self._power_failed or self._clean else -1
+        end = segment.file.size
+        while position < end:
+            data = memoryview(await segment.file.read(position, _CHUNK))
+            used = 0
+            while more := self._read_chunk(segment, data[used:], position + used, following, more=True):
+                used += more
+                await sleep(0)
+            if used == 0:
+                # The first batch is large, or the one behind it must be seen.
+                wanted = size_at(data, 0)
+                if not HEADER_SIZE <= wanted <= end - position:
+                    segment.size = position
+                    raise TornError(segment, position)
+                data = memoryview(await segment.file.read(position, min(wanted + _CHUNK, end - position)))
+                used = self._read_chunk(segment, data, position, following, more=False)
+            position += used
+        segment.size = position
+        facts = SegmentFacts.of(segment)
+        self._changes += self._index.closed(segment.base_offset, facts)
+
+    def _read_chunk(
+        self, segment: Segment, data: memoryview, position: int, following: int | None, *, more: bool
+    ) -> int:
+        """Take in whole batches of `data`, at most `_AT_ONCE`; returns the bytes they fill.
+
+        `more` of the file can be had at once.
+        """
+        pos = batches = 0
+        while len(data) - pos >= HEADER_SIZE and batches < _AT_ONCE:
+            batches += 1
+            size = size_at(data, pos)
+            if len(data) - pos < size:
+                break
+            try:
+                header = checked(segment, data, position, pos)
+                behind = position + pos + size
+                if not self._expected(segment, header):
+                    if more and len(data) - pos < size + _CHUNK // 2 and position + len(data) < segment.file.size:
+                        break  # to be seen together with the one behind it
+                    then = following if behind == segment.file.size else None
+                    self._confirm(segment, header, _header_at(data, pos + size), position + pos, then)
+            except DamagedError as error:
+                segment.size = error.position
+                raise
+            at = position + pos
+            if at - segment.last_indexed >= self._interval:
+                self._changes += self._index.place(segment.base_offset, header.base_offset, at, segment.max_timestamp)
+                segment.last_indexed = at
+                if len(self._changes) > _INDEX_BATCH:
+                    self._index.write(self._changes)
+                    self._changes = []
+            if header.max_timestamp < header.base_timestamp:
+                header.max_timestamp = newest_timestamp(data, pos, header)
+            if header.producer_id >= 0:
+                self._note_producer(segment, header, data, pos, at)
+            segment.note(header)
+            self._epochs.assign(header.partition_leader_epoch, header.base_offset)
+            pos += size
+        self._producers.commit()
+        self._read += pos
+        return pos
+
+    def _note_producer(self, segment: Segment, header: BatchHeader, data: memoryview, pos: int, position: int) -> None:
+        """Raises `DamagedError` for a transaction marker that cannot be read."""
+        try:
+            # The clock may have been wrong when the file was written. No batch came before its timestamp.
+            aborted = self._producers.note(header, data, pos, max(segment.modified_ms, header.max_timestamp))
+        except ProtocolError as error:
+            segment.size = position
+            raise DamagedError(segment, position, str(error)) from None
+        if aborted is not None:
+            self._aborted.add(aborted)
+            self._changes.append(self._index.aborted(aborted))
+
+    def _expected(self, segment: Segment, header: BatchHeader) -> bool:
+        """Returns whether base offset and leader epoch, which the checksum does not cover, are those that were due."""
+        return header.base_offset == segment.next_offset and header.partition_leader_epoch == self._epochs.latest
+
+    def _confirm(
+        self, segment: Segment, header: BatchHeader, behind: BatchHeader | None, position: int, following: int | None
+    ) -> None:
+        """Offsets may be missing before a batch, and its epoch may be new, if what comes behind it agrees: the next
+        batch, or the next segment, which begins at `following`. Raises `DamagedError`."""
+        epoch, due = header.partition_leader_epoch, segment.next_offset
+        newest = epoch if behind is None else behind.partition_leader_epoch
+        if not self._epochs.latest <= epoch <= newest:
+            reason = f"leader epoch {epoch} between {self._epochs.latest} and {newest}"
+            raise DamagedError(segment, position, reason)
+        if behind is not None:
+            following = behind.base_offset
+        if header.base_offset < due or (header.base_offset > due and not _is_before(header, following)):
+            then = "" if following is None else f", followed by {following}"
+            reason = f"offsets {header.base_offset} to {header.last_offset} instead of {due}{then}"
+            raise DamagedError(segment, position, reason)
+
+    async def _is_torn_tail(self, segment: Segment, error: DamagedError) -> bool:
+        checkpoint = self._start.checkpoint
+        if checkpoint is not None and segment.next_offset < checkpoint.offset:
+            return False
+        if isinstance(error, TornError):
+            if await _is_whole_to_the_end(segment, error.position):
+                return False  # it names a wrong length
+        elif self._power_failed is False or await _is_batch_at(segment, error.position):
+            return False  # a process that dies leaves bytes out, it leaves no wrong ones
+        return not await _has_batch_behind(segment, error.position + 1)
+
+
+def _is_before(header: BatchHeader, offset: int | None) -> bool:
+    return offset is not None and header.last_offset < offset
+
+
+def _close(segments: list[Segment]) -> None:
+    for segment in segments:
+        segment.file.close()
+
+
+# -- whole batches in the unverified tail of a segment file; only checksums are trusted ----------------------------
+
+
+async def _end_of(segment: Segment) -> int:
+    """The offset behind the last batch, as the batches themselves say it."""
+    position, end = 0, segment.base_offset
+    while position < segment.file.size:
+        head = memoryview(await segment.file.read(position, HEADER_SIZE))
+        size = size_at(head, 0)
+        if len(head) < HEADER_SIZE or size < HEADER_SIZE:
+            return -1
+        end = int.from_bytes(head[:8], "big") + int.from_bytes(head[_DELTA_AT : _DELTA_AT + 4], "big") + 1
+        position += size
+    return end
+
+
+def _header_at(data: memoryview, pos: int) -> BatchHeader | None:
+    """Returns the header of the batch at `pos` if it was read completely."""
+    size = size_at(data, pos)
+    if not HEADER_SIZE <= size <= len(data) - pos or not _is_batch(data[pos : pos + size], 0):
+        return None
+    return read_header(data, pos)
+
+
+async def _is_batch_at(segment: Segment, position: int) -> bool:
+    head = memoryview(await segment.file.read(position, HEADER_SIZE))
+    return _header_at(memoryview(await segment.file.read(position, size_at(head, 0))), 0) is not None
+
+
+async def _is_whole_to_the_end(segment: Segment, position: int) -> bool:
+    """Returns True if the checksum of the batch at `position` covers the rest of the file."""
+    end = segment.file.size
+    head = bytes(await segment.file.read(position, HEADER_SIZE))
+    if len(head) < HEADER_SIZE:
+        return False
+    checksum, at = 0, position + _CRC_AT + 4
+    while at < end:
+        data = await segment.file.read(at, _CHUNK)
+        checksum, at = crc32c(data, checksum), at + len(data)
+    return checksum == int.from_bytes(head[_CRC_AT : _CRC_AT + 4], "big")
+
+
+async def _has_batch_behind(segment: Segment, position: int) -> bool:
+    """Returns True if a whole batch with a right checksum begins at `position` or later."""
+    end = segment.file.size
+    magic = bytes((MAGIC,))
+    while position + HEADER_SIZE <= end:
+        data = bytes(await segment.file.read(position, _CHUNK))
+        at = data.find(magic, 16)
+        while at >= 0:
+            pos = at - 16
+            size = size_at(memoryview(data), pos)
+            if HEADER_SIZE <= size <= end - position - pos:
+                batch = data[pos : pos + size]
+                if len(batch) < size:
+                    batch = bytes(await segment.file.read(position + pos, size))
+                if _is_batch(batch, segment.next_offset):
+                    return True
+            at = data.find(magic, at + 1)
+        position += max(len(data) - HEADER_SIZE, 1)
+    return False
+
+
+def _is_batch(data: bytes | memoryview, at_least: int) -> bool:
+    try:
+        header = read_header(data)
+    except ProtocolError:
+        return False
+    return header.base_offset >= at_least and check_crc(data, 0, header)

@@ -1,0 +1,192 @@
+"""Replaces closed segments of a log with one compacted file, atomically.
+
+In: segments that follow each other, and a file, synced, with batches over just their offsets. Out: the file in their
+place. Readers go on; what is cut, deleted or copied away meanwhile has precedence: the swap is not done then.
+
+After a crash at any point the log is the old one or the new one. For that the steps have an order:
+
+    1. nothing stored names a position in the segments any more: the log voids its entries in the write-ahead log, the
+       checkpoint moves behind the segments, and the index forgets the places of the first one. The index also forgets
+       aborted transactions whose markers are not in the new file, and notes what is to come (durable)
+    2. the file gets the first segment's name (durable): this is the moment of the swap
+    3. the files of the other segments go
+    4. the index learns the new places, and that the swap is done
+
+If the node dies between 2 and 3, `recovery.py` removes what is left of the others: it lies within what the first one
+holds. If it dies before 4, look-ups in the segment begin at its beginning, until `mend` has noted its places.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Sequence
+from dataclasses import dataclass, field
+from typing import TYPE_CHECKING
+
+from sprawl.base.runtime import File
+from sprawl.storage.files.index import Change, Checkpoint, LogIndex, SegmentFacts
+from sprawl.storage.files.segment import CLEANED, Segment
+from sprawl.storage.log.log_state import LogState
+from sprawl.storage.log.reading import LogFiles
+from sprawl.storage.log.syncing import LogSync
+from sprawl.storage.log.tail import Tail
+from sprawl_protocol.errors import ApiError
+from sprawl_protocol.records import BatchHeader
+
+if TYPE_CHECKING:
+    from sprawl.storage.log.log import Log
+
+log_ = logging.getLogger("sprawl.storage.segment_replacement")
+
+
+@dataclass(slots=True)
+class Replacement:
+    """The file that takes the place of a run of segments, while it is written and afterwards."""
+
+    segment: Segment
+    places: list[Change] = field(default_factory=list)
+    markers: set[int] = field(default_factory=set)
+    """Offsets of the transaction markers in the file."""
+
+    def pass_by(self, header: BatchHeader, index: LogIndex, interval: int) -> None:
+        """The next batch in the file; its size is counted here."""
+        segment = self.segment
+        if segment.size - segment.last_indexed >= interval:
+            self.places += index.place(segment.base_offset, header.base_offset, segment.size, segment.max_timestamp)
+            segment.last_indexed = segment.size
+        if header.is_control and header.record_count:
+            self.markers.add(header.base_offset)
+        segment.note(header)
+        segment.size += header.size
+
+    @property
+    def facts(self) -> SegmentFacts:
+        return SegmentFacts.of(self.segment)
+
+
+class SegmentReplacement:
+    def __init__(self, log: Log, state: LogState, reading: LogFiles, tail: Tail, sync: LogSync) -> None:
+        self._log = log
+        self._state = state
+        self._files = state.files
+        self._segments = state.segments
+        self._index = state.index
+        self._aborted = state.aborted
+        self._reading = reading
+        self._tail = tail
+        self._sync = sync
+
+    def begin(self, run: Sequence[Segment]) -> Replacement:
+        """Returns an empty file that may take the place of `run`. Raises `OSError`."""
+        first = run[0]
+        path = first.file.path + CLEANED
+        if self._files.exists(path):
+            self._files.remove(path)
+        file: File = self._files.open(path, create=True)
+        modified_ms = max(segment.modified_ms for segment in run)
+        new = Segment(
+            first.base_offset, file, 0, first.base_offset, created_ms=first.created_ms, modified_ms=modified_ms
+        )
+        return Replacement(new)
+
+    def drop(self, new: Replacement) -> None:
+        """Raises `OSError`."""
+        new.segment.file.close()
+        self._files.remove(new.segment.file.path)
+
+    async def swap(self, run: Sequence[Segment], new: Replacement, *, heals: bool = False) -> bool:
+        """Puts `new`, which is synced, in the place of `run`. Returns False if the segments or the log forbid it now;
+        then `new` is dropped.
+
+        With `heals`, `run` is a damaged segment and `new` the same without the damage. Raises `OSError`: the log is
+        unchanged then, or `failed`.
+
+        An aborted transaction is forgotten if its marker is not in `new`: a consumer would wait for the marker, and
+        drop later records of the producer. So a marker must stay until all records of its transaction are gone.
+        """
+        if await self._void_entries():
+            await self._sync.until_synced()
+            async with self._state.lock:
+                if await self._prepare(run, new, heals=heals):
+                    await self._put_in_place(run, new, heals=heals)
+                    return True
+        self.drop(new)
+        return False
+
+    async def _prepare(self, run: Sequence[Segment], new: Replacement, *, heals: bool) -> bool:
+        """Takes step 1. Returns False if the segments cannot be replaced."""
+        if not self._may_swap(run, new.segment, heals=heals):
+            return False
+        self._log.write_index()
+        base = run[0].base_offset
+        self._move_checkpoint_to(run[-1].next_offset)
+        self._index.forget_places(base)
+        if heals:
+            self._index.forget_compacted(base)
+        self._index.forget_aborted(self._aborted.keep_only(base, new.segment.next_offset, new.markers))
+        self._index.swapping(base, new.facts)
+        await self._index.flush()
+        return not self._index.broken and self._may_swap(run, new.segment, heals=heals)
+
+    def _move_checkpoint_to(self, base_offset: int) -> None:
+        """Moves an earlier checkpoint to the start of a segment. All segments before that one must be synced."""
+        last = self._index.last_checkpoint()
+        if last is not None and last[0].segment >= base_offset:
+            return
+        producers = self._index.producers_at(base_offset)
+        if producers is None:
+            self._index.forget_checkpoints()
+        else:
+            checkpoint = Checkpoint(base_offset, base_offset, 0, -1, -1, self._state.epochs.before(base_offset))
+            self._index.checkpoint(checkpoint, producers, self._aborted)
+
+    async def _void_entries(self) -> bool:
+        """Keeps a replay from writing old batches into the new file. Returns False if the disk does not allow that."""
+        try:
+            await self._log.generation.void()
+        except (ApiError, OSError) as error:
+            log_.warning("%s: segments not replaced, retrying later: %s", self._log, error)
+            return False
+        return True
+
+    def _may_swap(self, run: Sequence[Segment], new: Segment, *, heals: bool) -> bool:
+        """Returns whether the log still has just these segments, and no sync of their files is to come."""
+        is_whole = self._segments.has(run) and run[-1].next_offset == new.next_offset
+        return self._log.may_replace(heals=heals) and is_whole and self._sync.is_done_with(run[-1])
+
+    async def _put_in_place(self, run: Sequence[Segment], new: Replacement, *, heals: bool) -> None:
+        """Takes steps 2 to 4."""
+        segment, path = new.segment, run[0].file.path
+        try:
+            self._files.rename(segment.file.path, path)
+            segment.file.close()
+            segment.file = self._files.open(path)
+            segment.synced = segment.size
+            self._segments.replace(run, segment)
+            self._reading.cut()
+            self._tail.forget_before(segment.next_offset)
+            await self._state.sync_directory()
+        except OSError as error:
+            self._log.fail(f"cannot replace segments by a compacted one: {error}")
+            raise
+        if self._log.closed:
+            return  # its directory may have another name by now, and recovery takes the other steps
+        for gone in run[1:]:
+            self._files.remove(gone.file.path)
+            self._index.forget_segment(gone.base_offset)
+        base = segment.base_offset
+        self._index.write([*new.places, *self._index.closed(base, new.facts), *self._index.swapped(base)])
+        if heals:
+            await self._log.damage.healed(base)
+
+    async def mend(self, interval: int) -> None:
+        """Note the places of segments whose swap a crash interrupted. Raises `DamagedError`, `OSError`, `CutError`."""
+        for base in self._index.swaps():
+            segment = self._segments[self._segments.holding(base)]
+            if segment.base_offset != base or segment is self._segments.active:
+                self._index.write(self._index.swapped(base))
+                continue
+            read = Replacement(Segment(base, segment.file, 0, base))
+            async for _, header, _ in self._reading.walk(segment, (0, base)):
+                read.pass_by(header, self._index, interval)
+            self._index.write([*read.places, *self._index.closed(base, read.facts), *self._index.swapped(base)])

@@ -1,0 +1,448 @@
+"""The write-ahead log of a data directory: one write and one sync for the small batches of all partitions.
+
+A log whose batches are here keeps them in memory, and writes them to its segment later, in large pieces. Whenever the
+write-ahead log cannot take batches, their log writes and syncs its segment instead. That is slower, and as safe.
+
+Two files take turns. While one takes frames (`wal/write_ahead_frames.py`), the logs of the other one sync their
+segments. That file then gets the name of a new lap, and is overwritten later, so that a sync changes no metadata. Bytes
+that the new lap does not overwrite are wiped when it ends, so that no deleted record stays here. Each lap has a second
+file with the receipts of its frames. No producer waits for its sync.
+
+`docs/inside/storage-design.md` has the invariants. `wal/write_ahead_replay.py` reads the files after a crash.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from asyncio.tasks import sleep
+from collections.abc import Awaitable, Callable
+from dataclasses import dataclass, field
+from math import inf
+from typing import Final
+
+from sprawl.base.config.topics import Durability
+from sprawl.base.runtime import File, Runtime
+from sprawl.base.runtime.interface import is_full
+from sprawl.base.runtime.pauses import set_within
+from sprawl.base.runtime.tasks import cancel_all, restarting, side_by_side
+from sprawl.base.runtime.turns import in_turns
+from sprawl.storage.files.directories import DELETED, PartitionDirectory
+from sprawl.storage.files.disk_work import DiskWork
+from sprawl.storage.files.index import log_id
+from sprawl.storage.log.flusher import LogFlusher
+from sprawl.storage.log.round import Round
+from sprawl.storage.log.tail import MemoryBudget
+from sprawl.storage.wal.generation import LogGeneration
+from sprawl.storage.wal.write_ahead_frames import SALT_BYTES, LapName, LoggedBatches, Synced, pack_frame, pack_receipt
+from sprawl.storage.wal.write_ahead_replay import LAPS_DIRECTORY, RECEIPTS_DIRECTORY, Replay, boot_of
+from sprawl_protocol.errors import ApiError
+
+log_ = logging.getLogger("sprawl.storage.write_ahead")
+
+LAP_BYTES: Final = 64 * 1024 * 1024
+"""Size at which the next lap begins. A start after a crash reads up to three times as much."""
+GUARD_FILE: Final = "needs-sprawl-0.2-or-later.do-not" + DELETED
+"""Exists while the write-ahead log does. Earlier releases take it for a deleted partition, fail to remove it as a
+directory, and so do not start without the newest records."""
+SYNCS_AT_STOP: Final = 64
+"""Logs that a stopping node syncs side by side, so that one flush of the disk serves many."""
+_LAP_SECONDS: Final = 30.0
+"""Age at which the next lap begins, so that the files of a quiet node stay small."""
+_WRITE_SECONDS: Final = 1.0
+"""Time between two writes of the batches that only the write-ahead log has."""
+_LOGS_OF_A_WRITE: Final = 128
+"""More logs take turns. With 1,000 partitions, a write to each of them in each second took a tenth of a core."""
+_ROOM_SECONDS: Final = 0.05
+"""Time for which free space counts once it was found. Asking for each frame took 3% of a lone record's time."""
+_LOGS_AT_ONCE: Final = 16
+"""Segments that are written in one turn of the event loop: about a millisecond."""
+_LAPS_TO_OVERWRITE: Final = 4
+"""A record is gone when its own lap has ended, and the next lap in each file. An end may be under way already."""
+_WIPE_BYTES: Final = 1024 * 1024
+"""Zeros for one sync, so that the syncs of producers wait behind little."""
+
+
+@dataclass(slots=True)
+class _Lap:
+    name: LapName
+    file: File
+    receipts: File | None
+    """None once the lap is not needed any more."""
+    stale_end: int = 0
+    """Behind this lap's frames, the file has other records up to this position, and then only zeros."""
+    synced_receipts: int = 0
+    size: int = 0
+    """Bytes of this lap's frames. The file may be longer."""
+    logs: dict[LogFlusher, None] = field(default_factory=dict)
+    """Logs that have entries in it."""
+    has_ended: bool = False
+    """True if the lap takes no more frames."""
+
+    def close_receipts(self) -> None:
+        if self.receipts is not None:
+            self.receipts.close()
+            self.receipts = None
+
+
+class _FrameEntry:
+    """The entry of one log, from the write of its frame to the sync."""
+
+    __slots__ = ("batches", "end_offset", "flusher")
+
+    def __init__(self, flusher: LogFlusher, batches: LoggedBatches) -> None:
+        self.flusher = flusher
+        self.batches = batches
+        self.end_offset = flusher.log.log_end_offset
+
+
+class WriteAheadLog:
+    def __init__(self, runtime: Runtime, directory: str, lap_bytes: int, budget: MemoryBudget) -> None:
+        """With `lap_bytes` 0, it only replays what a former process left, and removes that when it is closed."""
+        self._runtime = runtime
+        self._files = runtime.files
+        self._directory = directory
+        self._laps_directory = f"{directory}/{LAPS_DIRECTORY}"
+        self._receipts_directory = f"{directory}/{RECEIPTS_DIRECTORY}"
+        self._lap_bytes = lap_bytes
+        self._budget = budget
+        self.round = Round()
+        self.replay = Replay(runtime, directory)
+        self._has_replayed = False
+        self._lap: _Lap | None = None
+        """The lap that takes frames; None until the files are made."""
+        self._other: _Lap | None = None
+        """The next lap, or the last one until its file is free."""
+        self._lap_number = 0
+        self._lap_is_due = asyncio.Event()
+        self._ended_laps = 0
+        self._lap_has_ended = asyncio.Event()
+        self._synced = Synced(0, 0)
+        self._failed = False
+        self._has_room_until = -inf
+        self._due_for_sync: list[LogFlusher] = []
+        """Logs of the durability `fsync` with batches for the next frame."""
+        self._due_for_write: list[LogFlusher] = []
+        """Those of the durability `disk`. They get frames of their own, and never wait for a sync."""
+        self._syncing: asyncio.Future[None] | None = None
+        self._task: asyncio.Task[None] | None = None
+        self._disk = DiskWork(runtime)
+
+    async def start(self) -> None:
+        """Raises `OSError` if the files of the former process cannot be read."""
+        await self.replay.run()
+        self._has_replayed = True
+        if self._lap_bytes:
+            self._task = restarting(self._run, "write-ahead log")
+
+    def generation_of(
+        self, directory: PartitionDirectory, sync_entries: Callable[[], Awaitable[None]]
+    ) -> LogGeneration:
+        return LogGeneration(
+            self._runtime, directory.path, log_id(directory.topic_id, directory.partition), sync_entries
+        )
+
+    # -- frames ---------------------------------------------------------------------------------------------
+
+    @property
+    def is_open(self) -> bool:
+        """Returns True if it takes frames. It does so only while the disk has room for all that may follow from them.
+
+        A lap may grow to one and a half times its size while the other one is not free yet."""
+        lap = self._lap
+        if lap is None or lap.has_ended or self._failed or 2 * lap.size >= 3 * self._lap_bytes:
+            return False
+        now = self._runtime.clock.monotonic()
+        if now >= self._has_room_until:
+            try:
+                if self._files.free_bytes(self._directory) <= 4 * self._lap_bytes:
+                    return False
+            except OSError:
+                return False  # the logs report what their own writes find
+            self._has_room_until = now + _ROOM_SECONDS
+        return True
+
+    def add(self, flusher: LogFlusher) -> None:
+        """Asks a log for its new batches at the end of this turn, or once the running sync has ended."""
+        due = self._due_for_sync if flusher.durability is Durability.FSYNC else self._due_for_write
+        if not due and (self._syncing is None or due is self._due_for_write):
+            asyncio.get_running_loop().call_soon(self._write, due, flusher.durability)
+        due.append(flusher)
+
+    def _write(self, waiting: list[LogFlusher], durability: Durability) -> None:
+        """Writes one frame for all logs that wait. A log that gets no entry writes to its segment."""
+        entries: list[_FrameEntry] = []
+        direct: list[LogFlusher] = []
+        for flusher in waiting:
+            if (batches := flusher.new_entry(durability)) is None:
+                direct.append(flusher)
+            else:
+                entries.append(_FrameEntry(flusher, batches))
+        waiting.clear()
+        with self.round:
+            if entries and self._log_entries(entries, needs_sync=durability is Durability.FSYNC):
+                for entry in entries:
+                    entry.flusher.announce_entry()
+            else:
+                direct += _logs_of(entries)
+            for flusher in direct:
+                flusher.end_turn()
+            self._budget.shrink()
+
+    def _log_entries(self, entries: list[_FrameEntry], *, needs_sync: bool) -> bool:
+        """Writes a frame, and begins its sync. Returns False if it was not written."""
+        frame, lap = self._write_frame(entries), self._lap
+        if frame is None or lap is None:
+            return False
+        for entry in entries:
+            entry.flusher.entry_written()
+            lap.logs[entry.flusher] = None
+        receipt = pack_receipt(frame, lap.size - len(frame), is_synced=needs_sync)
+        if needs_sync:
+            self._sync(lap, receipt, entries)
+        else:
+            self._write_receipt(lap, receipt)
+        return True
+
+    def _write_frame(self, entries: list[_FrameEntry]) -> bytes | None:
+        """Returns the frame; None if it was not written."""
+        lap = self._lap
+        if lap is None:
+            return None
+        if not self.is_open:
+            if lap.logs:
+                self._lap_is_due.set()  # so that the segments get their batches while there is room
+            return None
+        frame = pack_frame(lap.name.salt, self._synced, [entry.batches for entry in entries])
+        try:
+            lap.file.write_at(lap.size, frame)
+        except OSError as error:
+            self._cannot_write(lap, _logs_of(entries), error)
+            return None
+        lap.size += len(frame)
+        if lap.size >= self._lap_bytes:
+            self._lap_is_due.set()
+        return frame
+
+    def _write_receipt(self, lap: _Lap, receipt: list[bytes]) -> None:
+        try:
+            if lap.receipts is not None:
+                lap.receipts.append(receipt)
+        except OSError as error:
+            self._cannot_write(lap, list(lap.logs), error)
+
+    def _cannot_write(self, lap: _Lap, logs: list[LogFlusher], error: OSError) -> None:
+        """Ends the lap, because a power failure could join a frame that was cut short with the end of the next one."""
+        lap.has_ended = True
+        self._lap_is_due.set()
+        lap.stale_end = lap.file.size
+        if not is_full(error):
+            self._fail(logs, f"cannot write to the write-ahead log: {error}")
+
+    def _sync(self, lap: _Lap, receipt: list[bytes], entries: list[_FrameEntry]) -> None:
+        synced = Synced(lap.name.number, lap.size)
+
+        def ended(sync: asyncio.Future[None]) -> None:
+            if sync.cancelled():
+                return
+            self._syncing = None
+            if self._due_for_sync:
+                asyncio.get_running_loop().call_soon(self._write, self._due_for_sync, Durability.FSYNC)
+            if (error := sync.exception()) is not None:
+                self._fail(_logs_of(entries), f"sync of the write-ahead log failed: {error}")
+                return
+            self._synced = synced
+            self._write_receipt(lap, receipt)
+            with self.round:
+                for entry in entries:
+                    entry.flusher.entry_synced(entry.batches.key, entry.end_offset)
+
+        started = lap.file.sync()
+        self._syncing = started if isinstance(started, asyncio.Future) else asyncio.ensure_future(started)
+        self._syncing.add_done_callback(ended)
+
+    def _fail(self, logs: list[LogFlusher], reason: str) -> None:
+        self._failed = True
+        for flusher in logs:
+            flusher.log.fail(reason)
+
+    # -- laps -----------------------------------------------------------------------------------------------
+
+    async def _run(self) -> None:
+        clock = self._runtime.clock
+        lap_began = clock.monotonic()
+        problem = ""
+        while True:
+            try:
+                if self._lap is None:
+                    await self._make_files()
+                else:
+                    await _write_segments(self._lap)
+                    if self._lap_is_due.is_set() or clock.monotonic() - lap_began >= _LAP_SECONDS:
+                        await self._next_lap()
+                        self._ended_laps += 1
+                        self._lap_has_ended.set()
+                        lap_began = clock.monotonic()
+                    await self._sync_receipts(self._lap)
+                problem = ""
+                await set_within(self._lap_is_due, _WRITE_SECONDS)
+            except (ApiError, OSError) as error:
+                if not problem:
+                    log_.error("the write-ahead log cannot begin a lap, so writes take longer; retrying: %s", error)
+                problem = str(error) or repr(error)
+            if problem:
+                await sleep(_WRITE_SECONDS)
+
+    async def overwrite(self) -> None:
+        """Returns once the files have none of their present records. The caller limits the time."""
+        goal = self._ended_laps + _LAPS_TO_OVERWRITE
+        while self._lap_bytes and self._ended_laps < goal:
+            self._lap_has_ended.clear()
+            self._lap_is_due.set()
+            await self._lap_has_ended.wait()
+
+    async def _make_files(self) -> None:
+        """Replaces the files of the former process, once all its entries are replayed. Raises `OSError`."""
+        if not self.replay.is_complete:
+            return
+        names = [self._new_name(), self._new_name()]
+
+        def make() -> None:
+            self._remove_files()
+            self._files.open(f"{self._directory}/{GUARD_FILE}", create=True).close()
+            draft = self._laps_directory + DELETED
+            self._create(draft, names)
+            self._files.rename(draft, self._laps_directory)  # in one step, because a single file counts as damage
+            self._files.sync_dir(self._directory)
+            self._create(self._receipts_directory, names)
+            self._files.sync_dir(self._directory)
+
+        await self._disk.run(make)
+        self._lap, self._other = [self._open(name) for name in names]
+
+    def _create(self, directory: str, names: list[LapName]) -> None:
+        self._files.make_dirs(directory)
+        for name in names:
+            self._files.open(f"{directory}/{name}", create=True).close()
+        self._files.sync_dir(directory)
+
+    def _open(self, name: LapName, stale_end: int = 0) -> _Lap:
+        file = self._files.open(f"{self._laps_directory}/{name}")
+        return _Lap(name, file, self._files.open(f"{self._receipts_directory}/{name}"), stale_end)
+
+    async def _next_lap(self) -> None:
+        """Changes to the other file, and frees the present one. Raises `ApiError`, `OSError`."""
+        assert self._lap is not None and self._other is not None, "the files are made"
+        if not self._other.has_ended:
+            self._lap_is_due.clear()
+            has_records = self._lap.size or self._lap.stale_end or self._other.stale_end
+            if not has_records and not self._lap.has_ended:
+                return
+            self._lap.has_ended = True
+            self._lap, self._other = self._other, self._lap
+        ended = self._other
+        await _sync_segments(ended, 1)  # so that the syncs of producers find the disk nearly idle
+        ended.close_receipts()
+        await self._disk.run(self._free, ended, self._new_name())
+        await self._wipe(ended)
+        self._other = self._open(ended.name, stale_end=ended.size)
+        ended.file.close()
+
+    async def _wipe(self, lap: _Lap) -> None:
+        """Writes zeros over the records that a freed lap has not overwritten. Raises `OSError`.
+
+        A steady load leaves next to nothing to wipe. A shorter file would make later syncs change metadata."""
+        end = min(lap.stale_end, lap.file.size)
+        for position in range(lap.size, end, _WIPE_BYTES):
+            await self._disk.run(lap.file.write_at, position, bytes(min(_WIPE_BYTES, end - position)))
+            await lap.file.sync()
+
+    def _free(self, lap: _Lap, name: LapName) -> None:
+        """Gives the file of an ended lap a new name. Receipts without their lap count as damage. Raises `OSError`."""
+        if self._files.exists(receipts := f"{self._receipts_directory}/{lap.name}"):
+            self._files.remove(receipts)
+        self._files.sync_dir(self._receipts_directory)
+        self._files.rename(f"{self._laps_directory}/{lap.name}", f"{self._laps_directory}/{name}")
+        lap.name = name
+        self._files.sync_dir(self._laps_directory)
+        self._create(self._receipts_directory, [name])
+
+    async def _sync_receipts(self, lap: _Lap) -> None:
+        if lap.receipts is not None and lap.synced_receipts < lap.receipts.size:
+            lap.synced_receipts = lap.receipts.size
+            try:
+                await lap.receipts.sync()
+            except OSError as error:
+                self._fail(list(lap.logs), f"sync of the write-ahead log failed: {error}")
+
+    def _new_name(self) -> LapName:
+        self._lap_number += 1
+        return LapName(self._lap_number, self._runtime.token_bytes(SALT_BYTES), boot_of(self._runtime) or 0)
+
+    def give_up_free_file(self) -> bool:
+        """Frees the disk space of the next lap. Returns False if it has none. Raises `OSError`."""
+        if self._other is None or self._other.has_ended or not self._other.file.size:
+            return False
+        self._other.file.truncate(0)
+        return True
+
+    async def close(self) -> None:
+        """Removes the files if synced segments have all entries. Call it while the logs are open."""
+        await cancel_all([self._task])
+        await self._disk.ended()
+        if self._syncing is not None:
+            await asyncio.wait({self._syncing})
+        laps = [lap for lap in (self._lap, self._other) if lap is not None]
+        self._lap = self._other = None
+        try:
+            for lap in laps:
+                await _sync_segments(lap, SYNCS_AT_STOP)
+                lap.close_receipts()
+            if self._has_replayed and self.replay.is_complete:
+                await self._disk.run(self._remove_files)
+        except (ApiError, OSError) as error:
+            log_.error("the write-ahead log keeps records for the next start, which needs this version: %s", error)
+        finally:
+            for lap in laps:
+                lap.file.close()
+                lap.close_receipts()
+
+    def _remove_files(self) -> None:
+        """Raises `OSError`."""
+        files, doomed = self._files, self._laps_directory + DELETED
+        for directory in (self._receipts_directory, doomed):
+            if files.exists(directory):
+                files.remove_tree(directory)
+                files.sync_dir(self._directory)
+        if files.exists(self._laps_directory):
+            files.rename(self._laps_directory, doomed)  # in one step, because a single file counts as damage
+            files.sync_dir(self._directory)
+            files.remove_tree(doomed)
+        if files.exists(guard := f"{self._directory}/{GUARD_FILE}"):
+            files.remove(guard)
+            files.sync_dir(self._directory)
+
+
+def _logs_of(entries: list[_FrameEntry]) -> list[LogFlusher]:
+    return [entry.flusher for entry in entries]
+
+
+async def _write_segments(lap: _Lap) -> None:
+    """Writes the logged batches of the logs that have waited longest. The end of the lap writes those of all logs."""
+    waiting = [flusher for flusher in lap.logs if flusher.log.tail.logged_bytes]
+    async for flusher in in_turns(waiting[:_LOGS_OF_A_WRITE], _LOGS_AT_ONCE):
+        lap.logs[flusher] = lap.logs.pop(flusher)  # to the end of the line
+        flusher.write_logged()
+
+
+async def _sync_segments(lap: _Lap, at_once: int) -> None:
+    """Raises `ApiError`."""
+
+    async def sync(flusher: LogFlusher) -> None:
+        try:
+            await flusher.sync_logged()
+        except ApiError:
+            if not flusher.log.closed:  # or else it was deleted
+                raise
+
+    await side_by_side(list(lap.logs), sync, at_once)

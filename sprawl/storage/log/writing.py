@@ -1,0 +1,143 @@
+"""Writes the batches of one log from its tail to its segment files, and notes in the index where they are.
+
+In: the batches that wait in the tail. Out: segments, written with one `writev` for all of them (group commit), and
+rolled where they are full. `flusher.py` decides when to write, and what follows from an error.
+
+The first batches that wait may be *logged*: the write-ahead log has them, with their place in the active segment. So
+they must be written to just this place.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from sprawl.base.config.append_rules import AppendRules
+from sprawl.base.config.topics import TopicConfig
+from sprawl.storage.files.index import Change, SegmentFacts
+from sprawl.storage.files.segment import Segment
+from sprawl.storage.log.log_state import LogState
+from sprawl.storage.log.recent_places import RecentPlaces
+from sprawl.storage.log.syncing import LogSync
+from sprawl.storage.log.tail import Stretch, Tail
+from sprawl.storage.wal.write_ahead_frames import LoggedBatches
+
+LARGE_RUN: Final = 64 * 1024
+"""Bytes that are worth a write and a sync of their own. Fewer go to the write-ahead log, and gather to this size."""
+_MOST_CHANGES: Final = 64
+
+
+class LogWriter:
+    def __init__(
+        self,
+        state: LogState,
+        tail: Tail,
+        sync: LogSync,
+        roll_jitter_ms: int,
+        recent: RecentPlaces,
+    ) -> None:
+        self._segments = state.segments
+        self._index = state.index
+        self._producers = state.producers
+        self._aborted = state.aborted
+        self._clock = state.clock
+        self._tail = tail
+        self._sync = sync
+        self._roll_jitter_ms = roll_jitter_ms
+        self._recent = recent
+        active = state.segments.active
+        if active.is_empty:
+            recent.note(active, active.next_offset, 0, state.clock.wall_ms())
+        self.unnoted_bytes = 0
+        """Bytes written since the last checkpoint."""
+        self._changes: list[Change] = []
+        """Changes that the index has not got yet."""
+        self._index_is_due = False
+
+    def new_entry(self, key: bytes, rules: AppendRules, end_offset: int) -> LoggedBatches | None:
+        """Returns the batches that are not logged; None if there are none, or so many that they need their own write.
+
+        Also returns None for the first batches of a segment, because they decide when it is closed."""
+        tail, active = self._tail, self._segments.all[-1]
+        if not 0 < tail.unwritten_bytes - tail.logged_bytes < LARGE_RUN or not active.size:
+            return None
+        if self._segments.is_full(
+            rules, self._roll_jitter_ms, tail.unwritten_bytes, end_offset - 1, tail.max_timestamp
+        ):
+            return None
+        return LoggedBatches(key, active.base_offset, active.size + tail.logged_bytes, tail.unlogged())
+
+    def write_run(self, config: TopicConfig) -> None:
+        """Writes the logged batches, or else those up to the end of the segment they fall in. Raises `OSError`.
+
+        Logged batches share their places in the index, because a reader skips small ones quickly."""
+        run = self._tail.logged() if self._tail.logged_bytes else self._fitting(config.append_rules)
+        active = self._segments.active
+        written = active.file.append([stretch.data for stretch in run])
+        active.modified_ms = self._clock.wall_ms()
+        for stretch in run:
+            if active.size - active.last_indexed >= config.index_interval_bytes:
+                self._place(active, stretch.base_offset)
+            active.note_times(stretch.first_timestamp, stretch.max_timestamp, stretch.max_timestamp_base)
+            active.note_offsets(stretch.base_offset, stretch.next_offset)
+            active.size += len(stretch.data)
+        aborted = self._aborted.ended_between(run[0].base_offset, active.next_offset)
+        self._changes += map(self._index.aborted, aborted)
+        self._tail.note_written(active.next_offset, written)
+        self.unnoted_bytes += written
+        self._index_is_due = self._index_is_due or written >= LARGE_RUN or bool(aborted)
+        self._sync.records += active.next_offset - run[0].base_offset
+
+    def _fitting(self, rules: AppendRules) -> list[Stretch]:
+        """Returns the batches that wait, up to the end of a segment. Rolls if the first one does not fit."""
+        batches = self._tail.unwritten()
+        first = next(batches)
+        jitter_ms = self._roll_jitter_ms
+        if self._segments.is_full(rules, jitter_ms, len(first.data), first.next_offset - 1, first.max_timestamp):
+            self.roll()
+        active = self._segments.active
+        run = [first]
+        size = active.size + len(first.data)
+        began = active.first_timestamp if active.first_timestamp >= 0 else first.max_timestamp
+        latest = began + rules.roll_ms - jitter_ms
+        for batch in batches:
+            size += len(batch.data)
+            if size > rules.max_segment_bytes or batch.max_timestamp > latest:
+                break
+            run.append(batch)
+        return run
+
+    def _place(self, segment: Segment, offset: int) -> None:
+        self._changes += self._index.place(segment.base_offset, offset, segment.size, segment.max_timestamp)
+        segment.last_indexed = segment.size
+        self._recent.note(segment, offset, segment.size, segment.modified_ms)
+
+    def roll(self) -> None:
+        """Begin a new segment where the old one ends, also if the next batch leaves a gap behind it. Raises `OSError`.
+
+        So there are no gaps between segments, and a missing segment shows.
+        """
+        assert not self._tail.logged_bytes, "logged batches belong to the old segment"
+        old = self._segments.active
+        facts = SegmentFacts.of(old)
+        now_ms = self._clock.wall_ms()
+        self._recent.note(self._segments.add(old.next_offset, now_ms), old.next_offset, 0, now_ms)
+        self._changes += self._index.closed(old.base_offset, facts)
+        self._changes += self._index.began(old.next_offset, self._producers.as_of(old.next_offset).dump())
+        self._index_is_due = True
+        self._sync.rolled(old)
+
+    def write_index_if_due(self) -> None:
+        """Tells the index of small batches together, because each write to it takes 20 µs."""
+        if self._index_is_due or len(self._changes) >= _MOST_CHANGES:
+            self.write_index()
+
+    def write_index(self) -> None:
+        """Tell the index what was written."""
+        self._index_is_due = False
+        if self._changes:
+            changes, self._changes = self._changes, []
+            self._index.write(changes)
+
+    def begin_anew(self) -> None:
+        """The index knows nothing of the log any more."""
+        self._changes.clear()

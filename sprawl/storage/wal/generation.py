@@ -1,0 +1,100 @@
+"""The generation of a log: a random number that ties entries of the write-ahead log to the log's present files.
+
+An empty file in the partition's directory has the generation in its name. A replay uses only entries of this
+generation. So a deleted directory voids its entries. A log voids them itself, by removing the file, before it truncates
+or replaces a segment. That needs no room on the disk.
+
+A log begins a new generation when it first has a use for one. Until the file is durable, it writes to its segments.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import re
+from asyncio.tasks import sleep
+from collections.abc import Awaitable, Callable
+from typing import Final
+
+from sprawl.base.runtime import FileSystem, Runtime
+from sprawl_protocol.errors import ApiError
+
+log_ = logging.getLogger("sprawl.storage.generation")
+
+GENERATION_BYTES: Final = 8
+GENERATION_PREFIX: Final = "generation-"
+_NAME: Final = re.compile(GENERATION_PREFIX + "([0-9a-f]{16})")
+_RETRY_SECONDS: Final = 5.0
+
+
+class LogGeneration:
+    def __init__(
+        self, runtime: Runtime, directory: str, log_id: bytes, sync_entries: Callable[[], Awaitable[None]]
+    ) -> None:
+        """`sync_entries` returns once synced segments have all entries of the log. It raises `ApiError`."""
+        self._runtime = runtime
+        self._directory = directory
+        self._log_id = log_id
+        self._sync_entries = sync_entries
+        self.key: bytes | None = None
+        """Log id and generation, as new entries name them; None while the log must not make any."""
+        self.has_entries = False
+        """True if a replay could write to the log's files."""
+        self._lock = asyncio.Lock()
+        self._beginning: asyncio.Task[None] | None = None
+
+    def begin_soon(self) -> None:
+        if self._beginning is None or self._beginning.done():
+            self._beginning = asyncio.create_task(self._begin(), name="begin a generation")
+
+    async def _begin(self) -> None:
+        try:
+            async with self._lock:
+                await self._void()
+                generation = self._runtime.token_bytes(GENERATION_BYTES)
+                remove_generations(self._runtime.files, self._directory)
+                self._runtime.files.open(_path(self._directory, generation), create=True).close()
+                await self._sync_directory()
+                self.key = self._log_id + generation
+        except (ApiError, OSError) as error:
+            log_.warning("%s: cannot use the write-ahead log yet, so writes take longer: %s", self._directory, error)
+        else:
+            return
+        await sleep(_RETRY_SECONDS)
+
+    async def void(self) -> None:
+        """Returns once no replay can change the log's present files. Raises `ApiError`, `OSError`."""
+        async with self._lock:
+            await self._void()
+
+    async def _void(self) -> None:
+        if not self.has_entries:
+            return
+        self.key = None
+        await self._sync_entries()
+        remove_generations(self._runtime.files, self._directory)
+        await self._sync_directory()
+        self.has_entries = False
+
+    async def _sync_directory(self) -> None:
+        await self._runtime.in_disk_thread(lambda: self._runtime.files.sync_dir(self._directory))
+
+    def close(self) -> None:
+        self.key = None
+        if self._beginning is not None:
+            self._beginning.cancel()
+
+
+def stored_generations(files: FileSystem, directory: str) -> list[bytes]:
+    """Returns one generation at most, unless the power failed while a new one began. Raises `OSError`."""
+    return [bytes.fromhex(match[1]) for name in files.list(directory) if (match := _NAME.fullmatch(name))]
+
+
+def remove_generations(files: FileSystem, directory: str) -> None:
+    """The caller syncs the directory. Raises `OSError`."""
+    for generation in stored_generations(files, directory):
+        files.remove(_path(directory, generation))
+
+
+def _path(directory: str, generation: bytes) -> str:
+    return f"{directory}/{GENERATION_PREFIX}{generation.hex()}"

@@ -1,0 +1,247 @@
+"""The format of the write-ahead log: frames in lap files, and the rule that tells a torn end from damage. No I/O.
+
+A lap is one use of a file, from its first byte on. The file's name has the lap's number and its random salt. A frame is
+one write:
+
+    salt, checksum, number of entries, synced lap, synced size      the head
+    key, segment, position, size, checksum                          one row for each entry
+    the bytes of all entries
+    salt
+
+The head's checksum covers the rest of the head and the rows. Frames of earlier laps have another salt, and producers
+cannot know the salt. So a search for the salt finds all frames of the lap, also behind damage, and nothing else.
+
+A *receipt* in another file repeats the head and the rows of a frame, before its records are acknowledged. So a replay
+knows the entries of a frame that is damaged or missing, and can look for them in the segments.
+
+Wrong bytes are damage if they are proven to have been whole. A later frame proves that with the size that was synced
+when it was written, and so does the receipt of a synced frame. Without a power failure, any receipt and any later salt
+prove it. All other wrong bytes are a torn end. An unproven frame without its last salt does not count at all: the disk
+may have refused its end, and other records may have taken the places of its entries.
+"""
+
+from __future__ import annotations
+
+import re
+import struct
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass, field
+from typing import Final, NamedTuple
+
+from crc32c import crc32c
+from librt.strings import BytesWriter, read_u32_be, write_i64_be, write_u32_be
+from mypy_extensions import mypyc_attr
+
+from sprawl.base.runtime import Buffer
+
+SALT_BYTES: Final = 8
+_CHECKSUM: Final = struct.Struct(">I")
+_COUNTS: Final = struct.Struct(">IQQ")
+_COUNTS_AT: Final = SALT_BYTES + _CHECKSUM.size
+_HEAD_BYTES: Final = _COUNTS_AT + _COUNTS.size
+_KEY_BYTES: Final = 28
+_ROW: Final = struct.Struct(f">{_KEY_BYTES}sqqII")
+_ROW_BYTES: Final = _ROW.size
+_RECEIPT_END: Final = struct.Struct(">Q?")
+_NAME: Final = re.compile(r"(\d{10,})-([0-9a-f]{16})-([0-9a-f]{8})\.wal")
+
+
+@mypyc_attr(acyclic=True)
+class LoggedBatches:
+    """An entry of a frame: batches of one log, and their place in its files."""
+
+    __slots__ = ("data", "key", "position", "segment")
+
+    def __init__(self, key: bytes, segment: int, position: int, data: Buffer) -> None:
+        self.key = key
+        """Log id and generation."""
+        self.segment = segment
+        """Base offset of the segment."""
+        self.position = position
+        self.data = data
+
+
+class LapName(NamedTuple):
+    number: int
+    salt: bytes
+    boot: int
+    """Checksum of the boot id of the machine that writes the lap."""
+
+    def __str__(self) -> str:
+        return f"{self.number:010d}-{self.salt.hex()}-{self.boot:08x}.wal"
+
+    @classmethod
+    def parse(cls, name: str) -> LapName | None:
+        match = _NAME.fullmatch(name)
+        return None if match is None else cls(int(match[1]), bytes.fromhex(match[2]), int(match[3], 16))
+
+
+class Synced(NamedTuple):
+    """The first `size` bytes of a lap are on stable storage."""
+
+    lap: int
+    size: int
+
+
+def pack_frame(salt: bytes, synced: Synced, entries: list[LoggedBatches]) -> bytes:
+    out = BytesWriter()
+    write_u32_be(out, len(entries))
+    write_i64_be(out, synced.lap)
+    write_i64_be(out, synced.size)
+    for entry in entries:
+        assert len(entry.key) == _KEY_BYTES, "all rows have the same size"
+        out.write(entry.key)
+        write_i64_be(out, entry.segment)
+        write_i64_be(out, entry.position)
+        write_u32_be(out, len(entry.data))
+        write_u32_be(out, crc32c(entry.data))
+    table = out.getvalue()
+    return b"".join([salt, _checksum_of(table), table, *[entry.data for entry in entries], salt])
+
+
+def pack_receipt(frame: bytes, start: int, *, is_synced: bool) -> list[bytes]:
+    """Returns the parts of the receipt for a frame at position `start` of its lap."""
+    count: int = read_u32_be(frame, _COUNTS_AT)
+    out = BytesWriter()
+    write_i64_be(out, start)
+    out.append(int(is_synced))
+    end = out.getvalue()
+    return [frame[: _HEAD_BYTES + count * _ROW_BYTES], end, _checksum_of(end)]
+
+
+def _checksum_of(data: Buffer) -> bytes:
+    out = BytesWriter()
+    write_u32_be(out, crc32c(data))
+    return out.getvalue()
+
+
+@dataclass(frozen=True, slots=True)
+class StoredEntry:
+    segment: int
+    position: int
+    size: int
+    checksum: int
+    data: Buffer
+    damaged: bool
+    """True if `data` does not match the checksum."""
+
+
+@dataclass(slots=True)
+class LapContents:
+    entries: dict[bytes, list[StoredEntry]] = field(default_factory=dict)
+    """Entries by key, oldest first. Torn ones are left out."""
+    unreadable: str | None = None
+    """Description of damage that hides which logs had entries there; None if there is none."""
+    incomplete: list[str] = field(default_factory=list)
+    """Descriptions of files that are missing or shortened."""
+    has_all_writes: bool = True
+    """False if the machine may have lost unsynced writes to segments since the entries were written."""
+
+
+@dataclass(frozen=True, slots=True)
+class _Table:
+    """The head and the rows of a frame."""
+
+    size: int
+    synced: Synced
+    rows: list[tuple[bytes, int, int, int, int]]
+
+    @property
+    def frame_size(self) -> int:
+        return self.size + sum(size for _, _, _, size, _ in self.rows) + SALT_BYTES
+
+
+@dataclass(slots=True)
+class _LapFrames:
+    """The frames that a lap's file or its receipts name."""
+
+    tables: dict[int, _Table]
+    """By the position of the frame."""
+    proven: int
+    """Bytes that the lap's own files prove to have been whole."""
+
+
+def read_laps(
+    laps: Sequence[tuple[LapName, bytes]], boot: int | None, receipts: Sequence[tuple[LapName, bytes]] = ()
+) -> LapContents:
+    """Reads the files of all laps. `boot` is that of the present machine; None if it is not known."""
+    files, receipt_files = dict(laps), dict(receipts)
+    frames = {
+        name: _frames(name, files.get(name, b""), receipt_files.get(name, b""), boot)
+        for name in sorted(files | receipt_files)
+    }
+    marks = [table.synced for lap in frames.values() for table in lap.tables.values()]
+    contents = LapContents(has_all_writes=all(name.boot == boot for name in frames))
+    if len(frames) == 1:
+        contents.unreadable = f"the file beside {next(iter(frames))} is missing"
+    for name, lap in frames.items():
+        data = memoryview(files.get(name, b""))
+        proven = max([lap.proven, *(mark.size for mark in marks if mark.lap == name.number)])
+        expected = 0
+        for start, table in sorted(lap.tables.items()):
+            if expected < min(start, proven):
+                contents.unreadable = f"{name} is damaged at byte {expected}"
+            expected = start + table.frame_size
+            if start < proven or data[expected - SALT_BYTES : expected] == name.salt:
+                for key, entry in _entries(data, start, table):
+                    if not entry.damaged or start < proven:
+                        contents.entries.setdefault(key, []).append(entry)
+        if expected < proven:
+            contents.unreadable = f"{name} is damaged at byte {expected}"
+        if name not in files or len(data) < proven:
+            problem = f"{name} has {len(data)} of {proven} bytes" if name in files else f"{name} is missing"
+            contents.incomplete.append(problem)
+            if name.boot != boot:  # the power failure may have taken the last receipts
+                contents.unreadable = problem
+    return contents
+
+
+def _frames(name: LapName, data: bytes, receipts: bytes, boot: int | None) -> _LapFrames:
+    """Finds the frames whose head and rows are intact, in the lap's file or in a receipt."""
+    is_same_boot = name.boot == boot
+    frames = _LapFrames({}, max(data.rfind(name.salt), 0) if is_same_boot else 0)
+    start = data.find(name.salt)
+    while start >= 0:
+        table = _table_at(memoryview(data), start)
+        if table is not None:
+            frames.tables[start] = table
+        start = data.find(name.salt, start + (1 if table is None else table.frame_size))
+    for start, table, is_synced in _receipts(memoryview(receipts)):
+        frames.tables[start] = table
+        if is_synced or is_same_boot:
+            frames.proven = max(frames.proven, start + table.frame_size)
+    return frames
+
+
+def _receipts(view: memoryview) -> Iterator[tuple[int, _Table, bool]]:
+    """Yields position, table and `is_synced` of each frame, up to the first torn receipt."""
+    position = 0
+    while (table := _table_at(view, position)) is not None:
+        end = view[position + table.size : position + table.size + _RECEIPT_END.size]
+        position += table.size + _RECEIPT_END.size + _CHECKSUM.size
+        if view[position - _CHECKSUM.size : position] != _checksum_of(end):
+            return
+        start, is_synced = _RECEIPT_END.unpack(end)
+        yield start, table, is_synced
+
+
+def _table_at(view: memoryview, start: int) -> _Table | None:
+    rows_start = start + _HEAD_BYTES
+    if rows_start > len(view):
+        return None
+    counts_start = rows_start - _COUNTS.size
+    (checksum,) = _CHECKSUM.unpack_from(view, start + SALT_BYTES)
+    count, synced_lap, synced_size = _COUNTS.unpack_from(view, counts_start)
+    rows_end = rows_start + count * _ROW_BYTES
+    if rows_end > len(view) or crc32c(view[counts_start:rows_end]) != checksum:
+        return None
+    return _Table(rows_end - start, Synced(synced_lap, synced_size), list(_ROW.iter_unpack(view[rows_start:rows_end])))
+
+
+def _entries(view: memoryview, start: int, table: _Table) -> Iterator[tuple[bytes, StoredEntry]]:
+    end = start + table.size
+    for key, segment, position, size, checksum in table.rows:
+        data = view[end : end + size]
+        damaged = len(data) < size or crc32c(data) != checksum
+        yield key, StoredEntry(segment, position, size, checksum, data, damaged)
+        end += size

@@ -1,0 +1,162 @@
+"""Replays the write-ahead log after a crash: writes each entry to its place in its segment, and syncs the segment.
+
+The files then are as if each log had synced its own writes, and `log/recovery.py` derives all state from them as usual.
+An entry always puts the same bytes in the same place, so an interrupted replay can be repeated.
+
+A log whose entries are damaged gets a note in its directory. It counts as damaged until a repair truncates it.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Sequence
+from contextlib import closing
+from functools import partial
+from itertools import groupby
+from typing import Final
+
+from crc32c import crc32c
+
+from sprawl.base.runtime import Buffer, File, Runtime
+from sprawl.base.runtime.tasks import side_by_side
+from sprawl.storage.files.damage_notes import note_lost_records
+from sprawl.storage.files.directories import DELETED, PartitionDirectory, partition_directories
+from sprawl.storage.files.index import log_id
+from sprawl.storage.files.segment import base_offsets_in, file_name
+from sprawl.storage.wal.generation import GENERATION_BYTES, remove_generations, stored_generations
+from sprawl.storage.wal.write_ahead_frames import LapContents, LapName, StoredEntry, read_laps
+from sprawl_protocol.records import read_header
+
+log_ = logging.getLogger("sprawl.storage.write_ahead_replay")
+
+LAPS_DIRECTORY: Final = "write-ahead"
+RECEIPTS_DIRECTORY: Final = "write-ahead-receipts.do-not" + DELETED
+"""Release 0.2.0 removes a directory with this ending, as it must: it replaces the laps and writes no receipts."""
+_AT_ONCE: Final = 8
+"""Logs that are replayed side by side, because a disk syncs several files as fast as one."""
+
+
+def boot_of(runtime: Runtime) -> int | None:
+    """Returns the checksum of the boot id; None if the system reports none."""
+    return crc32c(runtime.boot_id.encode()) if runtime.boot_id else None
+
+
+class Replay:
+    def __init__(self, runtime: Runtime, directory: str) -> None:
+        self._runtime = runtime
+        self._files = runtime.files
+        self._directory = directory
+        self._contents = LapContents()
+        self._left: dict[str, PartitionDirectory] = {}
+        """Logs that are not replayed yet, by path."""
+
+    @property
+    def is_complete(self) -> bool:
+        """Returns True if the files of the former process are not needed any more."""
+        return not self._left
+
+    async def run(self) -> None:
+        """Replays all logs that can be written to. `finish` tries the others again. Raises `OSError`."""
+        self._contents = contents = await self._runtime.in_disk_thread(self._read)
+        for problem in contents.incomplete:
+            log_.warning("write-ahead log: %s; looking for its records in the segments", problem)
+        if not contents.entries and contents.unreadable is None:
+            return
+        named = {key[:-GENERATION_BYTES] for key in contents.entries}
+        directories = await self._runtime.in_disk_thread(lambda: partition_directories(self._files, self._directory))
+        self._left = {
+            directory.path: directory
+            for directory in directories
+            if contents.unreadable is not None or log_id(directory.topic_id, directory.partition) in named
+        }
+        log_.info("replaying the write-ahead log into %d partitions", len(self._left))
+        await side_by_side(list(self._left), self._try_to_finish, _AT_ONCE)
+
+    def _read(self) -> LapContents:
+        return read_laps(self._read_files(LAPS_DIRECTORY), boot_of(self._runtime), self._read_files(RECEIPTS_DIRECTORY))
+
+    def _read_files(self, directory: str) -> list[tuple[LapName, bytes]]:
+        path = f"{self._directory}/{directory}"
+        names = self._files.list(path) if self._files.exists(path) else []
+        laps = [lap for name in names if (lap := LapName.parse(name)) is not None]
+        return [(lap, self._files.read_bytes(f"{path}/{lap}")) for lap in laps]
+
+    async def _try_to_finish(self, path: str) -> None:
+        try:
+            await self.finish(path)
+        except OSError as error:
+            log_.error("%s: its newest records stay in the write-ahead log until it opens: %s", path, error)
+
+    async def finish(self, path: str) -> None:
+        """Replays the log in a directory, unless that is done. Raises `OSError`."""
+        directory = self._left.get(path)
+        if directory is None:
+            return
+        for generation in stored_generations(self._files, path):
+            entries = self._contents.entries.get(log_id(directory.topic_id, directory.partition) + generation, [])
+            damage = await self._write(path, entries) or self._contents.unreadable
+            if damage is not None:
+                reason = (
+                    f"acknowledged records may be missing, because the write-ahead log cannot be replayed: {damage}"
+                )
+                await self._runtime.in_disk_thread(partial(note_lost_records, self._files, path, reason))
+        remove_generations(self._files, path)
+        await self._runtime.in_disk_thread(lambda: self._files.sync_dir(path))
+        self.forget(path)
+
+    def forget(self, path: str) -> None:
+        """Drops the entries of a log that is replayed, or whose replica has left this node."""
+        self._left.pop(path, None)
+        if not self._left:
+            self._contents = LapContents()
+
+    async def _write(self, path: str, entries: Sequence[StoredEntry]) -> str | None:
+        """Returns a description of damage that the segments cannot make good; None if there is none."""
+        oldest = min(base_offsets_in(self._files, path), default=0)
+        damage = None
+        for segment, segment_entries in groupby(entries, key=lambda entry: entry.segment):
+            if segment < oldest:
+                continue  # retention has deleted it
+            if self._contents.has_all_writes or self._files.exists(f"{path}/{file_name(segment)}"):
+                damage = await self._write_segment(path, segment, list(segment_entries)) or damage
+        return damage
+
+    async def _write_segment(self, path: str, segment: int, entries: list[StoredEntry]) -> str | None:
+        """Writes the entries of one segment, and returns as `_write`."""
+        damage = None
+        with closing(self._files.open(f"{path}/{file_name(segment)}", create=True)) as file:
+            for number, entry in enumerate(entries):
+                if entry.position > file.size:
+                    # After a power failure: earlier batches were not synced, so these were never acknowledged.
+                    if self._contents.has_all_writes:
+                        damage = f"{file_name(segment)} has {file.size} of {entry.position} bytes"
+                        await self._keep_behind_gap(path, entries[number:])
+                    break
+                data = await _intact_data(file, entry)
+                if data is None:
+                    damage = f"{entry.size} bytes for position {entry.position} of {file_name(segment)} are damaged"
+                file.write_at(entry.position, entry.data if data is None else data)
+            await file.sync()
+        return damage
+
+    async def _keep_behind_gap(self, path: str, entries: list[StoredEntry]) -> None:
+        """Gives each run of intact entries its own segment, so that an operator can keep it (`storage/salvage.py`)."""
+        rows: list[bytearray] = []
+        due = -1
+        for entry in entries:
+            if not entry.damaged:
+                if entry.position != due:
+                    rows.append(bytearray())
+                rows[-1] += entry.data
+                due = entry.position + entry.size
+        for row in rows:
+            name = f"{path}/{file_name(read_header(row).base_offset)}"
+            await self._runtime.in_disk_thread(partial(self._files.write_atomic, name, row))
+
+
+async def _intact_data(file: File, entry: StoredEntry) -> Buffer | None:
+    """Returns the bytes of an entry, from the segment if the entry is damaged; None if both copies are."""
+    if not entry.damaged:
+        return entry.data
+    data = await file.read(entry.position, entry.size)
+    return data if len(data) == entry.size and crc32c(data) == entry.checksum else None

@@ -1,0 +1,180 @@
+"""The contract of the object store on stores that differ from AWS, and what is said of those that cannot be used."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+
+import pytest
+
+from sprawl.base.objects.errors import (
+    AccessDenied,
+    Corrupt,
+    PreconditionFailed,
+    StoreError,
+    StoreUnavailable,
+    Unsupported,
+)
+from sprawl.base.objects.opening import open_store_here
+from sprawl.base.objects.probe import MARKER, probe
+from sprawl.base.objects.s3 import S3
+from sprawl.base.objects.store import ObjectStore, Policy
+from sprawl.base.runtime import Runtime
+from tests.base.objects.conftest import aws_environment
+from tests.base.objects.contract import PART, judge, keys, pattern, pieces
+from tests.base.objects.s3_stand_ins import (
+    AWS,
+    B2,
+    CEPH_SQUID,
+    GCS,
+    MINIO_2024,
+    R2,
+    WITHOUT_MANY_DELETES,
+    Dialect,
+    StandIn,
+    stand_in,
+)
+from tests.base.runtime.conftest import RealPlace
+
+POLICY = Policy(part_bytes=PART, deadline=10.0)
+USABLE = [AWS, R2, MINIO_2024, CEPH_SQUID, WITHOUT_MANY_DELETES]
+
+
+def named(dialect: Dialect) -> str:
+    return dialect.name
+
+
+@asynccontextmanager
+async def opened(
+    dialect: Dialect, runtime: Runtime, monkeypatch: pytest.MonkeyPatch
+) -> AsyncIterator[tuple[StandIn, ObjectStore]]:
+    async with stand_in(dialect) as server:
+        aws_environment(monkeypatch, server.endpoint)
+        store = await open_store_here("s3://bucket/some/prefix", runtime, POLICY)
+        try:
+            yield server, store
+        finally:
+            await store.close()
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("dialect", [R2, MINIO_2024], ids=named)
+def test_the_contract_holds(real: RealPlace, monkeypatch: pytest.MonkeyPatch, dialect: Dialect) -> None:
+    async def run(runtime: Runtime) -> None:
+        async with opened(dialect, runtime, monkeypatch) as (_, store):
+            await judge(store)
+
+    real.run(run, seconds=60)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("dialect", USABLE, ids=named)
+def test_a_store_that_passes_the_probe_takes_large_objects(
+    real: RealPlace, monkeypatch: pytest.MonkeyPatch, dialect: Dialect
+) -> None:
+    async def run(runtime: Runtime) -> None:
+        async with opened(dialect, runtime, monkeypatch) as (server, store):
+            await probe(store, "cluster-a", now_ms=1, trial="x")
+            assert await keys(store) == [MARKER]
+            assert server.uploads == {}
+            assert {"CompleteMultipartUpload", "DeleteObjects"} <= set(server.asked)
+            await store.put_stream("large", pieces(pattern(PART + 10)), if_absent=True)
+            assert await store.get("large") == pattern(PART + 10)
+
+    real.run(run)
+
+
+@pytest.mark.parametrize("dialect", [B2, GCS], ids=named)
+def test_a_store_without_conditional_puts_is_named_at_the_start(
+    real: RealPlace, monkeypatch: pytest.MonkeyPatch, dialect: Dialect
+) -> None:
+    async def run(runtime: Runtime) -> None:
+        async with opened(dialect, runtime, monkeypatch) as (server, store):
+            with pytest.raises(Unsupported, match=r"Backblaze B2 and Google Cloud Storage"):
+                await probe(store, "cluster-a", now_ms=1, trial="x")
+            assert [key for key in server.objects if "probe/" in key] == []
+
+    real.run(run)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(
+    ("code", "error", "words"),
+    [
+        ("InternalError", None, ""),
+        ("AccessDenied", AccessDenied, "Grant s3:PutObject"),
+        ("PreconditionFailed", PreconditionFailed, "large"),
+        ("InvalidPart", StoreUnavailable, "deleted before it was complete"),
+        ("EntityTooSmall", Unsupported, "EntityTooSmall"),
+    ],
+)
+def test_an_error_in_an_answer_that_began_with_200_is_judged_by_its_code(
+    real: RealPlace, monkeypatch: pytest.MonkeyPatch, code: str, error: type[StoreError] | None, words: str
+) -> None:
+    async def run(runtime: Runtime) -> None:
+        async with opened(AWS, runtime, monkeypatch) as (server, store):
+            server.errors_in_200.append(code)
+            putting = store.put_stream("large", pieces(b"parts"), always_in_parts=True)
+            if error is None:
+                await putting
+                assert await store.get("large") == b"parts"
+            else:
+                with pytest.raises(error, match=words):
+                    await putting
+                assert server.uploads == {}
+            assert server.asked.count("CompleteMultipartUpload") == (2 if error is None else 1)
+
+    real.run(run)
+
+
+def test_bytes_damaged_on_the_way_are_read_again(real: RealPlace, monkeypatch: pytest.MonkeyPatch) -> None:
+    async def run(runtime: Runtime) -> None:
+        async with opened(AWS, runtime, monkeypatch) as (server, store):
+            await store.put("small", b"content")
+            server.damaged_reads = POLICY.damaged_tries - 1
+            assert await store.get("small") == b"content"
+            server.damaged_reads = POLICY.damaged_tries
+            with pytest.raises(Corrupt, match="small .*tier verify"):
+                await store.get("small")
+
+    real.run(run)
+
+
+def test_a_web_page_is_no_store(real: RealPlace, monkeypatch: pytest.MonkeyPatch) -> None:
+    async def run(runtime: Runtime) -> None:
+        async with opened(AWS, runtime, monkeypatch) as (server, _):
+            server.page = "<!doctype html><html><head><meta charset=utf-8><title>Console</title></head></html>"
+            backend = S3("bucket", "", runtime)
+            try:
+                with pytest.raises(StoreUnavailable, match="answers with a web page.*Check AWS_ENDPOINT_URL"):
+                    await backend.list("", None, 1)
+            finally:
+                await backend.close()
+
+    real.run(run)
+
+
+def test_a_list_goes_on_after_pages_without_objects(real: RealPlace, monkeypatch: pytest.MonkeyPatch) -> None:
+    async def run(runtime: Runtime) -> None:
+        async with opened(AWS, runtime, monkeypatch) as (server, store):
+            for name in "abc":
+                await store.put(name, b"")
+            server.empty_pages = 2
+            assert await keys(store, limit=2) == ["a", "b", "c"]
+
+    real.run(run)
+
+
+@pytest.mark.parametrize("dialect", [AWS, MINIO_2024], ids=named)
+def test_unfinished_uploads_are_found(real: RealPlace, monkeypatch: pytest.MonkeyPatch, dialect: Dialect) -> None:
+    async def run(runtime: Runtime) -> None:
+        async with opened(dialect, runtime, monkeypatch) as (server, store):
+            backend = S3("bucket", "", runtime)
+            for key in ("some/prefix/topics/a.log", "some/prefix/topics/b.log", "some/prefix/else", "topics/a.log"):
+                await backend.begin_upload(key, "mark")
+            await backend.close()
+            assert [each.key for each in await store.uploads("topics/")] == ["topics/a.log", "topics/b.log"]
+            server.restarted = True
+            assert [each.key for each in await store.uploads("topics/b.log")] == ["topics/b.log"]
+
+    real.run(run)

@@ -1,0 +1,28 @@
+"""Each answer of S3 becomes the error that says what to do."""
+
+from __future__ import annotations
+
+import pytest
+from botocore.exceptions import ClientError
+
+from sprawl.base.objects.errors import StoreError, StoreUnavailable, Unsupported, WrongCredentials
+from sprawl.base.objects.s3_errors import Asked, translated
+
+
+@pytest.mark.parametrize(
+    ("status", "code", "kind", "words"),
+    [
+        (400, "ExpiredToken", WrongCredentials, "AWS_SESSION_TOKEN"),
+        (400, "400", WrongCredentials, "may have expired"),  # HEAD, whose answers have no code
+        (401, "Unauthorized", WrongCredentials, "AWS_ACCESS_KEY_ID"),
+        (400, "ThrottlingException", StoreUnavailable, "s3://bucket"),
+        (429, "TooManyRequests", StoreUnavailable, "s3://bucket"),
+        (403, "InvalidObjectState", Unsupported, "exclude this prefix from the bucket's lifecycle rule"),
+    ],
+)
+def test_an_answer_names_the_next_step(status: int, code: str, kind: type[StoreError], words: str) -> None:
+    asked = Asked(lambda: "s3://bucket", "bucket", "tier/key", "s3:GetObject")
+    answer = {"Error": {"Code": code, "Message": "no"}, "ResponseMetadata": {"HTTPStatusCode": status}}
+    with pytest.raises(kind) as told, translated(asked, 0):
+        raise ClientError(answer, "GetObject")  # type: ignore[arg-type]
+    assert words in str(told.value)

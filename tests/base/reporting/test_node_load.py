@@ -1,0 +1,96 @@
+"""Producers are ranked by their cost, and the alert of an overloaded node says what helps."""
+
+from __future__ import annotations
+
+from types import SimpleNamespace
+
+import pytest
+
+from sprawl.base.contract.loads import NodeLoad
+from sprawl.base.reporting.node_load import SmallBatches, costliest
+from sprawl.base.reporting.producer_traffic import MOST_PRODUCERS, ProducerCounts, ProducerTraffic
+from sprawl.node.alerts.load import NodeOverloaded, overload
+from tests.node.alerts.staged import node_with
+
+SINGLE = ProducerCounts("shop: eu", "User:app", "10.0.0.5", 90_000, 90_000, 90_000, 18_000_000)
+BULK = ProducerCounts("backup", "User:app", "10.0.0.6", 1000, 1000, 1_000_000, 1_000_000_000)
+RARE = ProducerCounts("cron", "User:app", "10.0.0.7", 10, 10, 10, 1000)
+
+
+def client(client_id, principal="User:app"):
+    return SimpleNamespace(client_id=client_id, principal=principal, client_host="10.0.0.5", connection_id=1)
+
+
+def test_small_batches_cost_more_than_many_bytes():
+    first, second = costliest([BULK, SINGLE], 10.0)
+    assert (first.client_id, first.batches_per_second, first.batch_bytes, first.batch_records) == (
+        "shop: eu",
+        9000,
+        200,
+        1,
+    )
+    assert (second.client_id, first.cost + second.cost) == ("backup", pytest.approx(1))
+
+
+def test_clients_with_ever_new_ids_are_counted_together():
+    traffic = ProducerTraffic()
+    for number in range(3 * MOST_PRODUCERS):
+        traffic.produced(client(f"{number}-" + "x" * 30_000), 2, 3, 100)
+    counts = traffic.end_period()
+    assert (len(counts), sum(producer.batches for producer in counts)) == (MOST_PRODUCERS + 1, 6 * MOST_PRODUCERS)
+    assert max(len(producer.client_id or "") for producer in counts) < 1000
+    assert traffic.end_period() == []
+
+
+def test_users_with_one_client_id_are_told_apart():
+    traffic = ProducerTraffic()
+    for principal in ("User:a", "User:b", "User:a"):
+        traffic.produced(client("rdkafka", principal), 1, 1, 100)
+    assert [(producer.principal, producer.requests) for producer in traffic.end_period()] == [
+        ("User:a", 2),
+        ("User:b", 1),
+    ]
+
+
+@pytest.mark.parametrize(
+    ("producers", "cores", "step"),
+    [
+        ([SINGLE, BULK], 0.95, "raise linger.ms of client 'shop: eu', for example to 100, or add nodes"),
+        ([BULK, RARE], 0.95, "add nodes"),
+        ([RARE], 0.95, "add nodes"),
+        ([], 0.95, "add nodes"),
+        ([BULK], 0.1, "give the node a whole core, or add nodes"),
+    ],
+    ids=["small batches", "large batches", "producers are not the cause", "no producers", "a tenth of a core"],
+)
+def test_wording_of_the_step_fits_the_cause(producers, cores, step):
+    held = overload(
+        NodeLoad(busy=0.97, cores=cores, compiled=True, full=1.1), SmallBatches.among(producers, 10.0, cores)
+    )
+    assert held.step == step
+
+
+@pytest.mark.parametrize("compiled", [True, False])
+def test_wording_of_an_overload_says_if_it_is_not_compiled(compiled):
+    held = overload(NodeLoad(busy=1.0, cores=1.0, full=1.5, compiled=compiled), None)
+    assert ("not compiled" in held.cause, "C compiler" in held.step) == (not compiled, not compiled)
+
+
+def test_only_clients_that_cost_about_as_much_count_as_such_clients():
+    assert SmallBatches.among([SINGLE, RARE, SINGLE, RARE], 10.0, 0.95).clients == 2
+
+
+def test_the_total_of_batches_is_current_within_a_period():
+    traffic = ProducerTraffic()
+    traffic.produced(client("a"), 3, 3, 300)
+    traffic.end_period()
+    traffic.produced(client("b"), 2, 2, 200)
+    assert traffic.batches == 5
+
+
+def test_the_alert_ignores_the_start_fires_at_once_and_does_not_flap():
+    condition, holds = NodeOverloaded.new_condition(), []
+    for look, full in enumerate((2.0, 1.5, 0.95, 1.02, 0.85, 0.7)):
+        load = SimpleNamespace(latest=NodeLoad(busy=1.0, cores=1.0, full=full), small_batches=None)
+        holds.append(bool(list(condition(node_with({"load": load, "services.runtime.clock.monotonic()": 10 * look})))))
+    assert (holds, NodeOverloaded.kind.after) == ([False, False, False, True, True, False], 0)

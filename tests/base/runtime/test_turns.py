@@ -1,0 +1,49 @@
+"""Long loops let other tasks run in between, and come to the same result."""
+
+import asyncio
+
+from sprawl.base.reporting.metrics import Registry
+from sprawl.base.runtime.turns import TURN, finish, finish_in_turns, in_turns
+
+
+async def turns_of(work):
+    """Returns the result of `work` and how often another task ran meanwhile."""
+    count = 0
+
+    async def other():
+        nonlocal count
+        while True:
+            count += 1
+            await asyncio.sleep(0)
+
+    task = asyncio.create_task(other())
+    try:
+        return await work, count
+    finally:
+        task.cancel()
+
+
+async def test_other_tasks_run_within_a_long_loop():
+    async def items():
+        return [each async for each in in_turns(range(10 * TURN))]
+
+    assert await turns_of(items()) == (list(range(10 * TURN)), 10)
+
+
+async def test_a_generator_pauses_where_it_yields():
+    def work():
+        yield
+        yield
+        return "done"
+
+    assert finish(work()) == "done"
+    assert await turns_of(finish_in_turns(work())) == ("done", 2)
+
+
+async def test_metrics_of_thousands_of_partitions_are_rendered_in_turns():
+    registry = Registry(max_series=10)
+    registry.table("size", "Sizes.", ("topic",), lambda: (((str(n),), 1) for n in range(5010)))
+    text, turns = await turns_of(registry.render_in_turns())
+    assert text == registry.render()
+    assert 'size{topic="other"} 5000' in text
+    assert turns >= 5

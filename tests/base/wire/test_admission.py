@@ -1,0 +1,109 @@
+"""Admission of connections, without sockets."""
+
+from __future__ import annotations
+
+import math
+from dataclasses import dataclass
+
+import pytest
+
+from sprawl.base.wire.admission import Admission, Unlimited
+
+
+class Rules(Unlimited):
+    def __init__(self, total: int = 100, listener: int = 100, address: int = 100) -> None:
+        self.total, self._listener, self._address = total, listener, address
+
+    def of_listener(self, listener: str) -> float:
+        return self._listener if listener == "OUTSIDE" else math.inf
+
+    def of_address(self, _: str) -> float:
+        return self._address
+
+
+@dataclass(eq=False)
+class Client:
+    client_host: str = "127.0.0.1"
+    listener: str = "OUTSIDE"
+    refused: str = ""
+    queued: bool = False
+    is_node: bool = False
+    awaits_login: bool = True
+    closed: bool = False
+
+    def admit(self) -> None:
+        self.queued = False
+
+    def hang_up(self, reason: str) -> None:
+        self.closed = True
+
+    def abort(self) -> None:
+        self.closed = True
+
+
+async def test_cve_2022_34917_the_oldest_connections_without_a_login_make_room() -> None:
+    admission, clients = Admission(), [Client() for _ in range(1500)]
+    for client in clients[:1000]:
+        assert admission.enter(client)
+    for client in clients[:250]:
+        client.awaits_login = False
+    for client in clients[1000:]:
+        assert admission.enter(client)
+    assert [at for at, client in enumerate(clients) if client.closed] == list(range(250, 510))
+
+
+async def test_a_full_listener_lets_clients_wait_and_others_in() -> None:
+    admission = Admission(lambda: Rules(total=3, listener=1))
+    first, second, inside, last = Client(), Client(), Client(listener="INSIDE"), Client()
+    assert all(admission.enter(client) for client in (first, second, inside, last))
+    assert [client.queued for client in (first, second, inside, last)] == [False, True, False, True]
+    admission.leave(inside)
+    assert second.queued, "the place that is free is on another listener"
+    admission.leave(first)
+    assert (second.queued, last.queued) == (False, True)
+
+
+async def test_the_reason_why_clients_wait_is_told_while_they_do(caplog: pytest.LogCaptureFixture) -> None:
+    rules = Rules(total=1)
+    rules.total_source = "half of the open files"
+    admission = Admission(lambda: rules)
+    first, second = Client(), Client()
+    admission.enter(first)
+    assert not admission.full
+    admission.enter(second)
+    assert "1 connections are open, which is the limit of this node: half of the open files" in admission.full
+    assert admission.full in caplog.text
+    assert admission.waiting == 1
+    admission.leave(first)
+    assert (admission.full, admission.waiting) == ("", 0)
+
+
+async def test_a_changed_rate_ends_the_waiting_of_connections() -> None:
+    class Slow(Rules):
+        def excess_of_listener(self, _: str) -> float:
+            return 3600.0 if self.pace == 1 else 0.0
+
+    rules = Slow()
+    rules.pace = 1
+    admission, client, gone = Admission(lambda: rules), Client(), Client()
+    assert admission.enter(client)
+    assert admission.enter(gone)
+    admission.leave(gone)
+    admission.let_in()
+    assert client.queued
+    rules.pace = 100
+    admission.let_in()
+    assert (client.queued, gone.queued) == (False, True)
+
+
+async def test_refused_connections_take_no_place_of_their_address() -> None:
+    admission = Admission(lambda: Rules(address=1))
+    served, refused, later = Client(), Client(), Client()
+    assert admission.enter(served)
+    assert admission.enter(refused)
+    assert refused.refused
+    admission.leave(served)
+    assert admission.enter(later)
+    assert not later.refused
+    admission.leave(refused)
+    admission.leave(later)

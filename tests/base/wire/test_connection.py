@@ -1,0 +1,610 @@
+"""One connection, driven without a socket: order of answers, what overlaps, when reading stops."""
+
+from __future__ import annotations
+
+import asyncio
+import gc
+import inspect
+import logging
+import ssl
+import struct
+from collections.abc import Callable
+from typing import Any, cast
+
+import pytest
+
+from sprawl.base.reporting.logs import LogLimiter
+from sprawl.base.security.listener_tls import ServerContext
+from sprawl.base.security.peers import PeerIdentity
+from sprawl.base.wire.admission import ConnectionLimits
+from sprawl.base.wire.connection import Connection
+from sprawl.base.wire.dispatch import Dispatcher, Handler, Later, RequestContext
+from sprawl.base.wire.memory import AnswerMemory, RequestMemory
+from sprawl_protocol.api import ApiKey
+from sprawl_protocol.asking import frame_request
+from sprawl_protocol.errors import ApiError, ErrorCode
+from sprawl_protocol.message import Request, Response
+from sprawl_protocol.messages import (
+    ApiVersionsResponse,
+    FetchRequest,
+    HeartbeatRequest,
+    HeartbeatResponse,
+    MetadataResponse,
+    ProduceRequest,
+    ProduceResponse,
+)
+from tools.simulated_runtime import Simulation
+
+
+class Transport(asyncio.Transport):
+    def __init__(self) -> None:
+        super().__init__()
+        self.sent = bytearray()
+        self.writes = 0
+        self.closed = self.aborted = False
+        self.reading = True
+        self.unread = 0
+        """Bytes that the client leaves in the connection."""
+        self.full: Callable[[], None] = lambda: None
+
+    def get_extra_info(self, name: str, default: Any = None) -> Any:
+        return ("127.0.0.1", 50_000) if name == "peername" else default
+
+    def set_write_buffer_limits(self, high: int | None = None, low: int | None = None) -> None:
+        pass
+
+    def get_write_buffer_size(self) -> int:
+        return self.unread
+
+    def writelines(self, list_of_data: Any) -> None:
+        self.writes += 1
+        for data in list_of_data:
+            self.sent += data
+        if self.unread:
+            self.full()
+
+    def pause_reading(self) -> None:
+        self.reading = False
+
+    def resume_reading(self) -> None:
+        self.reading = True
+
+    def close(self) -> None:
+        self.closed = True
+
+    def abort(self) -> None:
+        self.closed = self.aborted = True
+
+    def correlation_ids(self) -> list[int]:
+        found, at = [], 0
+        while at < len(self.sent):
+            size, correlation_id = struct.unpack_from(">ii", self.sent, at)
+            found.append(correlation_id)
+            at += 4 + size
+        return found
+
+
+class Harness:
+    """A connection of its own, with memory that it may share with others (`memory`)."""
+
+    def __init__(
+        self,
+        routes: dict[ApiKey, Handler],
+        limits: ConnectionLimits,
+        budget: int = 1 << 30,
+        memory: RequestMemory | None = None,
+        log_limiter: LogLimiter | None = None,
+        with_files: Callable[..., Any] = lambda *_: None,
+        turns: Any = None,
+    ) -> None:
+        self.now = 0.0
+        self.transport = Transport()
+        self.memory = memory or RequestMemory(budget)
+        self.answers = AnswerMemory(1 << 30)
+        self.lost: list[Connection] = []
+        self.connection = Connection(
+            1,
+            Dispatcher(routes),
+            limits,
+            self.memory,
+            self.answers,
+            "PLAINTEXT",
+            lambda: self.now,
+            lambda _: True,
+            self.lost.append,
+            log_limiter=log_limiter,
+            with_files=with_files,
+            turns=turns,
+        )
+        self.transport.full = self.connection.pause_writing
+        self.connection.connection_made(self.transport)
+
+    def receive(self, data: bytes) -> None:
+        view = memoryview(data)
+        while view:
+            buffer = self.connection.get_buffer(-1)
+            count = min(len(buffer), len(view))
+            buffer[:count] = view[:count]
+            view = view[count:]
+            self.connection.buffer_updated(count)
+
+    def request(self, correlation_id: int, request: Request, version: int) -> None:
+        self.receive(b"".join(frame_request(correlation_id, "test", request, version)))
+
+
+class Produces:
+    """A Produce handler whose answers the test gives out one by one."""
+
+    def __init__(self) -> None:
+        self.waiting: list[asyncio.Future[Response]] = []
+
+    def __call__(self, context: RequestContext, request: Any) -> asyncio.Future[Response]:
+        future: asyncio.Future[Response] = asyncio.get_running_loop().create_future()
+        self.waiting.append(future)
+        return future
+
+
+async def settle() -> None:
+    """Let callbacks that are due run."""
+    for _ in range(5):
+        await asyncio.sleep(0)
+
+
+def heartbeat(context: RequestContext, request: Any) -> Response:
+    return HeartbeatResponse()
+
+
+async def test_answers_leave_in_the_order_of_requests() -> None:
+    produces = Produces()
+    harness = Harness({ApiKey.PRODUCE: produces}, ConnectionLimits())
+    for correlation_id in (1, 2, 3):
+        harness.request(correlation_id, ProduceRequest(acks=-1), 9)
+    assert len(produces.waiting) == 3, "produce requests overlap"
+    produces.waiting[2].set_result(ProduceResponse())
+    produces.waiting[1].set_result(ProduceResponse())
+    await settle()
+    assert harness.transport.correlation_ids() == []
+    produces.waiting[0].set_result(ProduceResponse())
+    await settle()
+    assert harness.transport.correlation_ids() == [1, 2, 3]
+    assert harness.memory.taken == 0
+
+
+async def test_requests_after_produce_wait_for_its_response() -> None:
+    produces = Produces()
+    seen: list[int] = []
+
+    def note(context: RequestContext, request: Any) -> Response:
+        seen.append(len(produces.waiting))
+        return HeartbeatResponse()
+
+    harness = Harness({ApiKey.PRODUCE: produces, ApiKey.HEARTBEAT: note}, ConnectionLimits())
+    harness.request(1, ProduceRequest(acks=-1), 9)
+    harness.request(2, HeartbeatRequest(), 4)
+    harness.request(3, ProduceRequest(acks=-1), 9)
+    assert seen == []
+    produces.waiting[0].set_result(ProduceResponse())
+    await settle()
+    assert seen == [1], "the heartbeat ran after the first produce and before the second"
+    produces.waiting[1].set_result(ProduceResponse())
+    await settle()
+    assert harness.transport.correlation_ids() == [1, 2, 3]
+
+
+async def test_reading_stops_while_too_much_is_unanswered() -> None:
+    produces = Produces()
+    harness = Harness({ApiKey.PRODUCE: produces}, ConnectionLimits(max_pipelined=2))
+    harness.request(1, ProduceRequest(acks=-1), 9)
+    assert harness.transport.reading
+    harness.request(2, ProduceRequest(acks=-1), 9)
+    assert not harness.transport.reading
+    produces.waiting[0].set_result(ProduceResponse())
+    await settle()
+    assert harness.transport.reading
+
+
+async def test_reading_stops_while_the_node_is_over_its_budget() -> None:
+    produces = Produces()
+    harness = Harness({ApiKey.PRODUCE: produces}, ConnectionLimits(), budget=10)
+    harness.request(1, ProduceRequest(acks=-1), 9)
+    assert not harness.transport.reading
+    produces.waiting[0].set_result(ProduceResponse())
+    await settle()
+    assert harness.transport.reading
+
+
+async def test_a_client_that_does_not_read_gets_no_further_requests_started() -> None:
+    harness = Harness({ApiKey.HEARTBEAT: heartbeat}, ConnectionLimits())
+    harness.connection.pause_writing()
+    harness.request(1, HeartbeatRequest(), 4)
+    assert harness.transport.correlation_ids() == []
+    assert not harness.transport.reading
+    harness.connection.resume_writing()
+    assert harness.transport.correlation_ids() == [1]
+    assert harness.transport.reading
+
+
+@pytest.mark.parametrize(
+    "garbage",
+    [
+        b"GET / HTTP/1.1\r\nHost: broker\r\n\r\n",
+        struct.pack(">i", 1 << 30),
+        struct.pack(">i", -1),
+        struct.pack(">ihhih", 10, 999, 0, 1, -1),
+    ],
+    ids=["http", "one gibibyte", "negative", "unknown api"],
+)
+async def test_invalid_request_closes_connection(garbage: bytes) -> None:
+    harness = Harness({ApiKey.HEARTBEAT: heartbeat}, ConnectionLimits())
+    harness.receive(garbage)
+    assert harness.transport.closed
+
+
+async def test_health_checks_that_speak_http_do_not_fill_the_log(caplog: pytest.LogCaptureFixture) -> None:
+    limiter = LogLimiter()
+    for now in (0.0, 1.0, 2.0, 61.0):
+        harness = Harness({}, ConnectionLimits(), log_limiter=limiter)
+        harness.now = now
+        harness.receive(b"GET / HTTP/1.1\r\n")
+        assert harness.transport.closed
+    said = [record.getMessage() for record in caplog.records if record.levelno == logging.WARNING]
+    assert len(said) == 2
+    assert all("this is an HTTP request" in line for line in said)
+    assert said[1].endswith("(3 times recently)")
+
+
+async def test_an_unknown_version_of_api_versions_is_answered_in_version_0() -> None:
+    def api_versions(context: RequestContext, request: Any) -> Response:
+        code = ErrorCode.UNSUPPORTED_VERSION if context.api_version > 5 else ErrorCode.NONE
+        return ApiVersionsResponse(error_code=int(code))
+
+    harness = Harness({ApiKey.API_VERSIONS: api_versions}, ConnectionLimits())
+    harness.receive(struct.pack(">ihhih", 10, int(ApiKey.API_VERSIONS), 99, 7, -1))
+    assert harness.transport.sent == struct.pack(">iihi", 10, 7, 35, 0)
+
+
+async def test_a_refusal_of_the_whole_request_is_answered_where_there_is_a_field_for_it() -> None:
+    def refuse(context: RequestContext, request: Any) -> Response:
+        raise ApiError(ErrorCode.COORDINATOR_NOT_AVAILABLE, "not yet")
+
+    harness = Harness({ApiKey.HEARTBEAT: refuse}, ConnectionLimits())
+    harness.request(1, HeartbeatRequest(), 4)
+    assert harness.transport.correlation_ids() == [1]
+    assert struct.pack(">h", int(ErrorCode.COORDINATOR_NOT_AVAILABLE)) in harness.transport.sent
+
+
+async def test_a_failure_of_the_broker_is_answered_and_logged_with_the_request(
+    caplog: pytest.LogCaptureFixture,
+) -> None:
+    def fail(context: RequestContext, request: Any) -> Response:
+        raise KeyError("a bug")
+
+    harness = Harness({ApiKey.HEARTBEAT: fail}, ConnectionLimits())
+    harness.request(1, HeartbeatRequest(), 4)
+    assert harness.transport.correlation_ids() == [1]
+    assert struct.pack(">h", int(ErrorCode.UNKNOWN_SERVER_ERROR)) in harness.transport.sent
+    assert not harness.transport.closed
+    assert "client 127.0.0.1:50000: HeartbeatRequest failed" in caplog.text
+
+
+def begin(harness: Harness, size: int, arrived: int) -> None:
+    """The beginning of a request."""
+    harness.receive(struct.pack(">i", size) + bytes(arrived))
+
+
+async def test_a_request_over_a_slow_line_takes_as_long_as_it_takes() -> None:
+    harness = Harness({ApiKey.HEARTBEAT: heartbeat}, ConnectionLimits(max_stall=30, max_idle=600))
+    request = b"".join(frame_request(7, "test", HeartbeatRequest(group_id="g" * 1000), 4))
+    for at in range(0, len(request), 10):
+        harness.now += 500.0
+        harness.receive(request[at : at + 10])
+        harness.connection.check_deadlines(harness.now)
+    assert harness.transport.correlation_ids() == [7]
+    assert not harness.transport.closed
+
+
+async def test_a_large_request_waits_while_others_hold_the_memory() -> None:
+    memory = RequestMemory(100_000)
+    slow, quick, late = (Harness({}, ConnectionLimits(), memory=memory) for _ in range(3))
+    begin(slow, 90_000, 20_000)
+    begin(quick, 90_000, 20_000)
+    begin(late, 90_000, 1000)
+    assert slow.transport.reading, "one request may always go on"
+    assert not quick.transport.reading
+    assert late.transport.reading, "a small part fits"
+    slow.connection.connection_lost(None)
+    assert quick.transport.reading
+    quick.connection.connection_lost(None)
+    late.connection.connection_lost(None)
+    assert memory.taken == 0
+
+
+async def test_stalled_sender_is_disconnected_if_request_memory_is_short() -> None:
+    memory = RequestMemory(1000)
+    slow, waiting = (Harness({}, ConnectionLimits(max_stall=30), memory=memory) for _ in range(2))
+    begin(slow, 90_000, 20_000)
+    for now in (0.0, 100.0):
+        slow.connection.check_deadlines(now)
+        assert not slow.transport.closed, "as long as memory is not short"
+    begin(waiting, 90_000, 20_000)
+    waiting.connection.check_deadlines(100.0)
+    slow.receive(bytes(20_000))
+    slow.connection.check_deadlines(101.0)
+    slow.receive(bytes(100))
+    slow.connection.check_deadlines(130.0)
+    assert not slow.transport.closed
+    slow.connection.check_deadlines(132.0)
+    waiting.connection.check_deadlines(132.0)
+    assert slow.transport.closed
+    assert not waiting.transport.closed, "it may not send"
+
+
+async def test_small_requests_come_in_while_the_memory_is_exhausted() -> None:
+    produces = Produces()
+    harness = Harness({ApiKey.PRODUCE: produces}, ConnectionLimits(), budget=10)
+    other = Harness({ApiKey.HEARTBEAT: heartbeat}, ConnectionLimits(), memory=harness.memory)
+    harness.request(1, ProduceRequest(acks=-1), 9)
+    for correlation_id in (1, 2, 3):
+        other.request(correlation_id, HeartbeatRequest(), 4)
+        assert other.transport.reading
+    assert other.transport.correlation_ids() == [1, 2, 3]
+
+
+async def test_other_nodes_do_not_wait_for_the_memory_that_clients_hold() -> None:
+    def prove(context: RequestContext, request: Any) -> Response:
+        assert context.connection is not None
+        context.connection.peer = PeerIdentity(2, "directory", "cluster")
+        return HeartbeatResponse()
+
+    memory = RequestMemory(1000)
+    client, node = (Harness({ApiKey.HEARTBEAT: prove}, ConnectionLimits(), memory=memory) for _ in range(2))
+    node.request(1, HeartbeatRequest(), 4)
+    begin(client, 90_000, 20_000)
+    begin(node, 90_000, 20_000)
+    assert node.transport.reading
+
+
+async def test_answers_that_a_client_does_not_read_are_counted_until_it_has_read_them() -> None:
+    harness = Harness({ApiKey.HEARTBEAT: heartbeat}, ConnectionLimits())
+    harness.transport.unread = 1
+    harness.request(1, HeartbeatRequest(), 4)
+    size = len(harness.transport.sent)
+    assert harness.answers.taken == size > 0
+    harness.connection.resume_writing()
+    assert harness.answers.taken == 0
+    harness.request(1, HeartbeatRequest(), 4)
+    assert harness.answers.taken == size
+    harness.connection.connection_lost(None)
+    assert harness.answers.taken == 0
+
+
+async def test_client_that_stops_reading_is_disconnected_if_response_memory_is_short() -> None:
+    harness = Harness({ApiKey.HEARTBEAT: heartbeat}, ConnectionLimits(max_stall=30))
+    harness.transport.unread = 5_000_000
+    harness.request(1, HeartbeatRequest(), 4)
+    for now in (0.0, 100.0):
+        harness.connection.check_deadlines(now)
+    assert not harness.transport.closed
+    harness.answers.take(1 << 29)
+    harness.transport.unread = 4_000_000
+    harness.connection.check_deadlines(101.0)
+    harness.connection.check_deadlines(130.0)
+    assert not harness.transport.closed, "it reads, slowly"
+    harness.connection.check_deadlines(132.0)
+    assert harness.transport.closed
+
+
+async def test_an_idle_client_is_cut_off_whatever_it_has_not_read() -> None:
+    harness = Harness({ApiKey.HEARTBEAT: heartbeat}, ConnectionLimits(max_idle=60))
+    harness.transport.unread = 5_000_000
+    harness.request(1, HeartbeatRequest(), 4)
+    harness.connection.check_deadlines(50.0)
+    harness.transport.unread -= 1
+    harness.connection.check_deadlines(70.0)
+    harness.connection.check_deadlines(120.0)
+    assert not harness.transport.closed
+    harness.connection.check_deadlines(131.0)
+    assert harness.transport.aborted, "to close would wait for the client to read"
+
+
+async def test_an_idle_client_is_closed_and_one_with_a_request_under_way_is_not() -> None:
+    produces = Produces()
+    harness = Harness({ApiKey.PRODUCE: produces}, ConnectionLimits(max_idle=60))
+    harness.request(1, ProduceRequest(acks=-1), 9)
+    harness.connection.check_deadlines(61.0)
+    assert not harness.transport.closed
+    produces.waiting[0].set_result(ProduceResponse())
+    await settle()
+    harness.connection.check_deadlines(61.0)
+    assert harness.transport.closed
+
+
+async def test_work_that_is_cancelled_before_it_begins_leaves_no_coroutine_behind() -> None:
+    """Otherwise Python would warn of a coroutine that was never awaited, in the next test."""
+    begun = []
+
+    async def slow() -> Response:
+        begun.append(True)
+        return HeartbeatResponse()
+
+    coroutine = slow()
+    harness = Harness({ApiKey.HEARTBEAT: lambda context, request: coroutine}, ConnectionLimits())
+    earlier = asyncio.all_tasks()
+    harness.request(1, HeartbeatRequest(), 4)
+    work = asyncio.all_tasks() - earlier
+    for task in work:
+        task.cancel()
+    await asyncio.gather(*work, return_exceptions=True)
+    assert (begun, inspect.getcoroutinestate(coroutine)) == ([], inspect.CORO_CLOSED)
+
+
+async def test_a_lost_connection_gives_its_memory_back_and_cancels_its_work() -> None:
+    cancelled = asyncio.Event()
+
+    async def slow(context: RequestContext, request: Any) -> Response:
+        try:
+            await asyncio.Event().wait()
+        finally:
+            cancelled.set()
+        raise AssertionError("unreachable")
+
+    harness = Harness({ApiKey.HEARTBEAT: cast(Handler, slow)}, ConnectionLimits())
+    harness.request(1, HeartbeatRequest(), 4)
+    harness.request(2, HeartbeatRequest(), 4)
+    await settle()
+    harness.connection.connection_lost(None)
+    await asyncio.wait_for(cancelled.wait(), 5)
+    assert harness.memory.taken == 0
+    assert harness.lost == [harness.connection]
+
+
+async def test_a_client_that_hangs_up_in_the_same_turn_leaves_nothing_unawaited() -> None:
+    """A coroutine that is dropped before it has begun is a warning in the log, and an error in these tests."""
+
+    async def answer(context: RequestContext, request: Any) -> Response:
+        return HeartbeatResponse()
+
+    harness = Harness({ApiKey.HEARTBEAT: cast(Handler, answer)}, ConnectionLimits())
+    harness.request(1, HeartbeatRequest(), 4)
+    harness.connection.connection_lost(None)
+    await settle()
+    del harness
+    gc.collect()
+
+
+async def test_answers_of_one_turn_leave_in_one_write_though_later_requests_still_wait() -> None:
+    answers = [Later() for _ in range(6)]
+    unanswered = iter(answers)
+    harness = Harness({ApiKey.PRODUCE: lambda *_: next(unanswered)}, ConnectionLimits())
+    for correlation_id in range(6):
+        harness.request(correlation_id, ProduceRequest(acks=-1), 9)
+    for answer in answers[:4]:
+        answer.settle(ProduceResponse())
+    await settle()
+    assert (harness.transport.correlation_ids(), harness.transport.writes) == ([0, 1, 2, 3], 1)
+    answers[4].settle(ProduceResponse())
+    assert harness.transport.correlation_ids() == [0, 1, 2, 3, 4], "with few requests under way, it does not wait"
+
+
+def test_a_client_waits_for_the_longest_time_of_its_answers_and_no_longer() -> None:
+    seconds = [1.0, 3.0, 2.0]
+
+    async def produce(context: RequestContext, request: Any) -> Response:
+        assert context.connection is not None
+        context.connection.mute_seconds = seconds.pop(0)
+        return ProduceResponse()
+
+    async def main() -> None:
+        harness = Harness({ApiKey.PRODUCE: produce, ApiKey.HEARTBEAT: heartbeat}, ConnectionLimits())
+        for correlation_id in (1, 2, 3):
+            harness.request(correlation_id, ProduceRequest(acks=-1), 9)
+        await asyncio.sleep(2.9)
+        assert not harness.transport.reading
+        await asyncio.sleep(0.2)
+        assert harness.transport.reading
+        harness.request(4, HeartbeatRequest(), 4)
+        assert (harness.transport.correlation_ids(), harness.transport.reading) == ([1, 2, 3, 4], True)
+
+    with Simulation(1) as world:
+        world.run(main())
+
+
+async def test_a_throttled_client_goes_on_when_its_quota_changes() -> None:
+    def produce(context: RequestContext, request: Any) -> Response:
+        assert context.connection is not None
+        context.connection.mute_seconds = 3600.0
+        return ProduceResponse()
+
+    harness = Harness({ApiKey.PRODUCE: produce}, ConnectionLimits())
+    harness.request(1, ProduceRequest(acks=-1), 9)
+    assert not harness.transport.reading
+    harness.connection.end_throttling()
+    assert harness.transport.reading
+
+
+async def test_requests_sent_before_disconnect_are_processed() -> None:
+    produces = Produces()
+    seen: list[int] = []
+
+    def note(context: RequestContext, request: Any) -> Response:
+        seen.append(request.generation_id)
+        return HeartbeatResponse()
+
+    harness = Harness({ApiKey.PRODUCE: produces, ApiKey.HEARTBEAT: note}, ConnectionLimits())
+    harness.request(1, ProduceRequest(acks=-1), 9)
+    harness.request(2, HeartbeatRequest(generation_id=5), 4)
+    assert harness.connection.eof_received(), "there is something to be answered"
+    produces.waiting[0].set_result(ProduceResponse())
+    await settle()
+    assert seen == [5]
+    assert harness.transport.correlation_ids() == [1, 2]
+    assert harness.transport.closed
+
+
+async def test_connection_closed_by_client_does_not_wait_for_pending_fetch() -> None:
+    async def wait(context: RequestContext, request: Any) -> Response:
+        await asyncio.Event().wait()
+        raise AssertionError("unreachable")
+
+    harness = Harness({ApiKey.FETCH: cast(Handler, wait)}, ConnectionLimits())
+    harness.request(1, FetchRequest(), 12)
+    assert not harness.connection.eof_received()
+
+
+async def test_draining_connection_answers_pending_requests_and_closes() -> None:
+    produces = Produces()
+    harness = Harness({ApiKey.PRODUCE: produces}, ConnectionLimits())
+    harness.request(1, ProduceRequest(acks=-1), 9)
+    harness.connection.drain()
+    harness.request(2, ProduceRequest(acks=-1), 9)
+    assert not harness.transport.closed
+    produces.waiting[0].set_result(ProduceResponse())
+    await settle()
+    assert harness.transport.correlation_ids() == [1]
+    assert harness.transport.closed
+
+
+async def test_bytes_behind_a_request_are_ignored() -> None:
+    """librdkafka leaves three behind Metadata."""
+    seen: list[object] = []
+
+    def metadata(context: RequestContext, request: Any) -> Response:
+        seen.append(request.topics)
+        return MetadataResponse()
+
+    harness = Harness({ApiKey.METADATA: metadata}, ConnectionLimits())
+    frame = bytes.fromhex("0003000d00000003000772646b61666b610000000000010000")
+    for behind in (b"", b"more"):
+        harness.receive(struct.pack(">i", len(frame + behind)) + frame + behind)
+    assert seen == [None, None], "it means no topics, and says all of them: that is how Kafka reads it too"
+    assert not harness.transport.closed
+
+
+async def test_a_name_in_latin_1_is_read_as_kafka_reads_it() -> None:
+    seen: list[str] = []
+
+    def note(context: RequestContext, request: Any) -> Response:
+        seen.append(request.group_id)
+        return HeartbeatResponse()
+
+    harness = Harness({ApiKey.HEARTBEAT: note}, ConnectionLimits())
+    for version in (0, 4):  # strings are compact in one of them
+        request = b"".join(frame_request(1, "test", HeartbeatRequest(group_id="cafe"), version))
+        harness.receive(request.replace(b"cafe", "café".encode("latin-1")))
+    assert seen == ["caf\ufffd"] * 2
+
+
+async def test_nothing_is_read_between_the_answer_to_a_node_and_tls() -> None:
+    harness: Harness
+
+    def handler(context: RequestContext, request: HeartbeatRequest) -> HeartbeatResponse:
+        assert context.connection is not None and context.connection.start_tls is not None
+        context.connection.start_tls(ServerContext(ssl.PROTOCOL_TLS_SERVER))
+        return HeartbeatResponse()
+
+    harness = Harness({ApiKey.HEARTBEAT: handler}, ConnectionLimits())
+    harness.receive(b"".join(frame_request(1, "node", HeartbeatRequest(), 4)))
+    assert harness.transport.correlation_ids() == [1]
+    assert not harness.transport.reading
+    harness.connection.connection_lost(None)
+    await asyncio.sleep(0)

@@ -1,0 +1,540 @@
+"""Diskless topics in a simulated cluster with a bucket."""
+
+from __future__ import annotations
+
+import asyncio
+from contextlib import suppress
+from typing import Any, Final
+from unittest.mock import AsyncMock
+
+import pytest
+
+from sprawl.admin.cluster_restore import RestoreRequest, restore
+from sprawl.admin.operations.errors import ClusterRefusedError
+from sprawl.base.contract.restore import RestoredPartitionRow
+from sprawl.base.contract.tiers import Trouble
+from sprawl.base.objects.probe import MARKER, Marker
+from sprawl.base.wire.client import ClientError
+from sprawl.broker.diskless.catalog import PartitionStanding
+from sprawl.broker.diskless.objects import ROOT, number_in
+from sprawl.broker.diskless.tails import seal
+from sprawl.broker.tiers.catalog.segments import MANIFEST
+from sprawl.broker.tiers.journal_catalog import JournalCatalog
+from sprawl.broker.tiers.restore.verify_bucket import BucketReport, verify
+from sprawl.broker.tiers.upload.backups import Backups
+from sprawl_protocol.errors import ApiError, ErrorCode
+from sprawl_protocol.messages import PartitionProduceData, ProduceRequest, ProduceResponse, TopicProduceData
+from sprawl_protocol.records import Record, build_batch
+from tests.broker.tiers.world import TieredWorld, tell
+from tests.scenarios.test_compaction_simulated import Table
+from tools.simulate.clients import SimulatedProducer
+from tools.simulate.cluster import DIRECTORY
+from tools.simulate.transactions import TransactionWriter, read_committed
+
+EARLIEST: Final = -2
+LATEST: Final = -1
+
+SETTINGS = {"diskless.storage.system.enable": "true"}
+DISKLESS = {"diskless.enable": "true", "local.retention.bytes": "-2"}
+
+
+@pytest.mark.long
+def test_records_of_a_diskless_topic_outlive_the_disk() -> None:
+    async def story(it: TieredWorld) -> None:
+        await it.start(configs=DISKLESS)
+        it.produce()
+        await it.acknowledged(300)
+        assert any(name.startswith("journal/") for name in it.bucket.names())
+        member = it.cluster.members[1]
+        member.kill()
+        member.machine.boot()
+        files = member.machine.runtime.files
+        for name in files.list(DIRECTORY):
+            if name.startswith("orders-"):
+                files.remove_tree(f"{DIRECTORY}/{name}")
+        member.start()
+        await it.acknowledged(400)
+        await it.stop_producing()
+        await it.read_back()
+
+    tell(1, story, settings=SETTINGS)
+
+
+@pytest.mark.long
+def test_another_node_takes_over_from_a_dead_one() -> None:
+    async def story(it: TieredWorld) -> None:
+        await it.start(replicas=2, configs=DISKLESS)
+        it.produce()
+        for round_ in range(1, 4):
+            await it.acknowledged(100 * round_)
+            leader = (await it.operator.links.leaders("orders"))[0]
+            member = next(each for each in it.cluster.members.values() if each.name == leader)
+            member.kill()
+            await asyncio.sleep(5)
+            await it.acknowledged(100 * round_ + 50)
+            member.start()
+        await it.stop_producing()
+        await it.read_back()
+
+    tell(2, story, nodes=3, settings=SETTINGS)
+
+
+@pytest.mark.long
+def test_deleted_records_stay_deleted_and_offsets_are_not_used_again() -> None:
+    """Neither the disk nor a segment tells where the log was after everything was deleted."""
+
+    async def story(it: TieredWorld) -> None:
+        await it.start(configs=DISKLESS)
+        it.produce()
+        await it.acknowledged(50)
+        middle = await it.delete_records(20)
+        assert middle == 20
+        it.cluster.members[1].restart()
+        assert (await it.list_offset(EARLIEST)).offset == 20
+        await it.stop_producing()
+        await asyncio.sleep(1)  # a last record may be under way
+        end = await it.delete_records(-1)
+        await it.until(lambda: not journal_records(it))
+        it.cluster.members[1].restart()
+        assert (await it.list_offset(EARLIEST)).offset == end
+        assert (await it.list_offset(LATEST)).offset == end
+
+    tell(3, story, settings=SETTINGS | {"diskless.segment.ms": "1000"}, limit=900)
+
+
+@pytest.mark.long
+def test_journal_objects_go_once_their_records_are_in_segments() -> None:
+    async def story(it: TieredWorld) -> None:
+        await it.start(configs=DISKLESS)
+        it.produce()
+        await it.acknowledged(400)
+        await it.stop_producing()
+        await it.until(lambda: not journal_records(it))
+        await asyncio.sleep(610)  # the next backup saves the last segments
+        puts = it.bucket.puts
+        await asyncio.sleep(120)
+        assert it.bucket.puts <= puts + 3, "a node without new records only renews the backup's age, once a minute"
+        it.cluster.members[1].restart()
+        await it.read_back()
+
+    tell(
+        4,
+        story,
+        settings=SETTINGS | {"diskless.segment.ms": "1000", "sprawl.tier.backup.interval.ms": "600000"},
+        limit=1000,
+    )
+
+
+@pytest.mark.long
+def test_producers_wait_while_the_store_is_away_and_go_on_when_it_is_back() -> None:
+    async def story(it: TieredWorld) -> None:
+        await it.start(configs=DISKLESS)
+        it.produce()
+        await it.acknowledged(50)
+        it.faults.down = True
+        await asyncio.sleep(2)
+        before = len(it.seen.acknowledged)
+        await asyncio.sleep(600)
+        assert len(it.seen.acknowledged) == before
+        assert it.cluster.members[1].up
+        it.faults.heal()
+        async with asyncio.timeout(20):
+            await it.acknowledged(before + 10)
+        await it.stop_producing()
+        await it.read_back()
+
+    tell(5, story, settings=SETTINGS, limit=900)
+
+
+@pytest.mark.long
+def test_no_record_is_acknowledged_in_the_bucket_of_another_cluster() -> None:
+    """That cluster deletes journals that it does not know."""
+
+    async def story(it: TieredWorld) -> None:
+        store = await it.open_store("s3://shared/prefix", it.world.driver.runtime)
+        await store.put(MARKER, Marker("another", 0).pack())
+        await it.start(configs=DISKLESS)
+        it.produce()
+        await asyncio.sleep(60)
+        assert not it.seen.acknowledged
+        assert not journal_records(it)
+        await store.delete(MARKER)
+        await it.acknowledged(10)
+
+    tell(22, story, settings=SETTINGS)
+
+
+def test_a_takeover_that_timed_out_says_so(monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture) -> None:
+    """The error of `asyncio.timeout` has no text."""
+    claim, tries = JournalCatalog.claim, 0
+
+    async def slow(*arguments: Any) -> PartitionStanding:
+        nonlocal tries
+        tries += 1
+        if tries == 1:
+            raise TimeoutError
+        return await claim(*arguments)
+
+    async def story(it: TieredWorld) -> None:
+        await it.start(configs=DISKLESS)
+        it.produce()
+        await it.acknowledged(1)
+
+    monkeypatch.setattr(JournalCatalog, "claim", slow)
+    tell(23, story, settings=SETTINGS)
+    assert "orders-0: not taken over yet, retrying: TimeoutError()" in caplog.text
+
+
+@pytest.mark.long
+def test_a_live_leader_whose_journal_was_sealed_takes_its_partitions_over_again() -> None:
+    async def story(it: TieredWorld) -> None:
+        await it.start(configs=DISKLESS)
+        it.produce()
+        await it.acknowledged(100)
+        diskless = it.tiering(1).diskless
+        assert diskless is not None
+        former = diskless.writer.journal
+        await seal(await it.open_store("s3://shared/prefix", it.world.driver.runtime), former)
+        async with asyncio.timeout(3):
+            await it.acknowledged(len(it.seen.acknowledged) + 2)
+        await it.acknowledged(200)
+        assert diskless.writer.journal != former
+        await it.stop_producing()
+        await it.read_back()
+
+    tell(6, story, settings=SETTINGS)
+
+
+@pytest.mark.long
+def test_a_move_hands_the_journal_over_without_a_seal() -> None:
+    async def story(it: TieredWorld) -> None:
+        await it.start(replicas=1, configs=DISKLESS)
+        it.produce()
+        for count in range(1, 5):
+            await it.acknowledged(100 * count)
+            await it.operator.move([count % 3 + 1])
+        await it.acknowledged(500)
+        await it.stop_producing()
+        assert not any(is_seal(data) for data, _ in it.bucket.objects.values())
+        await it.read_back()
+
+    tell(7, story, nodes=3, settings=SETTINGS)
+
+
+@pytest.mark.long
+def test_the_journal_of_a_node_that_went_away_is_deleted(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("sprawl.broker.diskless.partitions._SHORTEN_SECONDS", 1000)  # so that it deletes nothing itself
+
+    async def story(it: TieredWorld) -> None:
+        await it.start(replicas=1, configs=DISKLESS)
+        await it.operator.move([1])
+        it.produce()
+        await it.acknowledged(100)
+        await it.operator.move([2])
+        await it.acknowledged(200)
+        it.cluster.members[1].kill()
+        assert [key for key in journal_records(it) if key.startswith("journal/1-")]
+        await it.until(lambda: not [key for key in journal_records(it) if key.startswith("journal/1-")])
+        await it.acknowledged(300)
+        await it.stop_producing()
+        await it.read_back()
+
+    tell(21, story, nodes=4, settings=SETTINGS | {"diskless.segment.ms": "1000"}, limit=300)
+
+
+def test_a_journal_is_kept_while_a_record_that_names_it_may_be_under_way() -> None:
+    """A takeover was given up while it named its section. The next leader may find that name."""
+
+    async def story(it: TieredWorld) -> None:
+        await it.start(configs=DISKLESS)
+        it.produce()
+        await it.acknowledged(10)
+        diskless = it.tiering(1).diskless
+        assert diskless is not None
+        catalog, left = diskless._catalog, asyncio.Event()
+        catalog.needs = lambda *_, **__: False  # type: ignore[method-assign]
+        leave, tries = catalog.leave_section, 0
+
+        async def slowly(*arguments: object) -> None:
+            nonlocal tries
+            tries += 1
+            if tries == 1:
+                raise TimeoutError("no answer, as to the record before")
+            await left.wait()
+            await leave(*arguments)  # type: ignore[arg-type]
+
+        catalog.leave_section = slowly  # type: ignore[method-assign, assignment]
+        (key,) = diskless._assigned
+        diskless.remove(*key, ApiError(ErrorCode.NOT_LEADER_OR_FOLLOWER, "it moves"))
+        await it.until(lambda: tries == 2)
+        stored = diskless.writer._kept[0]
+        assert diskless._is_needed(stored)
+        left.set()
+        await it.until(lambda: not diskless._is_needed(stored))
+
+    tell(15, story, settings=SETTINGS)
+
+
+@pytest.mark.long
+def test_a_compacted_diskless_topic_keeps_the_newest_value_of_each_key() -> None:
+    async def story(it: TieredWorld) -> None:
+        compacted = {"cleanup.policy": "compact", "min.cleanable.dirty.ratio": "0.3", "internal.segment.bytes": "60000"}
+        await it.start(configs=DISKLESS | compacted)
+        table = Table(it.operator, it.cluster)
+        await table.write(120)
+        await it.until(lambda: it.catalog().compacted_until > 0)
+        it.cluster.members[1].restart()
+        assert await table.check() < table.next * 20 / 2
+
+    tell(8, story, settings=SETTINGS | {"diskless.segment.ms": "1000", "log.cleaner.backoff.ms": "500"})
+
+
+def journal_records(it: TieredWorld) -> list[str]:
+    """Returns the journal objects that have records."""
+    found = {key: data for key, (data, _) in it.bucket.objects.items() if key.startswith(ROOT)}
+    return [key for key, data in found.items() if number_in(key) is not None and not is_seal(data)]
+
+
+def is_seal(data: bytes) -> bool:
+    return b'"seal"' in data
+
+
+def test_a_repeated_batch_is_known_after_all_records_went_to_the_tier() -> None:
+    """Its segment was closed by time, without a further write."""
+
+    async def story(it: TieredWorld) -> None:
+        await it.start(configs=DISKLESS)
+        producer = SimulatedProducer(it.world.driver.runtime, it.operator.names, 0, it.seen)
+        while len(it.seen.acknowledged) < 10:
+            await producer._step()
+        await it.until(lambda: not journal_records(it))
+        it.cluster.members[1].restart()
+        offset = it.seen.acknowledged.pop(9)
+        producer.next_value = 9
+        while 9 not in it.seen.acknowledged:
+            with suppress(ClientError):
+                await producer._step()
+        assert it.seen.acknowledged[9] == offset
+        assert (await it.list_offset(LATEST)).offset == offset + 1
+
+    tell(9, story, settings=SETTINGS | {"diskless.segment.ms": "1000"})
+
+
+@pytest.mark.long
+def test_a_repeated_batch_is_known_after_its_record_was_deleted_and_another_node_leads() -> None:
+    async def story(it: TieredWorld) -> None:
+        await it.start(replicas=2, configs=DISKLESS)
+        producer = SimulatedProducer(it.world.driver.runtime, it.operator.names, 0, it.seen)
+        while len(it.seen.acknowledged) < 10:
+            await producer._step()
+        assert await it.delete_records(-1) == 10
+        for _ in range(2):
+            leader = (await it.operator.links.leaders("orders"))[0]
+            next(each for each in it.cluster.members.values() if each.name == leader).restart()
+            await it.until(lambda leader=leader: it.leader is not None and it.leader.replica.established)  # type: ignore[misc]
+            offset = it.seen.acknowledged.pop(9)
+            producer.next_value = 9
+            while 9 not in it.seen.acknowledged:
+                with suppress(ClientError):
+                    await producer._step()
+            assert it.seen.acknowledged[9] == offset
+            assert (await it.list_offset(EARLIEST)).offset == (await it.list_offset(LATEST)).offset == 10
+
+    tell(16, story, nodes=3, settings=SETTINGS)
+
+
+@pytest.mark.long
+def test_a_restored_cluster_has_the_records_of_the_journal() -> None:
+    async def story(it: TieredWorld) -> None:
+        await it.start(configs=DISKLESS)
+        it.produce()
+        await it.acknowledged(200)
+        await it.until(lambda: it.tier_end() > 0)
+        await asyncio.sleep(3)  # for a backup
+        await it.acknowledged(len(it.seen.acknowledged) + 50)
+        await it.stop_producing()
+        partition = await restore_from_bucket(it)
+        assert partition.missing == []
+        assert partition.next_offset > max(it.seen.acknowledged.values())
+        await it.read_back()
+        it.produce()
+        await it.acknowledged(len(it.seen.acknowledged) + 5)
+
+    tell(17, story, settings=SETTINGS | {"diskless.segment.ms": "1000", "sprawl.tier.backup.interval.ms": "1000"})
+
+
+@pytest.mark.long
+def test_a_restored_cluster_has_the_records_of_all_nodes_that_led_since_the_last_backup() -> None:
+    """The last leader's journal begins where the tier ended when it took over. The backup does not know that end."""
+
+    async def story(it: TieredWorld) -> None:
+        await it.start(configs=DISKLESS)
+        it.produce()
+        await it.until(lambda: it.tier_end() > 0)
+        await it.until(lambda: it.tiering(1).counters.backups > 3)
+        for _ in range(2):
+            await it.acknowledged(len(it.seen.acknowledged) + 100)
+            before = it.tier_end()
+            await it.until(lambda before=before: it.tier_end() > before)  # type: ignore[misc]
+            it.cluster.members[1].restart()
+            await it.acknowledged(len(it.seen.acknowledged) + 20)
+        await it.stop_producing()
+        partition = await restore_from_bucket(it)
+        assert partition.missing == []
+        assert partition.next_offset > max(it.seen.acknowledged.values())
+        await it.read_back()
+
+    settings = {"diskless.segment.ms": "1000", "sprawl.tier.backup.interval.ms": "120000"}
+    tell(24, story, settings=SETTINGS | settings | {"sprawl.tier.delete.grace.ms": "60000"})
+
+
+async def restore_from_bucket(it: TieredWorld, *, accept_loss: bool = False) -> RestoredPartitionRow:
+    """Restores the cluster on a new disk, and returns what the report says of its only partition."""
+    member = it.cluster.members[1]
+    member.crash()
+    member.machine.disk.wipe()
+    runtime = member.machine.boot()
+    runtime.files.make_dirs(DIRECTORY)
+    store = await it.open_store("s3://shared/prefix", runtime)
+    request = RestoreRequest(DIRECTORY, 1, (), "", accept_loss=accept_loss, execute=True)
+    found = await member.machine.run(restore(store, runtime, request))
+    member.start()
+    (partition,) = found.partitions
+    return partition
+
+
+async def verified(it: TieredWorld) -> BucketReport:
+    runtime = it.world.driver.runtime
+    store = await it.open_store("s3://shared/prefix", runtime)
+    return await verify(store, runtime, deep=False, orphan_seconds=3600, progress=lambda *_: None)
+
+
+async def holes(it: TieredWorld) -> list[tuple[int, int]]:
+    """Returns what `tier verify` finds."""
+    report = await verified(it)
+    assert not report.journals.missing
+    assert report.journals.records > 0
+    assert {each.kind for each in report.findings} <= {Trouble.HOLE}
+    return [(each.first_offset, each.last_offset + 1) for each in report.findings]
+
+
+@pytest.mark.long
+def test_a_restore_with_a_gap_is_refused_and_keeps_all_other_records_if_the_loss_is_accepted(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    async def story(it: TieredWorld) -> None:
+        await it.start(configs=DISKLESS)
+        it.produce()
+        await it.until(lambda: it.tier_end() > 0)
+        began = it.tiering(1).counters.last_backup
+        await it.until(lambda: it.tiering(1).counters.last_backup > began)
+        monkeypatch.setattr(Backups, "round", AsyncMock())  # the backup does not learn of later segments
+        await it.acknowledged(len(it.seen.acknowledged) + 100)
+        end = it.tier_end()
+        await it.until(lambda: it.tier_end() > end)
+        gone = it.catalog().chain[-1].segment
+        it.cluster.members[1].restart()
+        await it.acknowledged(len(it.seen.acknowledged) + 20)
+        await it.stop_producing()
+        assert await holes(it) == []
+        name = next(each for each in it.bucket.names() if gone.id in each and each.endswith(MANIFEST))
+        del it.bucket.objects[name]
+        assert await holes(it) == [(gone.base_offset, gone.end_offset)]
+        with pytest.raises(ClusterRefusedError, match=f"orders-0, offsets {gone.base_offset} to {gone.end_offset - 1}"):
+            await restore_from_bucket(it)
+        partition = await restore_from_bucket(it, accept_loss=True)
+        assert len(partition.missing) == 1
+        until = max(it.seen.acknowledged.values()) + 1
+        there = {offset for offset, _ in (await it.read_from(0, until))[0]}
+        assert set(range(until)) - there == set(range(gone.base_offset, gone.end_offset))
+
+    settings = {"diskless.segment.ms": "1000", "sprawl.tier.backup.interval.ms": "120000"}
+    tell(25, story, settings=SETTINGS | settings | {"sprawl.tier.delete.grace.ms": "60000"})
+
+
+def test_a_copy_in_a_second_region_is_known_to_lack_the_newest_records() -> None:
+    async def story(it: TieredWorld) -> None:
+        await it.start(configs=DISKLESS)
+        it.produce()
+        await it.acknowledged(100)
+        await it.stop_producing()
+        await it.until(lambda: it.tiering(1).counters.last_backup > 0)
+        it.cluster.members[1].kill()
+        for name in journal_records(it):
+            del it.bucket.objects[name]
+        report = await verified(it)
+        assert (report.findings, report.journals.missing) == ((), True)
+        with pytest.raises(ClusterRefusedError, match="orders-0, offsets .* in no journal"):
+            await restore_from_bucket(it)
+
+    tell(28, story, settings=SETTINGS | {"sprawl.tier.backup.interval.ms": "3000"})
+
+
+def test_transactions_that_were_open_when_the_cluster_was_lost_are_named_and_aborted() -> None:
+    """No coordinator knows them any more. Otherwise `read_committed` consumers would wait for them for ever."""
+
+    async def story(it: TieredWorld) -> None:
+        await it.start(configs=DISKLESS)
+        runtime, names = it.world.driver.runtime, it.operator.names
+        writer = TransactionWriter(runtime, names, "mover", version=2)
+        await writer.start()
+        await writer.write(0, b"committed")
+        await writer.end(commit=True)
+        first = await writer.write(0, b"open")
+        await writer.write(0, b"open, too")
+        await asyncio.sleep(3)  # for a backup
+        assert await holes(it) == []
+        (named,) = (await restore_from_bucket(it)).missing
+        assert named.startswith(f"{first} to {first + 1}: the transaction of producer {writer.producer_id} is aborted")
+        successor = TransactionWriter(runtime, names, "mover", version=2)
+        await successor.start()
+        await successor.write(0, b"new")
+        await successor.end(commit=True)
+        assert await read_committed(it.operator.links, 0, until=b"new") == [b"committed", b"new"]
+
+    tell(19, story, settings=SETTINGS | {"sprawl.tier.backup.interval.ms": "1000"})
+
+
+@pytest.mark.long
+def test_a_journal_stays_short_under_load(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The next leader reads all of it."""
+    monkeypatch.setattr("sprawl.broker.diskless.partitions._MOST_OBJECTS", 100)
+
+    async def story(it: TieredWorld) -> None:
+        await it.start(configs=DISKLESS)
+        it.produce()
+        await it.acknowledged(100)
+        diskless = it.tiering(1).diskless
+        assert diskless is not None
+        await it.until(lambda: diskless.writer.next_number > 500)
+        assert diskless.writer.kept < 250
+        await it.stop_producing()
+        await it.read_back()
+
+    tell(18, story, settings=SETTINGS)
+
+
+def test_producers_are_refused_once_too_much_waits_for_the_store() -> None:
+    async def story(it: TieredWorld) -> None:
+        await it.start(configs=DISKLESS)
+        it.produce()
+        await it.acknowledged(10)
+        await it.stop_producing()
+        it.faults.down = True
+        client = await it.operator.links.to("n1")
+        batch = bytes(build_batch([Record(0, it.world.driver.runtime.clock.wall_ms(), None, b"x" * 400)]))
+        answers = []
+        for _ in range(12):
+            data = TopicProduceData(name="orders", partition_data=[PartitionProduceData(index=0, records=batch)])
+            request = ProduceRequest(acks=1, timeout_ms=100, topic_data=[data])
+            answer = await client.request(request, version=9, expect=ProduceResponse)
+            answers.append(ErrorCode(answer.responses[0].partition_responses[0].error_code))
+        assert answers[0] is ErrorCode.REQUEST_TIMED_OUT
+        assert answers[-1] is ErrorCode.NOT_ENOUGH_REPLICAS
+        assert len(set(answers)) == 2
+        it.faults.heal()
+        it.seen.acknowledged.clear()
+        before = (await it.list_offset(LATEST)).offset
+        await it.until(lambda: it.leader is not None and it.leader.high_watermark > before)
+
+    tell(13, story, settings=SETTINGS | {"sprawl.diskless.unstored.bytes": "2000"})

@@ -1,0 +1,34 @@
+"""The replica of a diskless partition."""
+
+from __future__ import annotations
+
+from sprawl.broker.diskless.replica import DisklessReplica
+from sprawl.broker.diskless.writer import JournalWriter
+from sprawl.broker.partitions.replica import ReplicaEvents
+from sprawl.storage.log.log import Log
+from tests.broker.diskless.test_writer import tell
+from tests.broker.partitions.test_partition import image
+
+
+def test_an_only_replica_shares_no_records_while_another_node_may_lead() -> None:
+    async def story(log: Log, writer: JournalWriter, *_: object) -> None:
+        async def nothing(_: int) -> None:
+            return None
+
+        is_sure = False
+        replica = DisklessReplica(
+            log,
+            node_id=1,
+            clock=log._clock,
+            writer=writer,
+            note_start=nothing,
+            surely_leading=lambda: is_sure,
+            events=ReplicaEvents(),
+        )
+        replica.lead(image(3, (1,), (1,)))
+        assert not replica.has_led_until(0.0)
+        assert replica.is_deserted(0.0)
+        is_sure = True
+        assert replica.has_led_until(0.0)
+
+    tell(story)

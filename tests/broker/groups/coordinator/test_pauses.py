@@ -1,0 +1,188 @@
+"""A pause at its coordinator: late commits, failovers, its end, and expiry."""
+
+import asyncio
+from dataclasses import replace
+
+import pytest
+
+from sprawl.base.contract.pauses import PauseOptions
+from sprawl.broker.groups.offsets import CommittedOffset
+from sprawl.broker.groups.subscription import NO_PARTITIONS
+from sprawl_protocol.errors import ApiError, ErrorCode
+from sprawl_protocol.messages import ConsumerProtocolAssignment, ConsumerProtocolSubscription
+from sprawl_protocol.messages.parts import TopicPartition
+from tests.broker.groups.coordinator.test_coordinator import T0, refusal_of
+from tests.broker.groups.fakes import GROUP, QUICK, Coordinating, FakeLog, on_virtual_time, settle
+
+ALL = bytes(2) + ConsumerProtocolAssignment(assigned_partitions=[TopicPartition(topic="t", partitions=[0])]).encode(0)
+
+
+class Pausing(Coordinating):
+    @property
+    def pauses(self):
+        return self.coordinator.shard_of(GROUP).pauses
+
+    async def pause(self, **options):
+        await self.pauses.pause(GROUP, "User:ada", PauseOptions(**options))
+        await settle()
+
+    async def resume(self, move_id=""):
+        await self.pauses.resume(GROUP, move_id)
+        await settle()
+
+    async def move(self, offset):
+        await self.coordinator.shard_of(GROUP).move_paused(GROUP, {T0: CommittedOffset(offset, -1, "", 0)})
+
+    async def member(self, expected, former=None):
+        joined = await self.join(former.member_id if former else "", session_timeout_ms=600_000)
+        assert (await self.sync(joined, {joined.member_id: ALL})).assignment == expected
+        return joined
+
+    async def paused_member(self, **options):
+        member = await self.member(ALL)
+        await self.pause(**options)
+        await self.commit(40, member)
+        return await self.member(NO_PARTITIONS, member)
+
+    def must_rejoin(self, member):
+        with pytest.raises(ApiError, match="join again"):
+            self.coordinator.heartbeat(GROUP, member.member_id, None, member.generation)
+
+
+@on_virtual_time
+async def test_a_move_waits_for_the_members_and_for_open_transactions():
+    async with Pausing() as it:
+        member = await it.member(ALL)
+        await it.pause()
+        it.must_rejoin(member)
+        assert [holder.member_id for holder in it.pauses.status(GROUP).holders] == [member.member_id]
+        assert await refusal_of(it.move(3)) is ErrorCode.NON_EMPTY_GROUP
+        await it.commit_in_transaction(40, member)
+        await it.member(NO_PARTITIONS, member)
+        assert await refusal_of(it.move(3)) is ErrorCode.NON_EMPTY_GROUP
+        await it.end_transaction()
+        assert await refusal_of(it.commit(3)) is ErrorCode.UNKNOWN_MEMBER_ID, "Kafka's tools are refused as before"
+        await it.move(3)
+        await it.move(3)
+        assert await it.committed() == 3
+        assert [saved.offset for saved in it.coordinator.before_seek(GROUP).values()] == [40]
+
+
+@on_virtual_time
+async def test_a_move_waits_for_the_end_of_the_generation_in_which_a_member_had_partitions():
+    async with Pausing() as it:
+        owner = await it.member(ALL)
+        idle, owner = await asyncio.gather(it.join(""), it.join(owner.member_id))
+        await asyncio.gather(it.sync(owner, {owner.member_id: ALL}), it.sync(idle, {}))
+        await it.pause()
+        rejoining = asyncio.create_task(it.member(NO_PARTITIONS, owner))
+        await settle()
+        assert await refusal_of(it.move(3)) is ErrorCode.NON_EMPTY_GROUP
+        assert [holder.member_id for holder in it.pauses.status(GROUP).holders] == [idle.member_id]
+        await it.leave(idle)
+        await rejoining
+        await it.move(3)
+        assert await refusal_of(it.commit(50, owner)) is ErrorCode.ILLEGAL_GENERATION
+
+
+@on_virtual_time
+async def test_no_late_commit_overwrites_a_move_until_the_member_has_partitions_again():
+    async def all_are_refused(it):
+        for late in (it.commit(50, member), it.commit_in_transaction(50, member), it.commit_in_transaction(50)):
+            assert await refusal_of(late) is ErrorCode.ILLEGAL_GENERATION
+
+    log = FakeLog()
+    async with Pausing(log) as it:
+        member = await it.paused_member()
+        await it.commit(41, member)  # without a move, a late commit only saves repetitions
+        await asyncio.gather(it.move(3), all_are_refused(it))
+        await it.resume()
+        await all_are_refused(it)
+    async with Pausing(log) as it:
+        await all_are_refused(it)
+        it.must_rejoin(member)
+        member = await it.member(ALL, member)
+        assert await it.committed() == 3
+        await it.commit(4, member)
+        await asyncio.sleep(2)
+    async with Pausing(log) as it:
+        it.coordinator.heartbeat(GROUP, member.member_id, None, member.generation)
+
+
+@on_virtual_time
+async def test_a_pause_outlives_its_coordinator_and_its_members_and_ends_on_time():
+    log = FakeLog()
+    async with Pausing(log) as it:
+        member = await it.member(ALL)
+        await it.pause(seconds=100)
+    async with Pausing(log) as it:
+        it.must_rejoin(member)
+        await it.leave(member)
+        member = await it.member(NO_PARTITIONS)
+        await asyncio.sleep(90)
+        assert it.pauses.status(GROUP).stands_still
+        await asyncio.sleep(12)
+        it.must_rejoin(member)
+        await it.member(ALL, member)
+
+
+@on_virtual_time
+async def test_a_live_move_excludes_another_and_leaves_the_pause_of_an_operator():
+    async with Pausing() as it:
+        await it.paused_member(move_id="one", seconds=60)
+        assert await refusal_of(it.pause(move_id="two")) is ErrorCode.NON_EMPTY_GROUP
+        await it.resume("two")
+        assert it.pauses.of(GROUP) is not None
+        await it.pause(reason="database")
+        await it.pause(move_id="two", seconds=60)
+        await it.resume("one")
+        await it.resume("two")
+        assert (it.pauses.of(GROUP).reason, it.pauses.of(GROUP).until) == ("database", None)
+
+
+@on_virtual_time
+async def test_the_retention_of_offsets_begins_with_the_resume():
+    async with Pausing(settings=replace(QUICK, offsets_retention_ms=60_000, retention_check_interval_ms=5000)) as it:
+        await it.leave(await it.paused_member())
+        await asyncio.sleep(300)
+        await it.resume()
+        await asyncio.sleep(50)
+        assert await it.committed() == 40
+        await asyncio.sleep(20)
+        assert await it.committed() is None
+
+
+@on_virtual_time
+async def test_a_deleted_group_takes_its_pause_along():
+    async with Pausing() as it:
+        await it.leave(await it.paused_member())
+        assert await it.delete() is None
+        await it.member(ALL)
+
+
+@on_virtual_time
+async def test_groups_without_assignments_of_partitions_are_refused():
+    async with Pausing() as it:
+        await it.commit(1)
+        with pytest.raises(ApiError, match=r"assign\(\)"):
+            await it.pause()
+        await it.stable(protocol_type="connect")
+        with pytest.raises(ApiError, match="'connect'"):
+            await it.pause()
+
+
+@on_virtual_time
+async def test_a_cooperative_member_commits_after_its_empty_assignment_also_just_after_a_move():
+    owning = ConsumerProtocolSubscription(topics=["t"], owned_partitions=[TopicPartition(topic="t", partitions=[0])])
+    async with Pausing() as it:
+        member = await it.paused_member()
+        await it.move(3)
+        await it.resume()
+        member = await it.member(ALL, member)
+        await it.pause()
+        member = await it.join(member.member_id, metadata=b"\0\1" + owning.encode(1))
+        assert (await it.sync(member)).assignment == NO_PARTITIONS
+        assert not it.pauses.status(GROUP).stands_still
+        await it.commit(5, member)
+        await it.member(NO_PARTITIONS, member)
+        assert it.pauses.status(GROUP).stands_still

@@ -1,0 +1,256 @@
+"""Share groups over a log: heartbeats, restarts, timeouts, and offsets that administrators set."""
+
+from __future__ import annotations
+
+import asyncio
+from dataclasses import replace
+from uuid import UUID
+
+import pytest
+
+from sprawl.broker.groups.consumer.members import JOINING, LEAVING, ConsumerHeartbeat, Partitions
+from sprawl.broker.groups.share.members import ShareHeartbeat, ShareHeartbeatAnswer
+from sprawl.cluster.metadata.image import MetadataImage
+from sprawl_protocol.errors import ApiError, ErrorCode
+from tests.broker.groups.consumer.members import at, image_of
+from tests.broker.groups.fakes import GROUP, QUICK, Coordinating, FakeLog, on_virtual_time, settle
+from tests.broker.groups.settings import DEFAULTS
+
+IMAGE = image_of({"t": 4, "u": 1})
+SETTINGS = replace(QUICK, shares=replace(DEFAULTS.shares, assignment_interval_ms=0, max_size=3))
+
+
+class Sharers(Coordinating):
+    def __init__(self, log: FakeLog | None = None, image: MetadataImage = IMAGE) -> None:
+        super().__init__(log, SETTINGS)
+        self.image = image
+
+    async def beat(
+        self, member_id: str = "m1", epoch: int = JOINING, topics: tuple[str, ...] | None = None
+    ) -> ShareHeartbeatAnswer:
+        chosen = topics or (("t",) if epoch == JOINING else None)
+        beat = ShareHeartbeat(member_id, epoch, "client", "/127.0.0.1", None, chosen and frozenset(chosen))
+        return await self.coordinator.share_heartbeat(GROUP, beat)
+
+
+async def refusal_of(waiting: object) -> ErrorCode:
+    with pytest.raises(ApiError) as refused:
+        await waiting  # type: ignore[misc]
+    return refused.value.code
+
+
+def all_of(topic: str, image: MetadataImage = IMAGE) -> Partitions:
+    return at(image, topic, *range(len(image.topics[topic].partitions)))
+
+
+@on_virtual_time
+async def test_the_first_answer_has_partitions() -> None:
+    async with Sharers() as it:
+        answer = await it.beat()
+        assert answer.assigned == all_of("t")
+        quiet = await it.beat(epoch=answer.epoch)
+        assert (quiet.epoch, quiet.assigned) == (answer.epoch, None)
+
+
+@on_virtual_time
+async def test_share_group_assigns_partition_to_several_members_at_once() -> None:
+    async with Sharers() as it:
+        first = await it.beat("m1", topics=("u",))
+        second = await it.beat("m2", topics=("u",))
+        assert first.assigned == second.assigned == all_of("u")
+        again = await it.beat("m1", first.epoch)
+        assert again.epoch == second.epoch
+        assert again.assigned is None
+
+
+@on_virtual_time
+async def test_members_are_fenced_as_in_other_groups() -> None:
+    async with Sharers() as it:
+        assert await refusal_of(it.beat(epoch=3)) is ErrorCode.GROUP_ID_NOT_FOUND
+        first = await it.beat("m1")
+        await it.beat("m2")
+        assert await refusal_of(it.beat("m9", 3)) is ErrorCode.UNKNOWN_MEMBER_ID
+        assert await refusal_of(it.beat("m1", 99)) is ErrorCode.FENCED_MEMBER_EPOCH
+        moved = await it.beat("m1", first.epoch)
+        assert moved.epoch > first.epoch
+        assert await it.beat("m1", first.epoch) == moved, "the last answer was lost"
+        await it.beat("m3")
+        assert await refusal_of(it.beat("m4")) is ErrorCode.GROUP_MAX_SIZE_REACHED
+        assert (await it.beat("m1", LEAVING)).epoch == LEAVING
+        assert await refusal_of(it.beat("m1", moved.epoch)) is ErrorCode.UNKNOWN_MEMBER_ID
+
+
+@on_virtual_time
+async def test_a_silent_member_leaves_and_a_new_coordinator_knows_the_others() -> None:
+    async with Sharers() as it:
+        await it.beat("m1")
+    async with Sharers(it.log) as it:
+        assert list(it.coordinator.share_group(GROUP).members) == ["m1"]
+        await asyncio.sleep(46)
+        group = it.coordinator.share_group(GROUP)
+        assert (group.status, group.members) == ("Empty", {})
+        assert [(each.group_type, each.state) for each in it.coordinator.list_groups()[0]] == [("share", "Empty")]
+
+
+@on_virtual_time
+async def test_member_whose_departure_was_not_written_is_fenced() -> None:
+    async with Sharers() as it:
+        await it.beat()
+        it.log.refuses = [ApiError(ErrorCode.NOT_ENOUGH_REPLICAS, "one left")]
+        assert await refusal_of(it.beat(epoch=LEAVING)) is ErrorCode.COORDINATOR_NOT_AVAILABLE
+        await asyncio.sleep(2)
+        assert it.coordinator.list_groups()[0][0].members == 0
+
+
+@on_virtual_time
+async def test_partitions_that_are_added_later_begin_at_0() -> None:
+    async with Sharers() as it:
+        answer = await it.beat()
+        assert set(it.share_states.offsets.values()) == {-1}
+        it.image = image_of({"t": 6})
+        await it.beat(epoch=answer.epoch)
+        await settle()
+        added = at(it.image, "t", 4, 5)
+        assert {each: it.share_states.offsets[each] for each in added} == dict.fromkeys(added, 0)
+        assert (await it.beat(epoch=answer.epoch)).assigned == all_of("t", it.image)
+
+
+@on_virtual_time
+async def test_a_state_that_could_not_be_stored_is_asked_for_again_with_the_same_offset() -> None:
+    async with Sharers() as it:
+        it.share_states.refusal = ApiError(ErrorCode.COORDINATOR_NOT_AVAILABLE, "away")
+        answer = await it.beat()
+        assert answer.assigned == frozenset()
+        it.share_states.refusal = None
+        await it.beat(epoch=answer.epoch)
+        await settle()
+        assert set(it.share_states.offsets.values()) == {-1}
+        assert (await it.beat(epoch=answer.epoch)).assigned == all_of("t")
+
+
+@on_virtual_time
+async def test_all_kinds_of_groups_share_their_names() -> None:
+    consumer = ConsumerHeartbeat(
+        "c", JOINING, "client", "", rebalance_timeout_ms=1, topics=frozenset({"t"}), owned=frozenset()
+    )
+    async with Sharers() as it:
+        await it.beat()
+        assert (await it.join()).error is ErrorCode.INCONSISTENT_GROUP_PROTOCOL
+        assert await refusal_of(it.commit(5)) is ErrorCode.GROUP_ID_NOT_FOUND
+        heartbeat = it.coordinator.consumer_heartbeat(GROUP, consumer, lambda _: True)
+        assert await refusal_of(heartbeat) is ErrorCode.GROUP_ID_NOT_FOUND
+        with pytest.raises(ApiError) as refused:
+            it.coordinator.classic_group(GROUP)
+        assert refused.value.code is ErrorCode.GROUP_ID_NOT_FOUND
+    async with Sharers() as it:
+        await it.coordinator.consumer_heartbeat(GROUP, consumer, lambda _: True)
+        assert await refusal_of(it.beat()) is ErrorCode.GROUP_ID_NOT_FOUND
+
+
+@on_virtual_time
+async def test_a_classic_group_keeps_its_name_until_it_is_deleted_also_when_it_is_empty() -> None:
+    """As in Kafka, where only consumer and streams groups replace an empty classic group."""
+    async with Sharers() as it:
+        assert await it.leave(await it.stable()) is ErrorCode.NONE
+        assert await refusal_of(it.beat()) is ErrorCode.GROUP_ID_NOT_FOUND
+        assert await it.delete() is None
+        assert (await it.beat()).assigned == all_of("t")
+
+
+@on_virtual_time
+async def test_classic_members_give_way_that_joined_while_the_share_group_was_written() -> None:
+    async with Sharers() as it:
+        it.log.gate = asyncio.Event()
+        sharing = asyncio.create_task(it.beat("m1"))
+        committing = asyncio.create_task(it.commit(5))
+        await settle()
+        joined = await it.join()
+        it.log.gate.set()
+        await asyncio.gather(sharing, committing)
+        assert (await it.sync(joined)).error is ErrorCode.UNKNOWN_MEMBER_ID
+        assert (await it.join()).error is ErrorCode.INCONSISTENT_GROUP_PROTOCOL
+        assert [each.group_type for each in it.coordinator.list_groups()[0]] == ["share"]
+    async with Sharers(it.log) as it:
+        assert [each.group_type for each in it.coordinator.list_groups()[0]] == ["share"]
+
+
+@on_virtual_time
+async def test_states_of_deleted_topics_are_forgotten() -> None:
+    async with Sharers() as it:
+        await it.beat(topics=("t", "u"))
+        it.image = image_of({"u": 1})
+        await it.coordinator.forget_topics({"t": IMAGE.topics["t"].id})
+        states = it.coordinator.share_group(GROUP).state.states
+        assert states.initialized == all_of("u")
+        assert list(states.names.values()) == ["u"]
+
+
+@on_virtual_time
+async def test_states_of_topics_that_were_deleted_unnoticed_are_forgotten_later() -> None:
+    async with Sharers() as it:
+        await it.beat(topics=("t", "u"))
+    async with Sharers(it.log, image_of({"u": 1})) as it:
+        await asyncio.sleep(SETTINGS.retention_check_interval_ms / 1000 + 1)
+        assert it.coordinator.share_group(GROUP).state.states.initialized == all_of("u")
+
+
+@on_virtual_time
+async def test_only_an_empty_group_gets_other_offsets_and_is_deleted() -> None:
+    topic = IMAGE.topics["t"].id
+    async with Sharers() as it:
+        await it.beat()
+        assert await refusal_of(it.coordinator.reset_share_offsets(GROUP, {(topic, 0): 7})) is ErrorCode.NON_EMPTY_GROUP
+        ids = frozenset({topic})
+        assert await refusal_of(it.coordinator.delete_share_offsets(GROUP, ids)) is ErrorCode.NON_EMPTY_GROUP
+        refusal = await it.delete()
+        assert refusal is not None
+        assert refusal.code is ErrorCode.NON_EMPTY_GROUP
+
+        await it.beat(epoch=LEAVING)
+        epoch = it.share_states.epoch
+        assert await it.coordinator.reset_share_offsets(GROUP, {(topic, 0): 7}) == {(topic, 0): None}
+        assert it.share_states.offsets[topic, 0] == 7
+        assert it.share_states.epoch > epoch
+        assert await it.coordinator.delete_share_offsets(GROUP, ids) == {topic: None}
+        assert it.share_states.offsets == {}
+        assert await it.delete() is None
+    async with Sharers(it.log) as it:
+        assert it.coordinator.list_groups()[0] == []
+
+
+@on_virtual_time
+async def test_a_deletion_is_tried_again_with_the_states_that_it_could_not_delete() -> None:
+    """States that stay would refuse those of the next group with this name."""
+    async with Sharers() as it:
+        await it.beat()
+        await it.beat(epoch=LEAVING)
+        it.share_states.refusal = ApiError(ErrorCode.COORDINATOR_NOT_AVAILABLE, "away")
+        assert await it.delete() is it.share_states.refusal
+        it.share_states.refusal = None
+        assert await it.delete() is None
+        assert it.share_states.offsets == {}
+
+
+@on_virtual_time
+async def test_offsets_can_be_set_before_the_group_has_members() -> None:
+    topic = IMAGE.topics["t"].id
+    async with Sharers() as it:
+        await it.coordinator.reset_share_offsets(GROUP, {(topic, 0): 7})
+        assert (await it.beat()).assigned == all_of("t")
+        assert it.share_states.offsets == {(topic, 0): 7, (topic, 1): 0, (topic, 2): 0, (topic, 3): 0}
+
+
+@on_virtual_time
+async def test_a_compacted_log_has_the_whole_group() -> None:
+    async with Sharers() as it:
+        await it.beat("m1")
+        await it.beat("m2")
+        before = it.coordinator.share_group(GROUP).state
+        records = [record for chunk in it.led.shard(0).snapshot() for record in chunk]
+    log = FakeLog()
+    log.partitions[0] = [(offset, key, value) for offset, (key, value) in enumerate(records)]
+    log.ends[0] = len(records)
+    async with Sharers(log) as it:
+        after = it.coordinator.share_group(GROUP).state
+        assert list(after.records()) == list(before.records())
+        assert UUID(int=0) not in after.states.names

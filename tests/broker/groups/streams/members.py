@@ -1,0 +1,138 @@
+"""Members of a streams group as Kafka Streams behaves: they give up tasks late, lose answers, and restart."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection
+from dataclasses import dataclass, field, replace
+
+from sprawl.broker.groups.consumer.members import JOINING, LEAVING
+from sprawl.broker.groups.requests import Instant
+from sprawl.broker.groups.streams.group import StreamsGroup
+from sprawl.broker.groups.streams.members import StreamsGroupSettings, StreamsHeartbeat, StreamsHeartbeatAnswer
+from sprawl.broker.groups.streams.state import StreamsGroupState
+from sprawl.broker.groups.streams.topic_plan import StreamsStatus
+from sprawl.broker.groups.streams.topology import (
+    NO_TASKS,
+    AssignedTasks,
+    InternalTopic,
+    StreamsSubtopology,
+    StreamsTopology,
+)
+from sprawl.cluster.metadata.image import MetadataImage
+from sprawl_protocol.errors import ApiError, ErrorCode
+from tests.broker.groups.consumer.members import image_of
+from tests.broker.groups.settings import DEFAULTS
+
+SETTINGS = replace(DEFAULTS.streams, assignment_interval_ms=0, initial_delay_ms=0)
+COUNTING = StreamsTopology(0, (StreamsSubtopology("0", ("in",), changelogs=(InternalTopic("app-count-changelog"),)),))
+"""Counts the records of a topic, and keeps the counts."""
+IMAGE = image_of({"in": 4, "app-count-changelog": 4})
+
+
+class Application:
+    """A group whose decisions are kept at once, with a clock that tests move."""
+
+    def __init__(
+        self,
+        image: MetadataImage = IMAGE,
+        settings: StreamsGroupSettings = SETTINGS,
+        topology: StreamsTopology = COUNTING,
+    ) -> None:
+        self.image = image
+        self.topology = topology
+        self.group = StreamsGroup.of(StreamsGroupState("g"), settings)
+        self.now = Instant(0.0, 1_000_000)
+
+    def later(self, ms: int) -> None:
+        self.now = Instant(self.now.monotonic_ms + ms, self.now.wall_ms + ms)
+        self.decide(lambda draft: draft.membership.expire(self.now, self.image))
+
+    def beat(self, beat: StreamsHeartbeat) -> StreamsHeartbeatAnswer:
+        """Raises `ApiError`."""
+        quiet = self.group.quiet_answer(beat, self.now, self.image)
+        if quiet is not None:
+            return quiet
+        answers: list[StreamsHeartbeatAnswer] = []
+        self.decide(lambda draft: answers.append(draft.heartbeat(beat, self.now, self.image)))
+        return answers[0]
+
+    def decide(self, decision: Callable[[StreamsGroup], None]) -> None:
+        draft = self.group.draft()
+        decision(draft)
+        self.group = draft
+
+
+@dataclass
+class StreamThread:
+    application: Application
+    member_id: str
+    process_id: str = ""
+    """A process of its own if empty."""
+    instance_id: str | None = None
+    endpoint: tuple[str, int] | None = None
+    epoch: int = JOINING
+    owned: AssignedTasks = NO_TASKS
+    assigned: AssignedTasks = NO_TASKS
+    endpoints_epoch: int = -1
+    reports: bool = field(default=True)
+    """Sends its tasks, because they have changed or an answer was lost."""
+
+    def request(self) -> StreamsHeartbeat:
+        beat = StreamsHeartbeat(
+            self.member_id,
+            self.epoch,
+            "client",
+            "/127.0.0.1",
+            instance_id=self.instance_id,
+            owned=self.owned if self.reports else None,
+            endpoints_epoch=self.endpoints_epoch,
+        )
+        if self.epoch != JOINING:
+            return beat
+        return replace(
+            beat,
+            rebalance_timeout_ms=60_000,
+            topology=self.application.topology,
+            process_id=self.process_id or self.member_id,
+            endpoint=self.endpoint,
+            client_tags=(),
+        )
+
+    def beat(self, *, answer_lost: bool = False) -> StreamsHeartbeatAnswer | None:
+        """Sends a heartbeat. A member that is fenced gives up everything and joins again with the next one."""
+        try:
+            answer = self.application.beat(self.request())
+        except ApiError as refusal:
+            assert refusal.code in (ErrorCode.FENCED_MEMBER_EPOCH, ErrorCode.UNKNOWN_MEMBER_ID), refusal
+            self.epoch, self.owned, self.assigned, self.reports = JOINING, NO_TASKS, NO_TASKS, True
+            return None
+        if answer_lost:
+            self.reports = True
+            return None
+        self.reports = False
+        self.epoch, self.endpoints_epoch = answer.epoch, answer.endpoints_epoch
+        if answer.tasks is not None:
+            self.assigned = answer.tasks
+        return answer
+
+    def settle(self) -> None:
+        """Gives up what it must and takes what it got."""
+        self.reports = self.reports or self.owned != self.assigned
+        self.owned = self.assigned
+
+    def statuses(self) -> list[StreamsStatus]:
+        answer = self.beat()
+        assert answer is not None, "the member is fenced"
+        return [each.status for each in answer.statuses]
+
+    def leave(self) -> None:
+        self.application.beat(StreamsHeartbeat(self.member_id, LEAVING, "client", "", instance_id=self.instance_id))
+        self.epoch, self.owned, self.assigned = JOINING, NO_TASKS, NO_TASKS
+
+
+def run_until_stable(members: Collection[StreamThread], rounds: int = 12) -> None:
+    """Heartbeats of all members until nothing changes."""
+    for _ in range(rounds):
+        for member in members:
+            member.beat()
+            member.settle()

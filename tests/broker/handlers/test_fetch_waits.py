@@ -1,0 +1,153 @@
+"""A fetch is answered at once if waiting could add no records that fit, as in Kafka."""
+
+from __future__ import annotations
+
+import asyncio
+import random
+from pathlib import Path
+from typing import Any, cast
+from uuid import UUID
+
+import pytest
+
+from sprawl.base.runtime.real import RealRuntime
+from sprawl.base.security.access import AllowAll, Principal
+from sprawl.base.wire.dispatch import RequestContext, answer_of
+from sprawl.base.wire.memory import AnswerMemory
+from sprawl.broker.partitions.fetch_sessions import FetchSessions
+from sprawl.broker.partitions.open_partitions import OpenPartitions
+from sprawl.broker.partitions.partition import Partition
+from sprawl.storage.log.reading import LogRead
+from sprawl_protocol.messages import FetchPartition, FetchRequest, FetchResponse, FetchTopic
+from tests.broker.partitions.test_partition import partition, send
+from tests.unguarded import fetch_handlers
+
+LONG_MS = 60_000
+"""Longer than a test may take: a fetch that waits for it fails the test."""
+
+
+class Router:
+    def __init__(self, partitions: list[Partition]) -> None:
+        self._partitions = partitions
+        self.open_partitions = OpenPartitions()
+        for led in partitions:
+            self.open_partitions.add(led)
+
+    def topic_name(self, name: str, topic_id: UUID) -> str:
+        return name
+
+    def find(self, name: str, topic_id: UUID, index: int, **_: Any) -> Partition:
+        return self._partitions[index]
+
+    replica = find
+
+    async def find_once_open(self, name: str, topic_id: UUID, index: int, *_: float) -> Partition:
+        return self._partitions[index]
+
+
+class Consumer:
+    takes_files: bool | None = None
+    """True if the connection can send parts of files; None if it is known that it cannot."""
+
+    def __init__(self, *partitions: Partition, memory: AnswerMemory | None = None, max_bytes: int = 1 << 20) -> None:
+        sessions = FetchSessions(10, 60.0, random.Random(1))
+        self._partitions = partitions
+        self.open_partitions = OpenPartitions()
+        for led in partitions:
+            self.open_partitions.add(led)
+        self._handlers = fetch_handlers(
+            cast(Any, Router(list(partitions))), sessions, AllowAll(), RealRuntime().clock, max_bytes, memory=memory
+        )
+
+    async def fetch(self, *, min_bytes: int, max_bytes: int = 1 << 20, of_each: int = 1 << 20) -> list[int]:
+        """The size of what each partition gives."""
+        wanted = [
+            FetchPartition(partition=index, fetch_offset=0, partition_max_bytes=of_each)
+            for index in range(len(self._partitions))
+        ]
+        request = FetchRequest(
+            max_wait_ms=LONG_MS,
+            min_bytes=min_bytes,
+            max_bytes=max_bytes,
+            session_epoch=-1,
+            topics=[FetchTopic(topic="orders", partitions=wanted)] if wanted else [],
+        )
+        context = RequestContext(12, "test", "", Principal("User", "one"), "PLAINTEXT", 0)
+        connection = RequestContext(0, "", "", Principal("User", "one"), "PLAINTEXT", 0)
+        connection.takes_files = None if self.takes_files is None else lambda: self.takes_files is True
+        context.connection = connection
+        answer = await answer_of(self._handlers.fetch(context, request))
+        assert isinstance(answer, FetchResponse)
+        self.records = [each.records for topic in answer.responses for each in topic.partitions]
+        return [len(each or b"") for each in self.records]
+
+
+async def filled(partition: Partition, batches: int) -> int:
+    """The size of one of them."""
+    for _ in range(batches):
+        await send(partition).wait()
+    return partition.log.size_bytes // batches
+
+
+async def test_a_fetch_asks_a_tier_that_does_not_answer_only_once(tmp_path: Path) -> None:
+    class SlowTier:
+        reads = 0
+
+        def expect(self, *_: Any) -> None: ...
+
+        def read_now(self, *_: Any) -> None: ...
+
+        async def read(self, offset: int, *_: Any) -> LogRead:
+            self.reads += 1
+            return LogRead([], 0, offset)
+
+    async with partition(tmp_path, remote_storage_enable="true") as one:
+        await filled(one, 2)
+        one.log.roll()
+        await one.log.start.drop_segments(one.log.log_end_offset, tiered=True)
+        tier = SlowTier()
+        one.whole_log.cold = cast(Any, tier)
+        assert await asyncio.wait_for(Consumer(one).fetch(min_bytes=1), 10) == [0]
+        assert tier.reads == 1
+
+
+@pytest.mark.parametrize(
+    "limits",
+    [{"max_bytes": 250}, {"of_each": 250}, {"min_bytes": 250, "max_bytes": 250}],
+    ids=["whole answer", "each partition", "min as much as max"],
+)
+async def test_a_backlog_is_answered_at_once_though_the_limits_let_less_through_than_the_minimum(
+    limits: dict[str, int], tmp_path: Path
+) -> None:
+    async with partition(tmp_path) as one:
+        size = await filled(one, 10)
+        (got,) = await asyncio.wait_for(Consumer(one).fetch(**{"min_bytes": 1 << 30, **limits}), 10)
+        assert got == 250 // size * size
+
+
+async def test_a_fetch_is_answered_at_once_when_the_nodes_own_limit_is_reached(tmp_path: Path) -> None:
+    async with partition(tmp_path) as one:
+        size = await filled(one, 10)
+        assert await Consumer(one, max_bytes=size).fetch(min_bytes=1 << 20) == [size]
+        assert await Consumer(one, memory=AnswerMemory(2 * size)).fetch(min_bytes=1 << 20) == [size]
+
+
+async def test_a_fetch_of_nothing_is_answered_at_once() -> None:
+    assert await Consumer().fetch(min_bytes=1) == []
+
+
+async def test_a_fetch_with_too_little_waits_for_more_and_reads_each_record_once(tmp_path: Path) -> None:
+    async with partition(tmp_path / "a") as a, partition(tmp_path / "b") as b:
+        size = await filled(a, 2)
+        memory = AnswerMemory(1 << 20)
+        fetching = asyncio.ensure_future(Consumer(a, b, memory=memory).fetch(min_bytes=5 * size))
+        reads = []
+        for one in (b, a, b):
+            while not one.watchers or memory.taken == (reads[-1] if reads else 0):
+                await asyncio.sleep(0)
+            reads.append(memory.taken)
+            await send(one).wait()
+        assert await fetching == [3 * size, 2 * size]
+        assert reads == [2 * size, 3 * size, 4 * size]
+        assert memory.taken == 0
+        assert (a.reads, a.bytes_out) == (1, 3 * size)

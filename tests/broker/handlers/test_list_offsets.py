@@ -1,0 +1,79 @@
+"""Offsets that a new leader tells before it knows what its predecessor has committed (KIP-207)."""
+
+from __future__ import annotations
+
+import asyncio
+from pathlib import Path
+from typing import Any, cast
+
+import pytest
+
+from sprawl.base.security.access import AllowAll
+from sprawl.broker.handlers.log_offsets import LogOffsetHandlers
+from sprawl.broker.partitions.partition import Partition
+from sprawl.cluster.metadata.image import MetadataImage
+from sprawl.cluster.metadata.latest_limits import LatestLimits
+from sprawl_protocol.errors import ErrorCode
+from sprawl_protocol.messages import ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic
+from tests.broker.handlers.wired import ask
+from tests.broker.partitions.test_partition import image, partition, send
+
+EARLIEST, LATEST, LARGEST_TIME = -2, -1, -3
+WRITTEN_AT = 1_000
+
+
+class Routing:
+    def __init__(self, led: Partition) -> None:
+        self._led = led
+
+    async def find_once_open(self, *_: object) -> Partition:
+        return self._led
+
+
+async def told(led: Partition, timestamp: int, version: int = 9) -> tuple[ErrorCode, int]:
+    handlers = LogOffsetHandlers(cast(Any, Routing(led)), AllowAll(), LatestLimits(lambda: MetadataImage("")))
+    wanted = ListOffsetsPartition(partition_index=0, timestamp=timestamp)
+    request = ListOffsetsRequest(topics=[ListOffsetsTopic(name="orders", partitions=[wanted])])
+    answer = (await ask(handlers.list_offsets, request, version)).topics[0].partitions[0]
+    return ErrorCode(answer.error_code), answer.offset
+
+
+@pytest.mark.parametrize("timestamp", [LATEST, LARGEST_TIME, WRITTEN_AT, WRITTEN_AT + 1])
+async def test_new_leader_returns_no_latest_offset_before_high_watermark_is_known(
+    tmp_path: Path, timestamp: int
+) -> None:
+    async with partition(tmp_path, (1, 2), (1, 2)) as led:
+        send(led)
+        await led.replica.until_durable()
+        led.lead(image(5, (1, 2), (1, 2)))
+        assert (await told(led, timestamp))[0] is ErrorCode.OFFSET_NOT_AVAILABLE
+        assert (await told(led, timestamp, version=4))[0] is ErrorCode.LEADER_NOT_AVAILABLE
+        assert await told(led, EARLIEST) == (ErrorCode.NONE, 0)
+        led.replica.fetched_by(2, 5, 1)
+        assert (await told(led, timestamp))[0] is ErrorCode.NONE
+
+
+async def test_a_new_leader_tells_the_place_of_what_it_knows_to_be_committed(tmp_path: Path) -> None:
+    async with partition(tmp_path, (1, 2), (1, 2)) as led:
+        for _ in range(2):
+            send(led)
+        await led.replica.until_durable()
+        led.replica.fetched_by(2, 5, 1)
+        led.lead(image(5, (1, 2), (1, 2)))
+        assert await told(led, WRITTEN_AT) == (ErrorCode.NONE, 0)
+
+
+async def test_other_tasks_run_while_the_offsets_of_many_partitions_are_found(tmp_path: Path) -> None:
+    async with partition(tmp_path, (1,), (1,)) as led:
+        handlers = LogOffsetHandlers(cast(Any, Routing(led)), AllowAll(), LatestLimits(lambda: MetadataImage("")))
+        topics = [
+            ListOffsetsTopic(name=f"topic-{number}", partitions=[ListOffsetsPartition(partition_index=0, timestamp=-1)])
+            for number in range(1000)
+        ]
+        asked = asyncio.create_task(ask(handlers.list_offsets, ListOffsetsRequest(topics=topics), 9))
+        turns = 0
+        while not asked.done():
+            await asyncio.sleep(0)
+            turns += 1
+        assert len(asked.result().topics) == 1000
+        assert turns >= 4, "or all clients wait until the last partition is answered"

@@ -1,0 +1,142 @@
+"""Checks of produced batches before they are in the log."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from sprawl.broker.partitions.append import ProducerChecks, check_import
+from sprawl.broker.partitions.partition import Partition
+from sprawl.broker.partitions.waiting import Appended
+from sprawl_protocol.compression import Codec
+from sprawl_protocol.errors import ApiError, ErrorCode
+from sprawl_protocol.records import Record, build_batch, check_crc, read_header
+from tests import unguarded
+from tests.broker.partitions.test_partition import partition
+from tests.protocol.crafting import changed
+
+NOW = 1_700_000_000_000
+TIMES = (NOW - 3_000, NOW - 1_000, NOW - 2_000)
+
+
+def checked(check):
+    """Does the work for a thread at once."""
+    return check() if callable(check) else check
+
+
+def produce(led: Partition, data: bytes | bytearray) -> Appended:
+    batch, header = checked(unguarded.check_produce(data, led, 12, NOW, ProducerChecks()))
+    return led.append(batch, header, all_replicas=False)
+
+
+def sent(times: tuple[int, ...] = TIMES, **settings: Any) -> bytearray:
+    return build_batch([Record(0, time, b"key", b"value") for time in times], **settings)
+
+
+@pytest.mark.parametrize("codec", [Codec.NONE, Codec.GZIP])
+@pytest.mark.parametrize(
+    "told", [-1, 0, TIMES[0], TIMES[2], NOW + 3_600_001, 2**63 - 1], ids=["-1", "0", "first", "last", "ahead", "never"]
+)
+async def test_the_largest_timestamp_is_that_of_the_records(tmp_path: Path, told: int, codec: Codec) -> None:
+    """Sarama before 1.45.1 writes -1 into the header, librdkafka 0 where a time is negative."""
+    async with partition(tmp_path) as led:
+        produce(led, changed(sent(compression=codec), max_timestamp=told))
+        read = await led.log.reader.read(0, 1 << 20, 3)
+        header = read_header(read.buffers[0])
+        assert header.max_timestamp == TIMES[1]
+        assert check_crc(read.buffers[0], 0, header)
+        assert await led.log.reader.offset_for_timestamp(TIMES[2]) == (1, TIMES[1], 3)
+        assert await led.log.reader.offset_for_timestamp(TIMES[1] + 1) is None
+        assert await led.log.reader.max_timestamp_offset() == (1, TIMES[1], 3)
+
+
+async def test_records_without_a_time_leave_the_header_without_one(tmp_path: Path) -> None:
+    async with partition(tmp_path) as led:
+        produce(led, changed(sent((-5, -7)), max_timestamp=0))
+        assert read_header((await led.log.reader.read(0, 1 << 20, 2)).buffers[0]).max_timestamp == -1
+
+
+async def test_a_producer_that_sends_old_records_is_remembered_as_long_as_any(tmp_path: Path) -> None:
+    """Its silence is measured by the broker's clock, not by its records' timestamps."""
+    async with partition(tmp_path) as led:
+        data = sent((1_000,), producer_id=7, producer_epoch=0, base_sequence=0)
+        first = produce(led, bytes(data))
+        heard = led.log.producers[7].heard_ms
+        led.log.producers.commit()
+        led.log.producers.expire(heard + 86_400_000, 86_400_000)
+        assert produce(led, data).base_offset == first.base_offset
+        assert led.log.log_end_offset == 1
+        led.log.producers.expire(heard + 86_400_001, 86_400_000)
+        assert 7 not in led.log.producers
+
+
+LONG_CHECKS = {
+    "many records": lambda: sent((NOW,) * 50_000),
+    "many headers": lambda: build_batch([Record(0, NOW, None, None, [("", None)] * 50_000)]),
+    "highly expanding": lambda: build_batch([Record(0, NOW, None, bytes(3 << 20))], compression=Codec.ZSTD),
+}
+
+
+@pytest.mark.parametrize("kind", LONG_CHECKS)
+async def test_a_long_check_is_left_to_a_thread(tmp_path: Path, kind: str) -> None:
+    async with partition(tmp_path) as led:
+        data = LONG_CHECKS[kind]()
+        check = unguarded.check_produce(data, led, 12, NOW, ProducerChecks())
+        assert callable(check)
+        assert check()[0] == data
+
+
+async def test_only_few_records_are_compressed_on_the_loop(tmp_path: Path) -> None:
+    async with partition(tmp_path, compression_type="zstd") as led:
+        assert not callable(unguarded.check_produce(sent(), led, 12, NOW, ProducerChecks()))
+        large = build_batch([Record(0, NOW, None, bytes(50_000))], compression=Codec.GZIP)
+        assert callable(unguarded.check_produce(large, led, 12, NOW, ProducerChecks()))
+
+
+@pytest.mark.parametrize("count", [3, 400])
+async def test_good_batches_earn_a_connection_no_trust(tmp_path: Path, count: int) -> None:
+    async with partition(tmp_path) as led:
+        checks, good = ProducerChecks(), sent((NOW,) * count)
+        for _ in range(70):
+            checked(unguarded.check_produce(good, led, 12, NOW, checks))
+            with pytest.raises(ApiError, match="not valid"):
+                checked(unguarded.check_produce(changed(good, attributes=Codec.LZ4), led, 12, NOW, checks))
+
+
+async def test_many_batches_of_one_request_end_its_turn(tmp_path: Path) -> None:
+    async with partition(tmp_path) as led:
+        checks = ProducerChecks()
+        data = build_batch([Record(0, NOW, b"k", b"v" * 100)] * 200, compression=Codec.GZIP)
+        turn_over = []
+        for _ in range(10):
+            assert not callable(unguarded.check_produce(data, led, 12, NOW, checks))
+            turn_over.append(checks.is_turn_over)
+        assert (turn_over[0], turn_over[-1]) == (False, True)
+
+
+@pytest.mark.parametrize("count", [1, 1000])
+async def test_a_batch_may_not_become_too_large_to_be_stored(tmp_path: Path, count: int) -> None:
+    async with partition(tmp_path, compression_type="uncompressed", max_message_bytes="20000") as led:
+        records = [Record(0, NOW, None, bytes(20_000 // count)) for _ in range(count)]
+        with pytest.raises(ApiError) as refusal:
+            produce(led, build_batch(records, compression=Codec.ZSTD))
+        assert refusal.value.code is ErrorCode.MESSAGE_TOO_LARGE
+        assert led.log.log_end_offset == 0
+
+
+async def test_a_number_of_records_that_is_wrong_is_refused(tmp_path: Path) -> None:
+    """Offsets are given by it."""
+    async with partition(tmp_path) as led:
+        with pytest.raises(ApiError, match="follow the last record") as refusal:
+            produce(led, changed(sent((NOW,) * 100), record_count=50, last_offset_delta=49))
+        assert refusal.value.code is ErrorCode.INVALID_RECORD
+
+
+async def test_imported_batch_gets_corrected_max_timestamp(tmp_path: Path) -> None:
+    async with partition(tmp_path) as led:
+        buffer, batches = checked(check_import(bytes(changed(sent(), max_timestamp=-1)), led))
+        led.append_imported(buffer, batches)
+        header = read_header((await led.log.reader.read(0, 1 << 20, 3)).buffers[0])
+        assert (header.max_timestamp, check_crc(buffer, 0, header)) == (TIMES[1], True)

@@ -1,0 +1,35 @@
+"""A follower whose leader's log begins within a batch."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+from sprawl.admin.kafka_logs import examine, look_into
+from sprawl.broker.partitions.fetcher import ReplicaFetcher, append_fetched, begin_with_batch
+from sprawl_protocol.records import Record, build_batch, stamp
+from tests.broker.partitions.test_partition import partition, send
+from tools.harness.waiting import eventually
+
+
+async def test_a_follower_drops_other_records_that_an_unclean_leader_has_deleted(tmp_path: Path) -> None:
+    async with partition(tmp_path) as found:
+        send(found)
+        send(found)
+        batch = build_batch([Record(offset, 0, None, b"x") for offset in range(3)])
+        stamp(batch, 0, 1, found.leader_epoch)
+        await begin_with_batch(found, batch, leader_start=2)
+        await append_fetched(found, batch)
+        assert (found.log.log_start_offset, found.log.log_end_offset) == (1, 4)
+
+
+async def test_a_follower_sets_committed_records_aside_before_it_cuts_them(tmp_path):
+    async with partition(tmp_path) as replica:
+        for _ in range(3):
+            send(replica)
+        await replica.log.make_stable()
+        await eventually(lambda: replica.high_watermark == 3)
+        await ReplicaFetcher._cut(None, replica, replica.leader_epoch, 1)
+        assert replica.log.log_end_offset == 1
+    (aside,) = look_into(list(tmp_path.rglob("cut.*-stray"))).partitions
+    content = examine(aside)
+    assert (content.start, content.end, content.records, content.damage) == (1, 3, 2, None)

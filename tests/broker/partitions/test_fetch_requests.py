@@ -1,0 +1,72 @@
+"""The fetching side of sessions names thousands of partitions step by step."""
+
+from __future__ import annotations
+
+import pytest
+
+from sprawl.broker.partitions.fetch_requests import FetchPace, FetchRequests, fetch_key
+from sprawl_protocol.messages import FetchRequest
+from tests.storage.conftest import TOPIC_ID
+
+MANY = range(1_000)
+
+
+def begun() -> FetchRequests:
+    requests = FetchRequests(2, FetchPace(max_wait_ms=500, min_bytes=1, max_bytes=1 << 20, partition_max_bytes=1 << 20))
+    for index in MANY:
+        requests.fetch_from(fetch_key(TOPIC_ID, index), 0, leader_epoch=1, last_fetched_epoch=1, start=0)
+    return requests
+
+
+def named(request: FetchRequest) -> list[int]:
+    return [each.partition for topic in request.topics for each in topic.partitions]
+
+
+def test_many_partitions_are_named_in_several_requests_and_only_the_last_one_waits() -> None:
+    requests, found = begun(), []
+    while len(found) < len(MANY):
+        request = requests.request(broker_epoch=7)
+        found += named(request)
+        assert len(named(request)) < 300
+        assert request.max_wait_ms == (500 if len(found) == len(MANY) else 0)
+        requests.answered(session_id=5)
+    assert found == list(MANY)
+
+
+@pytest.mark.long
+def test_the_leader_hears_at_once_where_partitions_go_on() -> None:
+    """It would send the same records again."""
+    requests = begun()
+    for _ in range(4):
+        requests.request(broker_epoch=7)
+        requests.answered(session_id=5)
+    for index in MANY:
+        requests.fetch_from(fetch_key(TOPIC_ID, index), 1, leader_epoch=1, last_fetched_epoch=1, start=0)
+    assert named(requests.request(broker_epoch=7)) == list(MANY)
+
+
+def test_a_partition_that_is_left_out_for_a_moment_stays_in_the_session() -> None:
+    requests = begun()
+    requests.request(broker_epoch=7)
+    requests.answered(session_id=5)
+    for index in (0, 999):
+        requests.leave_out(fetch_key(TOPIC_ID, index))
+        requests.fetch_from(fetch_key(TOPIC_ID, index), 1, leader_epoch=1, last_fetched_epoch=1, start=0)
+    request = requests.request(broker_epoch=7)
+    assert named(request)[0] == 0
+    assert 999 not in named(request)
+    assert not request.forgotten_topics_data
+
+
+def test_answers_do_not_count_for_partitions_that_the_leader_was_not_asked_for() -> None:
+    requests = begun()
+    requests.request(broker_epoch=7)
+    assert requests.asked(fetch_key(TOPIC_ID, 0)).fetch_offset == 0
+    assert requests.asked(fetch_key(TOPIC_ID, 999)) is None
+
+
+def test_a_leader_that_keeps_no_session_is_told_all_at_once() -> None:
+    requests = begun()
+    requests.request(broker_epoch=7)
+    requests.answered(session_id=0)
+    assert named(requests.request(broker_epoch=7)) == list(MANY)

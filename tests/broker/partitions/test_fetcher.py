@@ -1,0 +1,340 @@
+"""The follower's own state in its fetch requests."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator, Callable
+from contextlib import AsyncExitStack, asynccontextmanager
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from sprawl.base.runtime.real import RealRuntime
+from sprawl.broker.partitions.fetch_requests import FetchPace
+from sprawl.broker.partitions.fetcher import ReplicaFetcher, ReplicaFetchers, append_fetched
+from sprawl.broker.partitions.partition import Partition
+from sprawl.broker.partitions.replica import ReplicaEvents
+from sprawl.broker.partitions.throttle import ReplicationThrottle
+from sprawl_protocol.batches import empty_batch
+from sprawl_protocol.errors import ErrorCode
+from sprawl_protocol.messages import FetchableTopicResponse, FetchRequest, FetchResponse, PartitionData
+from sprawl_protocol.records import Record, build_batch, headers, stamp
+from tests.broker.partitions.test_partition import image, partition, send
+from tests.storage.conftest import TOPIC_ID, Faulty, disk_full, offsets
+
+
+class Leader:
+    """Notes from which offset it is fetched, and never answers."""
+
+    def __init__(self) -> None:
+        self.asked: asyncio.Future[int] = asyncio.get_running_loop().create_future()
+        self.when_prepared: Callable[[], None] = lambda: None
+
+    def prepare(self, node_id: int, request: FetchRequest, **_: Any) -> None:
+        self.when_prepared()
+
+    async def request(self, node_id: int, request: FetchRequest, **_: Any) -> Any:
+        self.asked.set_result(request.topics[0].partitions[0].fetch_offset)
+        await asyncio.Event().wait()
+
+
+class Sender(Leader):
+    """Answers once, with these records."""
+
+    def __init__(
+        self,
+        records: bytes = b"",
+        high_watermark: int = 0,
+        log_start_offset: int = 0,
+        error: ErrorCode = ErrorCode.NONE,
+    ) -> None:
+        super().__init__()
+        answer = PartitionData(
+            partition_index=0,
+            error_code=int(error),
+            records=records,
+            high_watermark=high_watermark,
+            log_start_offset=log_start_offset,
+        )
+        self.answers = [[answer]]
+
+    async def request(self, node_id: int, request: FetchRequest, **more: Any) -> Any:
+        if not self.answers:
+            return await super().request(node_id, request, **more)
+        return FetchResponse(responses=[FetchableTopicResponse(topic_id=TOPIC_ID, partitions=self.answers.pop())])
+
+
+async def test_very_many_batches_are_appended_in_turns(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    async with partition(tmp_path, (1, 2), (1, 2)) as found:
+        appended: list[int] = []
+        append = type(found.log).append_replicated
+        monkeypatch.setattr(
+            type(found.log),
+            "append_replicated",
+            lambda log, data, some, **how: (appended.append(len(some)), append(log, data, some, **how)),
+        )
+        found.follow(image(4, (1, 2), (1, 2), leader=2))
+        sender = Sender(single_records(*range(1_200)))
+        async with following(found, sender):
+            assert await asyncio.wait_for(sender.asked, 30) == 1_200
+        assert appended == [500, 500, 200]
+        assert await offsets(found.log) == list(range(1_200))
+
+
+def single_records(*base_offsets):
+    batches = [build_batch([Record(0, 1_000, None, b"x")]) for _ in base_offsets]
+    for batch, offset in zip(batches, base_offsets, strict=True):
+        stamp(batch, 0, offset, 3)
+    return b"".join(batches)
+
+
+async def test_small_answers_of_many_partitions_share_turns(tmp_path):
+    """Each has fewer batches than a turn may take, and all together have four times as many."""
+    async with AsyncExitStack() as stack:
+        followers = [await stack.enter_async_context(partition(tmp_path / str(n), (1, 2), (1, 2))) for n in range(8)]
+        answers = [PartitionData(partition_index=n, records=single_records(*range(1, 251))) for n in range(8)]
+        sender = Sender()
+        sender.answers = [answers]
+        for index, follower in enumerate(followers):
+            follower.index = index
+            send(follower)
+            follower.follow(image(4, (1, 2), (1, 2), leader=2))
+        appended = {0}
+        async with following(followers[0], sender, others=followers[1:]), asyncio.timeout(30):
+            while max(appended) < 2_000:
+                await asyncio.sleep(0)
+                appended.add(sum(follower.log.log_end_offset - 1 for follower in followers))
+        assert appended == {0, 500, 1_000, 1_500, 2_000}
+
+
+async def test_a_mirror_appends_batches_without_gaps_in_one_turn(tmp_path):
+    async with partition(tmp_path, (1, 2), (1, 2)) as copy:
+        appending = asyncio.create_task(append_fetched(copy, single_records(*range(300)), fills_gaps=True))
+        await asyncio.sleep(0)
+        assert copy.log.log_end_offset == 300
+        assert await appending == 300
+
+
+async def test_a_mirror_fills_no_gap_that_a_full_disk_has_left(tmp_path):
+    async with partition(tmp_path, (1, 2), (1, 2)) as copy:
+        appending = asyncio.create_task(append_fetched(copy, single_records(0, 1, 5), fills_gaps=True))
+        await asyncio.sleep(0)
+        copy.log.drop_unwritten(-1)
+        await appending
+        assert copy.log.log_end_offset == 0
+
+
+async def test_an_old_batch_behind_a_new_one_is_refused(tmp_path):
+    async with partition(tmp_path, (1, 2), (1, 2)) as found:
+        send(found)
+        with pytest.raises(ValueError, match="offset 0 cannot follow"):
+            await append_fetched(found, single_records(1, 0, 2))
+        assert found.log.log_end_offset == 1
+
+
+async def test_a_replica_goes_on_within_what_its_leader_has_compacted(tmp_path: Path) -> None:
+    """The leader left one empty batch in place of several, and the replica had only the first of them."""
+    last = build_batch([Record(0, 1_000, None, b"x")])
+    stamp(last, 0, 10, 4)
+    async with partition(tmp_path, (1, 2), (1, 2)) as found:
+        for _ in range(3):
+            send(found)
+        found.follow(image(4, (1, 2), (1, 2), leader=2))
+        sender = Sender(bytes(empty_batch(1, 10, 3)) + bytes(last))
+        async with following(found, sender):
+            assert await asyncio.wait_for(sender.asked, 30) == 11
+        assert await offsets(found.log) == [0, 1, 2, 10]
+
+
+async def test_gaps_that_kafkas_compaction_left_become_empty_batches(tmp_path: Path) -> None:
+    """A replica of the copy would refuse a batch that does not begin where its log ends."""
+    async with partition(tmp_path / "copy", (1, 2), (1, 2)) as copy, partition(tmp_path / "new", (1, 2), (1, 2)) as new:
+        send(copy)
+        await append_fetched(copy, single_records(5, 6, 9), fills_gaps=True)
+        assert await offsets(copy.log) == [0, 5, 6, 9]
+        await append_fetched(new, b"".join((await copy.log.reader.read(0, 10_000, 10)).buffers))
+        assert await offsets(new.log) == [0, 5, 6, 9]
+
+
+async def test_a_new_replica_begins_with_the_whole_batch_in_which_the_leaders_log_begins(tmp_path: Path) -> None:
+    """DeleteRecords takes any offset, and records are sent in whole batches."""
+    batch = build_batch([Record(0, 1_000, None, b"x")] * 5)
+    stamp(batch, 0, 10, 4)
+    async with partition(tmp_path, (1, 2), (1, 2)) as found:
+        found.follow(image(4, (1, 2), (1, 2), leader=2))
+        await found.replica.reset_to(12)
+        async with following(found, Sender(bytes(batch), high_watermark=15, log_start_offset=12)) as sender:
+            assert await asyncio.wait_for(sender.asked, 30) == 15
+        assert found.log.log_start_offset == 12
+        assert await offsets(found.log) == [12, 13, 14]
+
+
+async def test_an_empty_replica_begins_anew_where_its_leaders_log_ends_before_it(tmp_path: Path) -> None:
+    """An unclean election has made a replica the leader that lacks records, which were deleted here."""
+    async with partition(tmp_path, (1, 2), (1, 2)) as found:
+        found.follow(image(4, (1, 2), (1, 2), leader=2))
+        await found.replica.reset_to(12)
+        async with following(found, Sender(log_start_offset=3, error=ErrorCode.OFFSET_OUT_OF_RANGE)) as sender:
+            assert await asyncio.wait_for(sender.asked, 30) == 3
+        assert found.log.log_start_offset == 3
+
+
+async def test_records_of_a_later_leader_are_not_taken_from_the_former_one(tmp_path: Path) -> None:
+    """It follows the later one by now, and may have truncated records that this replica still has (KAFKA-18723)."""
+    batch = build_batch([Record(0, 1_000, None, b"x")])
+    stamp(batch, 0, 1, 5)
+    async with partition(tmp_path, (1, 2), (1, 2)) as found:
+        send(found)
+        found.follow(image(4, (1, 2), (1, 2), leader=2))
+        async with following(found, Sender(bytes(batch), high_watermark=2)) as sender:
+            assert await asyncio.wait_for(sender.asked, 30) == 1
+        assert found.log.last_epoch == 3
+
+
+class Quiet(Leader):
+    """Has no news for its follower, and changes the follower's log before the last of its answers."""
+
+    def __init__(self, answers: int, change: Callable[[], Any]) -> None:
+        super().__init__()
+        self._left = answers
+        self._change = change
+        self.requests: list[FetchRequest] = []
+
+    async def request(self, node_id: int, request: FetchRequest, **more: Any) -> Any:
+        self.requests.append(request)
+        if not self._left:
+            self.asked.set_result(len(self.requests))
+            await asyncio.Event().wait()
+        self._left -= 1
+        if not self._left and (changing := self._change()) is not None:
+            await changing
+        return FetchResponse(session_id=5)
+
+
+class CountingThrottle(ReplicationThrottle):
+    """Is asked about each partition that the fetcher looks at."""
+
+    looks = 0
+
+    def holds(self, partition: Partition) -> bool:
+        self.looks += 1
+        return super().holds(partition)
+
+
+async def test_a_fetch_costs_nothing_for_partitions_without_changes(tmp_path: Path) -> None:
+    async with partition(tmp_path, (1, 2), (1, 2)) as found:
+        send(found)
+        await found.replica.until_durable()
+        found.follow(image(4, (1, 2), (1, 2), leader=2))
+        throttle = CountingThrottle(1, lambda: 1 << 30, RealRuntime().clock.monotonic)
+        async with following(found, leader := Quiet(9, lambda: None), throttle):
+            assert await asyncio.wait_for(leader.asked, 30) == 10
+    assert [len(each.topics) for each in leader.requests] == [1] + 9 * [0]
+    assert throttle.looks == 1
+
+
+async def test_the_leader_is_told_of_a_log_start_that_retention_has_moved(tmp_path: Path) -> None:
+    clock = RealRuntime().clock
+
+    async def move_start() -> None:
+        found.log.start.advance(1)
+        assert found.replica.start_for_leader == 0, "a restart would bring the record back"
+        await found.log.start.until_stored()
+
+    leader = Quiet(9, move_start)
+    throttle = ReplicationThrottle(1, lambda: 1 << 30, clock.monotonic)
+    fetchers = ReplicaFetchers(1, lambda node: ReplicaFetcher(1, node, leader, clock, lambda: 7, throttle, FetchPace()))  # type: ignore[arg-type]
+    async with partition(tmp_path, (1, 2), (1, 2), events=ReplicaEvents(log_changed=fetchers.log_changed)) as found:
+        send(found)
+        await found.replica.until_durable()
+        found.follow(image(4, (1, 2), (1, 2), leader=2))
+        fetchers.update(found)
+        await asyncio.wait_for(leader.asked, 30)
+        await fetchers.stop()
+    assert [topic.partitions[0].log_start_offset for each in leader.requests for topic in each.topics] == [0, 1]
+
+
+class BriefThrottle(ReplicationThrottle):
+    """Another fetcher has used up the budget. It is there again after the first partition was held."""
+
+    exhausted = False
+
+    @property
+    def state(self) -> tuple[bool, bool]:
+        return self.exhausted, False
+
+    def holds(self, partition: Partition) -> bool:
+        held, self.exhausted = self.exhausted, False
+        return held
+
+
+async def test_a_copy_that_was_held_for_a_moment_goes_on(tmp_path: Path) -> None:
+    async with partition(tmp_path, (1, 2), (1, 2)) as found:
+        found.follow(image(4, (1, 2), (2,), leader=2))
+        throttle = BriefThrottle(1, lambda: 1 << 30, RealRuntime().clock.monotonic)
+        async with following(found, leader := Leader(), throttle):
+            throttle.exhausted = True
+            assert await asyncio.wait_for(leader.asked, 10) == 0
+
+
+@asynccontextmanager
+async def following(
+    found: Partition, leader: Leader, throttle: ReplicationThrottle | None = None, others=()
+) -> AsyncIterator[Leader]:
+    clock = RealRuntime().clock
+    throttle = throttle or ReplicationThrottle(1, lambda: 1 << 30, clock.monotonic)
+    fetcher = ReplicaFetcher(1, 2, leader, clock, lambda: 7, throttle, FetchPace())  # type: ignore[arg-type]
+    for follower in (found, *others):
+        fetcher.add(follower)
+    running = asyncio.create_task(fetcher.run())
+    yield leader
+    running.cancel()
+    await asyncio.gather(running, return_exceptions=True)
+
+
+async def test_a_leader_that_follows_now_fetches_once_what_it_took_itself_is_durable(tmp_path: Path) -> None:
+    """The new leader would count on it, and call it committed."""
+    async with partition(tmp_path, (1, 2), (1, 2), sprawl_durability="fsync") as found:
+        disk = Faulty(found.log)
+        disk.may_sync.clear()
+        send(found)
+        found.log.write_pending()
+        found.follow(image(4, (1, 2), (1, 2), leader=2))
+        leader = Leader()
+        async with following(found, leader):
+            for _ in range(20):
+                await asyncio.sleep(0)
+            early, durable = leader.asked.done(), found.log.durable_offset
+            disk.may_sync.set()
+            assert not early
+            assert durable == 0
+            assert await asyncio.wait_for(leader.asked, 30) == 1
+            assert found.log.durable_offset == 1
+
+
+async def test_records_that_a_full_disk_takes_back_are_not_acknowledged(tmp_path: Path) -> None:
+    """The next fetch is encoded while the disk syncs, and names the offset after them."""
+    async with partition(tmp_path, (1, 2), (1, 2), sprawl_durability="fsync") as found:
+        Faulty(found.log).appending = disk_full
+        found.follow(image(4, (1, 2), (1, 2), leader=2))
+        batch = memoryview(build_batch([Record(0, 1_000, None, b"x")]))
+        stamp(batch, 0, 0, 4)
+        found.log.append_replicated(batch, headers(batch))
+        leader = Leader()
+        leader.when_prepared = found.log.write_pending
+        async with following(found, leader):
+            assert await asyncio.wait_for(leader.asked, 30) == 0
+
+
+@pytest.mark.parametrize(("error", "level"), [("UNKNOWN_TOPIC_ID", "INFO"), ("KAFKA_STORAGE_ERROR", "WARNING")])
+async def test_a_leader_with_other_metadata_is_no_reason_for_a_warning(
+    tmp_path: Path, caplog: pytest.LogCaptureFixture, error: str, level: str
+) -> None:
+    caplog.set_level("INFO", "sprawl.partitions.fetcher")
+    async with partition(tmp_path, (1, 2), (1, 2)) as found:
+        found.follow(image(4, (1, 2), (1, 2), leader=2))
+        sender = Sender(error=ErrorCode[error])
+        async with following(found, sender):
+            await asyncio.wait_for(sender.asked, 30)
+    assert [each.levelname for each in caplog.records if error in each.getMessage()] == [level]

@@ -1,0 +1,436 @@
+"""A partition as its leader sees it, on a real log."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator, Callable
+from contextlib import asynccontextmanager
+from dataclasses import replace
+from pathlib import Path
+from typing import Any
+from unittest.mock import Mock
+
+import pytest
+
+from sprawl.base.runtime.clock import Clock
+from sprawl.broker.partitions.partition import Partition
+from sprawl.broker.partitions.replica import Replica, ReplicaEvents
+from sprawl.broker.partitions.waiting import Appended, Commit
+from sprawl.broker.partitions.watchers import FetchWait
+from sprawl.cluster.metadata.image import PartitionImage
+from sprawl_protocol.errors import ApiError, ErrorCode
+from sprawl_protocol.records import Record, build_batch, read_header
+from tests import unguarded
+from tests.storage.conftest import Disk, Faulty, disk_full
+
+
+class TestClock(Clock):
+    """Stands at 5,000 ms; the monotonic time is the test's."""
+
+    __test__ = False
+
+    def __init__(self, now: Callable[[], float] = lambda: 0.0) -> None:
+        self._now = now
+
+    def monotonic(self) -> float:
+        return self._now()
+
+    def wall_ms(self) -> int:
+        return 5_000
+
+
+def image(
+    leader_epoch: int, replicas: tuple[int, ...] = (1,), isr: tuple[int, ...] = (1,), epoch: int = 0, leader: int = 1
+) -> PartitionImage:
+    return PartitionImage(0, leader, leader_epoch, epoch, replicas, isr)
+
+
+@asynccontextmanager
+async def partition(
+    tmp_path: Path,
+    replicas: tuple[int, ...] = (1,),
+    isr: tuple[int, ...] = (1,),
+    now: Callable[[], float] = lambda: 0.0,
+    events: ReplicaEvents | None = None,
+    **configs: str,
+) -> AsyncIterator[Partition]:
+    """Led by node 1 in epoch 3."""
+    async with Disk(tmp_path / "data").log(**configs) as log:
+        clock = TestClock(now)
+        found = Partition(unguarded.replica(log, node_id=1, clock=clock, events=events), clock)
+        found.lead(image(3, replicas, isr))
+        yield found
+
+
+def send(led: Partition, *, all_replicas: bool = True, **batch: Any) -> Commit:
+    return append(led, all_replicas=all_replicas, **batch)
+
+
+def append(led: Partition, *, all_replicas: bool = True, **batch: Any) -> Appended:
+    view = memoryview(build_batch([Record(0, 1_000, b"key", b"value")], **batch))
+    return led.append(view, read_header(view), all_replicas=all_replicas)
+
+
+async def test_high_watermark_advances_only_after_fsync(tmp_path: Path) -> None:
+    async with partition(tmp_path, sprawl_durability="fsync") as led:
+        commit = send(led)
+        led.log.write_pending()
+        assert (led.high_watermark, commit.settled) == (0, False), "written, and not yet synced"
+        await asyncio.wait_for(commit.wait(), 10)
+        assert led.high_watermark == 1
+
+
+async def test_consumer_cannot_read_uncommitted_records(tmp_path: Path) -> None:
+    async with partition(tmp_path, sprawl_durability="fsync") as led:
+        commit = send(led)
+        read = led.read_now(0, 1 << 20, led.readable_until(0), minimum_one=True)
+        assert read is not None
+        assert read.size == 0
+        await commit.wait()
+        read = led.read_now(0, 1 << 20, led.readable_until(0), minimum_one=True)
+        assert read is not None
+        assert read.next_offset == 1
+
+
+async def test_a_repeated_batch_is_answered_with_its_first_place(tmp_path: Path) -> None:
+    async with partition(tmp_path) as led:
+        first = send(led, producer_id=7, producer_epoch=0, base_sequence=0)
+        again = send(led, producer_id=7, producer_epoch=0, base_sequence=0)
+        assert not again.settled, "what is not safe the first time is not safe the second time"
+        await asyncio.gather(first.wait(), again.wait())
+        assert led.log.log_end_offset == 1
+        assert again.last_offset == 0
+        assert (led.appends, led.records_in, led.bytes_in) == (1, 1, led.log.size_bytes), "and counted once"
+
+
+async def test_a_repeated_batch_is_answered_with_its_first_time(tmp_path: Path) -> None:
+    async with partition(tmp_path, message_timestamp_type="LogAppendTime") as led:
+        times = [append(led, producer_id=7, producer_epoch=0, base_sequence=0).log_append_time_ms for _ in range(2)]
+        assert times == [5_000, 5_000]
+
+
+async def test_a_gap_that_a_full_disk_has_made_is_not_the_producers(tmp_path: Path) -> None:
+    """librdkafka, told of a gap, raises its epoch, and sends again what it has no answer to: elsewhere, too."""
+    async with partition(tmp_path) as led:
+        await send(led, producer_id=7, producer_epoch=0, base_sequence=0).wait()
+        Faulty(led.log).appending = disk_full
+        with pytest.raises(ApiError, match="disk is full"):
+            await send(led, producer_id=7, producer_epoch=0, base_sequence=1).wait()
+        with pytest.raises(ApiError) as refused:
+            send(led, producer_id=7, producer_epoch=0, base_sequence=2)
+        assert refused.value.code is ErrorCode.KAFKA_STORAGE_ERROR
+        again = send(led, producer_id=7, producer_epoch=0, base_sequence=0)
+        assert again.settled, "what is here is told"
+
+
+async def test_a_gap_in_sequences_is_refused(tmp_path: Path) -> None:
+    async with partition(tmp_path) as led:
+        send(led, producer_id=7, producer_epoch=0, base_sequence=0)
+        with pytest.raises(ApiError) as refused:
+            send(led, producer_id=7, producer_epoch=0, base_sequence=2)
+        assert refused.value.code is ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER
+
+
+async def test_a_new_leader_expects_that_a_gap_is_filled(tmp_path: Path) -> None:
+    """A batch that was sent to the old leader, or forwarded by another node, may arrive after later ones."""
+    async with partition(tmp_path, (1, 2)) as led:
+        await send(led, producer_id=7, producer_epoch=0, base_sequence=0).wait()
+        with pytest.raises(ApiError) as refused:
+            send(led, producer_id=7, producer_epoch=0, base_sequence=2)
+        assert refused.value.code is ErrorCode.NOT_ENOUGH_REPLICAS, "send it again"
+        for sequence in (1, 2):
+            await send(led, producer_id=7, producer_epoch=0, base_sequence=sequence).wait()
+
+
+async def test_acks_all_goes_on_while_the_only_replica_gets_a_second_one(tmp_path):
+    async with partition(tmp_path, min_insync_replicas="2") as led:
+        led.lead(replace(image(3, (1, 2), (1,), epoch=1), adding_replicas=(2,)))
+        await send(led).wait()
+        assert led.high_watermark == 1
+
+
+async def test_acks_all_is_refused_with_too_few_in_sync_replicas(tmp_path: Path) -> None:
+    async with partition(tmp_path, (1, 2), min_insync_replicas="2") as led:
+        with pytest.raises(ApiError) as refused:
+            send(led)
+        assert refused.value.code is ErrorCode.NOT_ENOUGH_REPLICAS
+        await send(led, all_replicas=False).wait()
+
+
+async def test_full_disk_fails_produce_and_removes_its_records(tmp_path: Path) -> None:
+    async with partition(tmp_path) as led:
+        await send(led).wait()
+        Faulty(led.log).appending = disk_full
+        with pytest.raises(ApiError, match="disk is full"):
+            await send(led).wait()
+        assert (led.high_watermark, led.log.log_end_offset) == (1, 1)
+
+
+async def test_closing_partition_wakes_pending_fetches_and_fails_pending_produces(tmp_path: Path) -> None:
+    async with partition(tmp_path, sprawl_durability="fsync") as led:
+        commit = send(led)
+        with FetchWait([led.watchers]) as more:
+            led.close(ApiError(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, "the topic has been deleted"))
+            assert await more.within(10)
+        with pytest.raises(ApiError, match="deleted"):
+            await commit.wait()
+        with pytest.raises(ApiError, match="deleted"):
+            send(led)
+
+
+async def test_a_waiting_fetch_wakes_when_records_are_committed(tmp_path: Path) -> None:
+    async with partition(tmp_path) as led:
+        with FetchWait([led.watchers]) as more:
+            send(led)
+            assert await more.within(10)
+            assert not await more.within(0.01)
+
+
+async def test_a_follower_hears_of_records_once_they_can_be_read(tmp_path: Path) -> None:
+    """A sync of earlier records may end while new ones are not written yet."""
+    async with partition(tmp_path, (1, 2), (1, 2)) as led:
+        readable: list[int] = []
+        led.watchers.add(Mock(wake=lambda: readable.append(led.log.servable_offset)), commits=False, appends=True)
+        send(led)
+        led.log.flusher.became_stable(0)
+        led.log.write_pending()
+        assert readable == [1]
+
+
+async def test_follower_hears_of_records_at_offsets_that_truncated_ones_had(tmp_path: Path) -> None:
+    async with partition(tmp_path, replicas=(1, 2)) as led:
+        waiter = Mock()
+        led.watchers.add(waiter, commits=False, appends=True)
+        send(led)
+        led.log.write_pending()
+        led.watchers.remove(waiter)
+        await led.replica.truncate_to(0)
+        waiter.reset_mock()
+        led.watchers.add(waiter, commits=False, appends=True)
+        send(led)
+        led.log.write_pending()
+        assert led.log.servable_offset == 1
+        waiter.wake.assert_called()
+
+
+@pytest.mark.parametrize(("epoch", "code"), [(2, ErrorCode.FENCED_LEADER_EPOCH), (4, ErrorCode.UNKNOWN_LEADER_EPOCH)])
+async def test_another_leader_epoch_is_refused(tmp_path: Path, epoch: int, code: ErrorCode) -> None:
+    async with partition(tmp_path) as led:
+        led.check_epoch(-1)
+        led.check_epoch(3)
+        with pytest.raises(ApiError) as refused:
+            led.check_epoch(epoch)
+        assert refused.value.code is code
+
+
+async def test_records_are_deleted_up_to_the_high_watermark_and_no_further(tmp_path: Path) -> None:
+    async with partition(tmp_path) as led:
+        for _ in range(3):
+            await send(led).wait()
+        assert led.delete_records(2) == 2
+        assert led.delete_records(1) == 2, "the start never goes back"
+        with pytest.raises(ApiError) as refused:
+            led.delete_records(4)
+        assert refused.value.code is ErrorCode.OFFSET_OUT_OF_RANGE
+        assert led.delete_records(-1) == 3
+
+
+async def test_a_new_leader_epoch_begins_at_the_log_end(tmp_path: Path) -> None:
+    async with partition(tmp_path) as led:
+        await send(led).wait()
+        led.lead(image(5))
+        await send(led).wait()
+        assert led.whole_log.epoch_end(3) == (3, 1)
+        assert led.whole_log.epoch_end(4) == (3, 1)
+        assert led.whole_log.epoch_end(5) == (5, 2)
+        assert led.whole_log.epoch_end(9) == (-1, -1)
+
+
+async def test_records_are_committed_once_every_replica_in_sync_has_them(tmp_path: Path) -> None:
+    async with partition(tmp_path, (1, 2, 3), (1, 2)) as led:
+        commit = send(led)
+        await led.replica.until_durable()
+        assert (led.high_watermark, commit.settled) == (0, False)
+        led.replica.fetched_by(3, 1, 1)
+        assert not commit.settled, "node 3 is not in sync, it does not count"
+        led.replica.fetched_by(2, 1, 1)
+        await commit.wait()
+        assert led.high_watermark == 1
+
+
+async def test_acks_of_the_leader_alone_do_not_wait_for_followers(tmp_path: Path) -> None:
+    async with partition(tmp_path, (1, 2), (1, 2)) as led:
+        await send(led, all_replicas=False).wait()
+        assert led.high_watermark == 0
+
+
+async def test_nothing_is_committed_below_the_least_number_of_replicas(tmp_path: Path) -> None:
+    """Strict min ISR (KIP-966): readers do not see records that only one replica has."""
+    async with partition(tmp_path, (1, 2, 3), (1,), min_insync_replicas="2") as led:
+        await send(led, all_replicas=False).wait()
+        assert led.high_watermark == 0
+        led.replica.fetched_by(2, 1, 1)
+        led.replica.isr_accepted(3, 1)
+        assert led.high_watermark == 0, "the image may say more than the answer"
+        led.lead(image(3, (1, 2, 3), (1, 2), epoch=1))
+        assert led.high_watermark == 1
+
+
+async def test_a_replica_that_joins_counts_before_the_controller_has_said_yes(tmp_path: Path) -> None:
+    """The controller may have taken it in and the answer be lost: it could be the next leader (KIP-497)."""
+    async with partition(tmp_path, (1, 2), (1,)) as led:
+        assert led.replica.insync is not None
+        led.replica.fetched_by(2, 1, 0)
+        assert led.replica.wanted_isr(10.0, lambda *_: True) == (1, 2)
+        led.replica.insync.pending = (1, 2)
+        commit = send(led)
+        await led.replica.until_durable()
+        assert not commit.settled
+        led.replica.fetched_by(2, 1, 1)
+        await commit.wait()
+
+
+async def test_former_leader_fails_pending_produce_with_not_leader(tmp_path: Path) -> None:
+    async with partition(tmp_path, (1, 2), (1, 2)) as led:
+        commit = send(led)
+        led.follow(image(4, (1, 2), (1, 2), leader=2))
+        with pytest.raises(ApiError) as refused:
+            await commit.wait()
+        assert refused.value.code is ErrorCode.NOT_LEADER_OR_FOLLOWER
+        with pytest.raises(ApiError) as refused:
+            send(led)
+        assert refused.value.code is ErrorCode.NOT_LEADER_OR_FOLLOWER
+
+
+async def test_records_that_wait_at_the_end_of_a_move_are_acknowledged_by_the_same_leader(tmp_path: Path) -> None:
+    async with partition(tmp_path, (1, 2, 3), (1, 2, 3)) as led:
+        commit = send(led)
+        await led.replica.until_durable()
+        led.lead(image(4, (1, 2), (1, 2)))
+        assert not commit.settled, "a producer without idempotence would send them again"
+        led.replica.fetched_by(2, 1, 1)
+        assert (commit.settled, commit.error) == (True, None)
+
+
+async def test_records_that_wait_are_refused_if_another_node_may_have_led_meanwhile(tmp_path: Path) -> None:
+    async with partition(tmp_path, (1, 2), (1, 2)) as led:
+        commit = send(led)
+        led.lead(image(5, (1, 2), (1, 2)))
+        assert commit.error is not None
+        assert commit.error.code is ErrorCode.NOT_LEADER_OR_FOLLOWER
+
+
+async def test_a_new_leader_is_established_once_it_knows_what_was_committed(tmp_path: Path) -> None:
+    async with partition(tmp_path, (1, 2), (1, 2)) as led:
+        send(led)
+        await led.replica.until_durable()
+        led.lead(image(4, (1, 2), (1, 2)))
+        waiting = asyncio.create_task(led.until_established())
+        await asyncio.sleep(0)
+        assert (led.replica.established, waiting.done()) == (False, False)
+        led.replica.fetched_by(2, 1, 1)
+        await waiting
+        assert led.replica.established
+
+
+async def test_closing_replica_fails_pending_durability_waits(tmp_path: Path) -> None:
+    async with partition(tmp_path, sprawl_durability="fsync") as led:
+        stuck = asyncio.Event()
+        file = Faulty(led.log)
+        file.sync = stuck.wait  # type: ignore[method-assign,assignment]
+        send(led, all_replicas=False)
+        assert led.log.durable_offset == 0
+        before = asyncio.create_task(led.replica.until_durable())
+        await asyncio.sleep(0)
+        led.close(ApiError(ErrorCode.NOT_LEADER_OR_FOLLOWER, "it is kept elsewhere"))
+        for waiting in (before, led.replica.until_durable()):
+            with pytest.raises(ApiError, match="kept elsewhere"):
+                await asyncio.wait_for(waiting, 10)
+        stuck.set()
+
+
+# -- acks=1 while another node may lead ------------------------------------------------------------------------------
+
+
+class Lease:
+    """The node's lease as a leader, and the partitions that wait for it."""
+
+    def __init__(self) -> None:
+        self.sure = False
+        self.waiting: list[Replica] = []
+
+    def renew(self) -> None:
+        self.sure = True
+        for each in self.waiting:
+            each.leadership_confirmed()
+
+
+@asynccontextmanager
+async def woken(
+    tmp_path: Path, replicas: tuple[int, ...] = (1, 2), **configs: str
+) -> AsyncIterator[tuple[Partition, Lease]]:
+    """Led by node 1, which was paused and does not know whether it has a successor."""
+    lease = Lease()
+    async with Disk(tmp_path / "data").log(**configs) as log:
+        clock = TestClock()
+        events = ReplicaEvents(unconfirmed=lease.waiting.append)
+        replica = unguarded.replica(log, node_id=1, clock=clock, surely_leading=lambda: lease.sure, events=events)
+        led = Partition(replica, clock)
+        led.lead(image(3, replicas, replicas))
+        yield led, lease
+
+
+async def test_a_leader_that_woke_up_acknowledges_nothing_before_it_is_confirmed(tmp_path: Path) -> None:
+    async with woken(tmp_path) as (led, lease):
+        commit = send(led, all_replicas=False)
+        await led.replica.until_durable()
+        assert not commit.settled
+        lease.renew()
+        assert (commit.settled, commit.error) == (True, None)
+
+
+async def test_a_leader_that_woke_up_and_has_a_successor_refuses_what_it_took(tmp_path: Path) -> None:
+    async with woken(tmp_path) as (led, _):
+        commit = send(led, all_replicas=False)
+        await led.replica.until_durable()
+        led.follow(image(4, (1, 2), (1, 2), leader=2))
+        assert commit.error is not None
+        assert commit.error.code is ErrorCode.NOT_LEADER_OR_FOLLOWER
+
+
+async def test_an_unconfirmed_leader_acknowledges_what_all_in_sync_replicas_have(tmp_path: Path) -> None:
+    async with woken(tmp_path) as (led, _):
+        commits = [send(led, all_replicas=False) for _ in range(2)]
+        await led.replica.until_durable()
+        led.replica.fetched_by(2, 5, 1)
+        assert [commit.settled for commit in commits] == [True, False]
+
+
+async def test_an_unconfirmed_leader_does_not_acknowledge_a_repeated_batch_either(tmp_path: Path) -> None:
+    async with woken(tmp_path) as (led, _):
+        for _ in range(2):
+            commit = send(led, all_replicas=False, producer_id=7, producer_epoch=0, base_sequence=0)
+            await led.replica.until_durable()
+            assert not commit.settled
+
+
+async def test_an_only_replica_needs_no_confirmation(tmp_path: Path) -> None:
+    async with woken(tmp_path, (1,)) as (led, _):
+        await asyncio.wait_for(send(led, all_replicas=False).wait(), 10)
+
+
+async def test_a_new_leader_recognizes_the_last_batches_of_its_predecessor_behind_its_own(tmp_path: Path) -> None:
+    async with partition(tmp_path) as led:
+
+        def offset_of(sequence: int, epoch: int = 0) -> int:
+            return append(led, producer_id=7, producer_epoch=epoch, base_sequence=sequence).base_offset
+
+        assert [offset_of(sequence) for sequence in range(7)] == list(range(7))
+        led.lead(image(4))
+        assert [offset_of(sequence) for sequence in range(7, 20)] == list(range(7, 20))
+        assert [offset_of(sequence) for sequence in range(2, 7)] == list(range(2, 7))
+        for sequence, epoch in ((1, 0), (7, 0), (3, 1)):
+            with pytest.raises(ApiError) as refusal:
+                offset_of(sequence, epoch)
+            assert refusal.value.code is ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER
+        assert led.log.log_end_offset == 20

@@ -1,0 +1,127 @@
+"""Gaps in a producer's sequence that are none of its making."""
+
+from __future__ import annotations
+
+from itertools import chain, repeat
+from pathlib import Path
+
+import pytest
+
+from sprawl.broker.partitions.partition import Partition
+from sprawl.broker.partitions.rejected_batches import LATECOMERS, PATIENCE, RejectedBatches
+from sprawl_protocol.errors import ApiError, ErrorCode
+from tests import unguarded
+from tests.broker.partitions.test_partition import TestClock, image, partition, send
+from tests.storage.conftest import Disk, append
+from tests.storage.files.test_producers import batch
+
+TOO_FEW = ApiError(ErrorCode.NOT_ENOUGH_REPLICAS, "one is in sync")
+
+
+def test_what_follows_a_refused_batch_is_refused_for_the_same_reason() -> None:
+    some = RejectedBatches()
+    some.note(batch(5), TOO_FEW, 0.0)
+    assert some.reason_for_gap(batch(6), 1.0) is TOO_FEW
+    assert some.reason_for_gap(batch(7), 1.0) is TOO_FEW
+    assert some.reason_for_gap(batch(6, producer=8), 1.0) is None
+    assert some.reason_for_gap(batch(6, epoch=1), 1.0) is None
+    some.taken(batch(5))
+    assert some.reason_for_gap(batch(7), 1.0) is TOO_FEW, "6 has still to come"
+    some.taken(batch(6))
+    some.taken(batch(7))
+    assert some.reason_for_gap(batch(9), 1.0) is None
+
+
+def test_sequence_0_follows_the_last_one() -> None:
+    some, last = RejectedBatches(), 2**31 - 1
+    some.note(batch(last), TOO_FEW, 0.0)
+    assert some.reason_for_gap(batch(0), 1.0) is TOO_FEW
+    some.taken(batch(last))
+    assert some.reason_for_gap(batch(1), 1.0) is TOO_FEW, "0 has still to come"
+    some.taken(batch(1))
+    assert some.reason_for_gap(batch(2), 1.0) is None
+
+
+def test_a_batch_that_its_producer_has_given_up_is_a_gap() -> None:
+    some = RejectedBatches()
+    some.note(batch(5), TOO_FEW, 0.0)
+    assert some.reason_for_gap(batch(6), PATIENCE) is TOO_FEW
+    assert some.reason_for_gap(batch(6), PATIENCE + 0.1) is None, "that it came again does not count"
+
+
+def test_a_new_leader_knows_of_no_gap_for_a_while() -> None:
+    some = RejectedBatches()
+    some.took_over(100.0)
+    reason = some.reason_for_gap(batch(6), 100.0 + LATECOMERS - 0.1)
+    assert reason is not None
+    assert reason.code is ErrorCode.NOT_ENOUGH_REPLICAS
+    assert some.reason_for_gap(batch(6), 100.0 + LATECOMERS) is None
+
+
+async def test_a_new_leader_takes_the_first_batches_of_a_producer_in_their_order(tmp_path: Path) -> None:
+    """The client has sent five batches, and the leader was ready for the last of them."""
+    now = 0.0
+    async with partition(tmp_path, (1, 2), (1, 2), lambda: now) as led:
+        with pytest.raises(ApiError, match="earlier batch may still be on its way") as refusal:
+            send(led, producer_id=7, producer_epoch=0, base_sequence=4)
+        assert refusal.value.code is ErrorCode.NOT_ENOUGH_REPLICAS
+        for sequence in range(5):
+            assert send(led, producer_id=7, producer_epoch=0, base_sequence=sequence).last_offset == sequence
+        now = LATECOMERS
+        send(led, producer_id=8, producer_epoch=0, base_sequence=4)  # the log has forgotten this one
+
+
+async def test_a_partition_that_has_enough_replicas_again_takes_batches_in_their_order(tmp_path: Path) -> None:
+    long_since = chain((0.0,), repeat(LATECOMERS)).__next__
+    async with partition(tmp_path, (1, 2), (1, 2), long_since, min_insync_replicas="2") as led:
+        send(led, producer_id=7, producer_epoch=0, base_sequence=0)
+        led.lead(image(3, (1, 2), (1,), epoch=1))
+        codes = []
+        for sequence, isr in ((1, (1,)), (2, (1, 2)), (1, (1, 2)), (2, (1, 2)), (4, (1, 2))):
+            led.lead(image(3, (1, 2), isr, epoch=led.replica.insync.partition_epoch + 1 if led.replica.insync else 0))
+            try:
+                send(led, producer_id=7, producer_epoch=0, base_sequence=sequence)
+            except ApiError as refusal:
+                codes.append(refusal.code)
+            else:
+                codes.append(ErrorCode.NONE)
+        assert codes == [
+            ErrorCode.NOT_ENOUGH_REPLICAS,
+            ErrorCode.NOT_ENOUGH_REPLICAS,
+            ErrorCode.NONE,
+            ErrorCode.NONE,
+            ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER,
+        ]
+        assert led.log.log_end_offset == 3
+
+
+async def test_a_diskless_partition_may_have_dropped_a_batch_in_its_first_epoch(tmp_path: Path) -> None:
+    async with Disk(tmp_path / "data").log(diskless_enable="true") as log:
+        clock = TestClock(lambda: 0.0)
+        led = Partition(unguarded.replica(log, node_id=1, clock=clock), clock)
+        append(log, producer_id=7, producer_epoch=0, base_sequence=0)
+        led.lead(image(0))
+        with pytest.raises(ApiError) as refused:
+            send(led, producer_id=7, producer_epoch=0, base_sequence=2)
+        assert refused.value.code is ErrorCode.NOT_ENOUGH_REPLICAS
+
+
+async def test_a_new_leader_takes_the_first_batch_that_a_coordinator_writes_for_a_producer(tmp_path):
+    async with partition(tmp_path, (1, 2), (1, 2)) as led:
+        with pytest.raises(ApiError, match="new leader"):
+            send(led, producer_id=7, producer_epoch=0, base_sequence=5)
+        send(led, producer_id=8, producer_epoch=0)
+        assert led.log.log_end_offset == 1
+
+
+async def test_the_second_batch_of_a_new_producer_does_not_overtake_the_first(tmp_path: Path) -> None:
+    async with partition(tmp_path, (1, 2), (1,), min_insync_replicas="2") as led:
+        with pytest.raises(ApiError) as refused:
+            send(led, producer_id=7, producer_epoch=0, base_sequence=0)
+        led.lead(image(3, (1, 2), (1, 2), epoch=1))
+        with pytest.raises(ApiError) as second:
+            send(led, producer_id=7, producer_epoch=0, base_sequence=1)
+        assert second.value.code is refused.value.code is ErrorCode.NOT_ENOUGH_REPLICAS
+        send(led, producer_id=7, producer_epoch=0, base_sequence=0)
+        send(led, producer_id=7, producer_epoch=0, base_sequence=1)
+        assert led.log.log_end_offset == 2

@@ -1,0 +1,154 @@
+"""A damaged segment is made whole with no more from elsewhere than what is bad in it."""
+
+from __future__ import annotations
+
+import asyncio
+import random
+import shutil
+from collections.abc import Callable
+from contextlib import AsyncExitStack
+from pathlib import Path
+from random import Random
+
+import pytest
+
+from sprawl.broker.partitions.partition import Partition
+from sprawl.broker.partitions.repair import SegmentRepair
+from sprawl.broker.partitions.replica_reader import ReplicaReader, without_aborted
+from sprawl.storage.cleanup.scrubber import Scrubber, ScrubSettings
+from sprawl.storage.log.reading import LogRead
+from sprawl_protocol.errors import ApiError
+from sprawl_protocol.records import headers
+from tests import unguarded
+from tests.storage.cleanup.test_compaction import compact
+from tests.storage.conftest import Disk, append
+from tests.storage.transaction_model import History, read_committed
+from tools.corruption.damage import FileDamage, damaged
+
+SMALL = {"internal_segment_bytes": "3000"}
+
+
+class Other(ReplicaReader):
+    """Another replica, by its log; counts the bytes that are asked of it."""
+
+    def __init__(self, replica: Partition) -> None:
+        self.replica = replica
+        self.gave = 0
+
+    async def read(self, partition: Partition, offset: int, max_bytes: int, *, committed: bool = False) -> LogRead:
+        log = self.replica.log
+        found = await log.reader.read(offset, max_bytes, log.log_end_offset)
+        if committed:
+            aborted = log.aborted_transactions(offset, found.next_offset)
+            found.buffers = [without_aborted(found.buffers[0], [(a.first_offset, a.producer_id) for a in aborted])]
+        self.gave += found.size
+        return found
+
+
+async def filled(path: Path) -> Disk:
+    disk = Disk(path)
+    async with disk.log(**SMALL) as log:
+        for _ in range(60):
+            append(log, 2)
+            log.write_pending()
+        await log.make_stable()
+        assert len(log.segments) > 4
+    return disk
+
+
+async def opened(stack: AsyncExitStack, disk: Disk, configs: dict[str, str] = SMALL) -> Partition:
+    """Opens the partition and verifies its segments, so that damage is known."""
+    log = await stack.enter_async_context(disk.log(**configs))
+    await Scrubber(ScrubSettings(1000, 1e12), disk.runtime.clock, lambda: [log]).scrub(log)
+    return Partition(unguarded.replica(log, node_id=1, clock=disk.runtime.clock), disk.runtime.clock)
+
+
+def harm(path: Path, how: Callable[[bytes], bytes]) -> None:
+    path.write_bytes(how(path.read_bytes()))
+
+
+def flipped(at: int) -> Callable[[bytes], bytes]:
+    return lambda data: data[:at] + bytes([data[at] ^ 4]) + data[at + 1 :]
+
+
+async def test_two_replicas_that_are_damaged_at_different_places_mend_each_other(tmp_path: Path) -> None:
+    one = await filled(tmp_path / "one")
+    sound = [each.read_bytes() for each in one.segments]
+    shutil.copytree(tmp_path / "one", tmp_path / "two")
+    two = Disk(tmp_path / "two")
+    harm(one.segments[1], flipped(500))
+    harm(two.segments[3], flipped(1500))
+    async with AsyncExitStack() as stack:
+        first, second = await opened(stack, one), await opened(stack, two)
+        for damaged_one, other in ((first, second), (second, first)):
+            assert damaged_one.log.damaged is not None
+            elsewhere = Other(other)
+            assert await SegmentRepair(elsewhere).patch(damaged_one)
+            assert damaged_one.log.damaged is None
+            assert 0 < elsewhere.gave < 500, "one batch"
+            append(damaged_one.log, 1)
+    for disk in (one, two):
+        assert [each.read_bytes() for each in disk.segments][: len(sound) - 1] == sound[:-1]
+
+
+@pytest.mark.parametrize("kind", [FileDamage.BIT_FLIP, FileDamage.ZEROED_PAGE, FileDamage.DUPLICATED_PAGE])
+async def test_damaged_segment_is_repaired_byte_for_byte_from_replica(tmp_path: Path, kind: FileDamage) -> None:
+    disk = await filled(tmp_path / "one")
+    sound = [each.read_bytes() for each in disk.segments]
+    shutil.copytree(tmp_path / "one", tmp_path / "two")
+    rng = random.Random(3)
+    async with AsyncExitStack() as stack:
+        elsewhere = Other(await opened(stack, Disk(tmp_path / "two")))
+        for _ in range(15):
+            harm(disk.segments[2], lambda data: damaged(kind, data, None, rng) or b"")
+            async with AsyncExitStack() as life:
+                replica = await opened(life, disk)
+                assert await SegmentRepair(elsewhere).patch(replica)
+            assert [each.read_bytes() for each in disk.segments] == sound
+
+
+async def test_aborted_records_do_not_come_back_from_a_replica_that_is_not_compacted(tmp_path: Path) -> None:
+    one = Disk(tmp_path / "one")
+    configs = {**SMALL, "cleanup_policy": "compact", "min_cleanable_dirty_ratio": "0", "delete_retention_ms": "0"}
+    async with one.log(**configs) as log:
+        history = History(lambda batch: log.append(memoryview(batch), headers(batch), 0, 5_000).base_offset, Random(3))
+        for _ in range(4):
+            history.write(40)
+            log.write_pending()
+        history.end_all()
+        log.roll()
+        await log.make_stable()
+        end = log.log_end_offset
+        seen = await read_committed(log, end)
+    shutil.copytree(tmp_path / "one", tmp_path / "two")
+    async with one.log(**configs) as log:
+        log.transactions_replicated(end)
+        for _ in range(3):
+            assert await compact(log) or log.index.compacted_until() == end
+            log.index.note_compacted(0)
+            await asyncio.sleep(0.002)  # the horizon is a time of the real clock, in whole milliseconds
+        log.index.note_compacted(end)
+        assert log.aborted_transactions(0, end) == []
+        await log.make_stable()
+    harm(one.segments[0], flipped(30))  # in the first batch
+    async with AsyncExitStack() as stack:
+        replica = await opened(stack, one, configs)
+        elsewhere = Other(await opened(stack, Disk(tmp_path / "two"), configs))
+        assert await SegmentRepair(elsewhere).patch(replica)
+        assert set(await read_committed(replica.log, end)) <= set(seen)
+
+
+async def test_segment_damaged_on_all_replicas_is_not_patched(tmp_path: Path) -> None:
+    one = await filled(tmp_path / "one")
+    harm(one.segments[1], flipped(500))
+    shutil.copytree(tmp_path / "one", tmp_path / "two")
+    spoilt = [each.read_bytes() for each in one.segments]
+    async with AsyncExitStack() as stack:
+        replica, other = await opened(stack, one), await opened(stack, Disk(tmp_path / "two"))
+        intact = await Other(other).read(replica, other.log.damaged_from, 1 << 20)
+        with pytest.raises(ApiError):
+            await Other(other).read(replica, intact.next_offset, 1)
+        assert not await SegmentRepair(Other(other)).patch(replica)
+        assert replica.log.damaged is not None
+    assert [each.read_bytes() for each in one.segments] == spoilt
+    assert not list((tmp_path / "one").glob("**/*.cleaned"))

@@ -1,0 +1,120 @@
+"""Cold reads run after produce requests, one at a time, and never too late."""
+
+from __future__ import annotations
+
+import asyncio
+from itertools import pairwise
+
+import pytest
+
+from sprawl.broker.pending.read_scheduler import PASS_BYTES, PATIENCE, ReadScheduler
+from tools.simulated_runtime import Simulation
+
+
+async def read(read_scheduler: ReadScheduler, name: str, done: list[str]) -> None:
+    await read_scheduler.reader_may()
+    done.append(name)
+
+
+async def turns(number: int) -> None:
+    for _ in range(number):
+        await asyncio.sleep(0)
+
+
+@pytest.fixture
+def endless_patience(monkeypatch: pytest.MonkeyPatch) -> None:
+    """For tests that count turns of a real loop, which take any time on a busy machine."""
+    monkeypatch.setattr("sprawl.broker.pending.read_scheduler.PATIENCE", 3600)
+
+
+@pytest.mark.usefixtures("endless_patience")
+async def test_a_reader_waits_until_the_producer_has_its_answer() -> None:
+    read_scheduler, done = ReadScheduler(), list[str]()
+    read_scheduler.producer_waits()
+    reader = asyncio.create_task(read(read_scheduler, "reader", done))
+    await turns(20)
+    assert not done
+    read_scheduler.producer_answered()
+    await turns(3)
+    assert done == ["reader"]
+    await reader
+
+
+@pytest.mark.usefixtures("endless_patience")
+async def test_readers_go_one_in_a_turn_so_that_a_producer_can_come_between_them() -> None:
+    read_scheduler, done = ReadScheduler(), list[str]()
+    readers = [asyncio.create_task(read(read_scheduler, name, done)) for name in ("first", "second", "third")]
+    while not done:
+        await turns(1)
+        assert len(done) < 2
+    read_scheduler.producer_waits()
+    await turns(20)
+    assert done == ["first"]
+    read_scheduler.producer_answered()
+    await asyncio.gather(*readers)
+    assert done == ["first", "second", "third"]
+
+
+def test_readers_do_not_wait_for_ever_for_producers_that_never_pause_nor_go_all_at_once() -> None:
+    async def story() -> list[float]:
+        read_scheduler, loop = ReadScheduler(), asyncio.get_running_loop()
+        went: list[float] = []
+
+        async def read() -> None:
+            await read_scheduler.reader_may()
+            went.append(loop.time() - began)
+
+        read_scheduler.producer_waits()
+        began = loop.time()
+        await asyncio.gather(*(read() for _ in range(3)))
+        return went
+
+    with Simulation(1) as world:
+        first, second, third = world.run(story(), limit=10)
+    assert [first, second - first, third - second] == pytest.approx([PATIENCE] * 3, rel=0.3)
+
+
+def test_while_records_are_expected_the_loop_is_free_between_readers() -> None:
+    async def story() -> list[float]:
+        read_scheduler, loop = ReadScheduler(), asyncio.get_running_loop()
+        read_scheduler.producer_waits()
+        read_scheduler.producer_answered()
+        went: list[float] = []
+        for _ in range(3):
+            await read_scheduler.reader_may()
+            went.append(loop.time())
+        await asyncio.sleep(10)  # nobody produces any more
+        for _ in range(3):
+            await read_scheduler.reader_may()
+            went.append(loop.time())
+        return went
+
+    with Simulation(1) as world:
+        went = world.run(story(), limit=20)
+    pauses = [later - before for before, later in pairwise(went)]
+    assert min(pauses[:2]) > 0.0009
+    assert max(pauses[3:]) < 0.0001
+
+
+@pytest.mark.usefixtures("endless_patience")
+async def test_cancelled_read_does_not_block_next_read() -> None:
+    read_scheduler, done = ReadScheduler(), list[str]()
+    read_scheduler.producer_waits()
+    gone, stays = (asyncio.create_task(read(read_scheduler, name, done)) for name in ("gone", "stays"))
+    await turns(1)
+    gone.cancel()
+    read_scheduler.producer_answered()
+    await stays
+    assert done == ["stays"]
+
+
+@pytest.mark.usefixtures("endless_patience")
+async def test_produced_bytes_let_readers_pass_while_producers_never_pause() -> None:
+    read_scheduler, done = ReadScheduler(), list[str]()
+    read_scheduler.producer_waits()
+    readers = [asyncio.create_task(read(read_scheduler, name, done)) for name in ("first", "second", "third")]
+    await turns(1)
+    read_scheduler.produced(PASS_BYTES)
+    await turns(1)
+    assert done == ["first", "second", "third"]
+    await asyncio.gather(*readers)

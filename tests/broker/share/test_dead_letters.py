@@ -1,0 +1,158 @@
+"""Dead letters: undeliverable records, and queues that do not take them."""
+
+from __future__ import annotations
+
+import asyncio
+from dataclasses import replace
+from pathlib import Path
+from types import SimpleNamespace
+from typing import Any, cast
+
+import pytest
+
+from sprawl.base.config.broker import BrokerConfig
+from sprawl.base.config.topics import TopicConfig
+from sprawl.broker.share.dead_letter_queue import DeadLetterQueue, LetterOrigin, check_queue, letter_batches
+from sprawl.broker.share.record_states import DeadLetterReason, DeadLetters
+from sprawl.cluster.metadata.image import ConfigKind, MetadataImage, PartitionImage, StoredSettings, TopicImage
+from sprawl_protocol.errors import ApiError, ErrorCode
+from sprawl_protocol.messages import ProduceRequest, ProduceResponse
+from sprawl_protocol.messages.produce import PartitionProduceResponse, TopicProduceResponse
+from sprawl_protocol.records import Record, records_of
+from tests.broker.partitions.test_partition import partition, send
+from tests.broker.share.states import TOPIC
+
+ALLOWED = TopicConfig.of({"errors.deadletterqueue.group.enable": "true"})
+ORIGIN = LetterOrigin("g", "orders", 3)
+LETTERS = DeadLetters(5, 8, 2, DeadLetterReason.REJECTED)
+
+
+@pytest.mark.parametrize(
+    ("name", "topic"),
+    [("", ALLOWED), ("__dlq", ALLOWED), ("orders", ALLOWED), ("dlq.orders", None), ("dlq.orders", TopicConfig())],
+)
+def test_a_group_writes_to_no_topic_that_does_not_allow_it(name: str, topic: TopicConfig | None) -> None:
+    with pytest.raises(ApiError) as refusal:
+        check_queue("g", name, "dlq.", topic)
+    assert refusal.value.code is ErrorCode.INVALID_CONFIG
+
+
+def test_a_topic_that_allows_it_is_a_dead_letter_queue() -> None:
+    check_queue("g", "dlq.orders", "dlq.", ALLOWED)
+
+
+def test_letters_say_where_a_record_is_and_why_it_failed() -> None:
+    (batch,) = letter_batches(ORIGIN, LETTERS, {6: Record(6, 0, b"k", b"v")}, 9, 10**6)
+
+    assert [(each.offset, each.key, each.value) for each in batch] == [
+        (0, None, None),
+        (1, b"k", b"v"),
+        (2, None, None),
+    ]
+    assert dict(batch[1].headers) == {
+        "__dlq.errors.topic": b"orders",
+        "__dlq.errors.partition": b"3",
+        "__dlq.errors.offset": b"6",
+        "__dlq.errors.group": b"g",
+        "__dlq.errors.delivery.count": b"2",
+        "__dlq.errors.message": b"Rejected by the consumer.",
+    }
+
+
+def test_a_record_that_is_too_large_for_the_queue_is_not_copied() -> None:
+    originals = {each: Record(each, 0, None, bytes(size)) for each, size in ((5, 600), (6, 2000), (7, 600))}
+
+    batches = list(letter_batches(ORIGIN, LETTERS, originals, 9, 1200))
+
+    assert [[len(each.value or b"") for each in batch] for batch in batches] == [[600, 0], [600]]
+
+
+class Cluster:
+    """The leader of a dead-letter queue with two partitions."""
+
+    def __init__(self, **group: str) -> None:
+        partitions = tuple(PartitionImage(index, 1, 0, 0, (1,), (1,)) for index in range(2))
+        topic = TopicImage("dlq.orders", TOPIC, partitions, internal=False)
+        configs = {
+            ConfigKind.GROUP: {"g": StoredSettings({"errors.deadletterqueue.topic.name": "dlq.orders", **group})}
+        }
+        image = MetadataImage("cluster", topics={"dlq.orders": topic}, topics_by_id={TOPIC: topic}, configs=configs)
+        self.quorum = SimpleNamespace(image=image)
+        self.any_controller = SimpleNamespace()
+        self.now = 0.0
+        self.clock = SimpleNamespace(agreed_ms=lambda: 9, monotonic=lambda: self.now)
+        self.refusals: list[ErrorCode] = []
+        self.written: list[tuple[int, Record]] = []
+
+    async def ask(self, node: int, request: ProduceRequest, *_: Any) -> ProduceResponse:
+        (data,) = request.topic_data[0].partition_data
+        code = self.refusals.pop(0) if self.refusals else ErrorCode.NONE
+        if not code:
+            self.written += [(data.index, record) for record in records_of(data.records or b"")]
+        answer = PartitionProduceResponse(index=data.index, error_code=int(code))
+        return ProduceResponse(responses=[TopicProduceResponse(partition_responses=[answer])])
+
+    def queue(self, topic: TopicConfig = ALLOWED) -> DeadLetterQueue:
+        return DeadLetterQueue(cast(Any, self), BrokerConfig, lambda *_: topic)
+
+
+async def test_records_are_copied_if_the_group_wants_it(tmp_path: Path) -> None:
+    cluster = Cluster(**{"errors.deadletterqueue.copy.record.enable": "true"})
+    async with partition(tmp_path) as led:
+        for _ in range(3):
+            commit = send(led)
+        await commit.wait()
+        queue = cluster.queue()
+        await queue.send("g", led, DeadLetters(1, 3, 5, DeadLetterReason.DELIVERED_TOO_OFTEN))
+    assert [(index, record.key, record.value) for index, record in cluster.written] == [(0, b"key", b"value")] * 2
+    assert queue.lost == 0
+
+
+async def test_records_without_a_letter_are_counted(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("sprawl.broker.share.dead_letter_queue._PAUSES", (0.0, 0.0))
+    cluster = Cluster()
+    async with partition(tmp_path) as led:
+        queue = cluster.queue()
+        cluster.refusals = [ErrorCode.NOT_ENOUGH_REPLICAS] * 2
+        await queue.send("g", led, DeadLetters(0, 1, 1, DeadLetterReason.REJECTED))
+        assert (len(cluster.written), queue.lost) == (1, 0)
+        cluster.refusals = [ErrorCode.NOT_ENOUGH_REPLICAS] * 3
+        await queue.send("g", led, DeadLetters(1, 3, 1, DeadLetterReason.REJECTED))
+        assert (len(cluster.written), queue.lost, queue.lost_recently()) == (1, 2, 2)
+        cluster.now = 1000.0
+        assert (queue.lost, queue.lost_recently()) == (2, 0)
+        forbidden = cluster.queue(TopicConfig())
+        await forbidden.send("g", led, DeadLetters(3, 4, 1, DeadLetterReason.REJECTED))
+        assert (len(cluster.written), forbidden.lost) == (1, 1)
+
+
+async def test_letters_of_two_partitions_create_the_queue_at_once(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("sprawl.broker.share.dead_letter_queue._PAUSES", (0.0, 0.0))
+    cluster = Cluster()
+    ready = cluster.quorum.image
+    cluster.quorum.image = replace(ready, topics={}, topics_by_id={})
+
+    async def make_topic(*_: Any) -> None:
+        await asyncio.sleep(0)
+        exists, cluster.quorum.image = cluster.quorum.image is ready, ready
+        if exists:
+            raise ApiError(ErrorCode.TOPIC_ALREADY_EXISTS, "Topic 'dlq.orders' already exists.")
+
+    cluster.any_controller = SimpleNamespace(make_topic=make_topic)
+    queue = DeadLetterQueue(
+        cast(Any, cluster),
+        lambda: BrokerConfig(errors_deadletterqueue_auto_create_topics_enable=True),
+        lambda *_: ALLOWED,
+    )
+    async with partition(tmp_path) as led:
+        letters = DeadLetters(0, 1, 1, DeadLetterReason.REJECTED)
+        await asyncio.gather(*(queue.send("g", led, letters) for _ in range(2)))
+    assert (len(cluster.written), queue.lost) == (2, 0)
+
+
+def test_a_copy_keeps_its_headers_before_those_of_the_letter() -> None:
+    original = Record(5, 0, b"k", b"v", [("trace", b"17"), ("empty", None)])
+    (batch,) = letter_batches(ORIGIN, LETTERS, {5: original}, 9, 10**6)
+    assert batch[0].headers[:3] == [*original.headers, ("__dlq.errors.topic", ORIGIN.topic.encode())]

@@ -1,0 +1,96 @@
+"""A directory that is behind its bucket changes nothing there."""
+
+from __future__ import annotations
+
+import asyncio
+
+import pytest
+
+from sprawl.base.config.identity import new_secret
+from sprawl.base.objects.probe import MARKER, TRIALS
+from sprawl.broker.tiers.bucket.fence import STAMPS
+from sprawl.storage.files.directory_stamps import STAMPS_FILE
+from tests.broker.tiers.restore.test_restore_simulated import write
+from tests.broker.tiers.world import tell
+from tools.simulate.cluster import DIRECTORY
+
+SOON = {"sprawl.tier.backup.age.ms": "4000", "broker.heartbeat.interval.ms": "2000"}
+
+
+async def revert(world):
+    """Leaves the node off, with the disk that it had between two writes."""
+    await world.start()
+    member = world.cluster.members[1]
+    await write(world, 0, 40)
+    await asyncio.sleep(5)
+    snapshot = member.machine.disk.copy()
+    await world.make_topic(1, {}, "later")
+    await write(world, 0, 40)
+    await asyncio.sleep(8)
+    member.crash()
+    member.machine.disk = snapshot
+    snapshot.lose_power()
+    return member
+
+
+def test_old_copy_serves_without_its_bucket_and_stops_when_the_bucket_is_back():
+    async def story(world):
+        member = await revert(world)
+        before = dict(world.bucket.objects)
+        world.faults.down = True
+        for number in range(3):  # its counters overtake those of the original
+            member.restart()
+            await world.make_topic(1, {}, f"further-{number}")
+            await write(world, 0, 40)
+        world.faults.heal()
+        await world.until(lambda: not member.up)
+        assert "old copy" in member.endings[-1]
+        assert world.bucket.objects == before
+
+    tell(1, story, settings=SOON)
+
+
+def test_old_copy_stops_also_if_an_older_version_has_left_no_stamp():
+    async def story(world):
+        member = await revert(world)
+        await world.store.delete_many([name for name in world.bucket.names() if name.startswith(STAMPS)])
+        member.restart()
+        await world.until(lambda: not member.up)
+        assert "old copy" in member.endings[-1]
+
+    tell(2, story, settings=SOON)
+
+
+@pytest.mark.parametrize("same_id", [True, False])
+def test_new_cluster_leaves_the_records_of_another_alone(same_id):
+    async def story(world):
+        member = await revert(world)
+        if not same_id:
+            await world.store.delete(MARKER)
+            world.cluster.become("b3RoZXItY2x1c3Rlci1pZA", new_secret(world.world.driver.runtime))
+        before = dict(world.bucket.objects)
+        member.machine.disk.wipe()
+        member.machine.boot()
+        world.cluster.prepare(member)
+        member.start()
+        for number in range(20):
+            await world.make_topic(1, {}, f"new-{number}")
+        await asyncio.sleep(45)
+        assert {name: held for name, held in world.bucket.objects.items() if not name.startswith(TRIALS)} == before
+        assert "cluster restore" in world.tiering(1).report.problems[0]
+
+    tell(3, story, settings=SOON)
+
+
+def test_damaged_stamps_do_not_stop_the_node():
+    async def story(world):
+        await world.start()
+        await write(world, 0, 40)
+        member = world.cluster.members[1]
+        await member.stop()
+        member.machine.disk.corrupt(f"{DIRECTORY}/{STAMPS_FILE}", 30)
+        for _ in range(2):
+            member.restart()
+            await world.until(lambda: member.ready and world.tiering(1).usable)
+
+    tell(4, story, settings=SOON)

@@ -1,0 +1,74 @@
+"""Schedule of the checks of segments in the tier."""
+
+from __future__ import annotations
+
+import asyncio
+import itertools
+from contextlib import suppress
+
+import pytest
+
+import sprawl.broker.tiers.cleanup.scrubber
+from sprawl.base.objects.errors import StoreUnavailable
+from sprawl.base.runtime import Runtime
+from sprawl.broker.tiers.backup.verify import TierFinding
+from sprawl.broker.tiers.bucket.former_objects import FormerObjects
+from sprawl.broker.tiers.catalog.catalog import Catalog, Entry, SegmentState
+from sprawl.broker.tiers.catalog.counters import TierCounters
+from sprawl.broker.tiers.cleanup.scrubber import TierScrubber, is_due
+from sprawl.broker.tiers.upload.segment_repair import DamagedSegments
+from tests import unguarded
+from tests.broker.tiers.catalog.test_catalog import TOPIC, segment
+from tools.simulated_runtime import Simulation
+
+
+def test_each_segment_is_looked_at_once_in_an_interval_however_often_it_is_asked() -> None:
+    for id_ in ("a", "b", "c0ffee"):
+        for step in (1, 7, 100, 1000):
+            looks = [now for now in range(5000, 15_000, step) if is_due(id_, now, now + step, 1000)]
+            assert len(looks) == 10
+    moments = {next(now for now in range(1000) if is_due(str(id_), now, now + 1, 1000)) for id_ in range(100)}
+    assert len(moments) > 80, "not all at once"
+
+
+def test_a_segment_is_looked_at_again_if_the_store_did_not_answer(monkeypatch: pytest.MonkeyPatch) -> None:
+    tries, segment_ = [], segment(0, 10)
+    catalog = Catalog.of(1, [Entry(segment_, SegmentState.COPY_FINISHED, 1, 0, 10)])
+
+    async def read(*_: object) -> list[TierFinding]:
+        tries.append(1)
+        if len(tries) < 4:
+            raise StoreUnavailable("away")
+        return []
+
+    async def story(runtime: Runtime) -> None:
+        bucket = unguarded.tier_bucket(
+            "cluster", 1, None, None, {(TOPIC, 0): catalog}, runtime, TierCounters(), 0, FormerObjects(None, None, str)
+        )
+        scrubber = TierScrubber(600_000, 1e6, bucket, lambda: [(TOPIC, 0)], lambda *_: None)
+        with suppress(TimeoutError):
+            async with asyncio.timeout(1190):  # the segment is due once in ten minutes
+                await scrubber.run()
+        assert 4 <= len(tries) <= 5
+
+    monkeypatch.setattr(sprawl.broker.tiers.cleanup.scrubber, "read_through", read)
+    with Simulation(1) as world:
+        world.run(story(world.driver.runtime))
+
+
+def test_repair_of_damaged_tier_segment_backs_off() -> None:
+    damages, key = DamagedSegments(), (TOPIC, 0)
+    assert damages.found(key, "one", 0, "missing")
+    assert not damages.found(key, "one", 0, "missing")
+    now, tried = 0.0, []
+    while len(tried) < 12:
+        for each in damages.due(key, now):
+            damages.remains(each, now)
+            tried.append(now)
+        now += 5.0
+    pauses = [later - earlier for earlier, later in itertools.pairwise(tried)]
+    assert pauses == sorted(pauses)
+    assert pauses[0] == 10
+    assert pauses[-1] == 3600
+    damages.keep([])
+    assert not len(damages)

@@ -1,0 +1,167 @@
+"""A compacted topic most of which is in the tier: what was superseded since leaves it, and readers find the newest."""
+
+from __future__ import annotations
+
+import asyncio
+
+import pytest
+
+from sprawl.base.objects.errors import StoreUnavailable
+from sprawl.broker.tiers.catalog.catalog import SegmentState
+from sprawl.broker.tiers.upload.compacting import TierCompaction
+from tests.broker.tiers.test_tier_faults import bad_day
+from tests.broker.tiers.world import TieredWorld, tell
+from tests.scenarios.test_compaction_simulated import Table
+from tests.scenarios.test_erasure_simulated import holders, produce
+from tools.simulate.clients import TOPIC
+from tools.simulate.planting import Mutant, planted
+from tools.simulate.reading import read_log
+
+pytestmark = pytest.mark.long
+
+SETTINGS = {"log.cleaner.backoff.ms": "1000", "sprawl.tier.backup.interval.ms": "500"}
+CONFIGS = {
+    "cleanup.policy": "compact",
+    "min.cleanable.dirty.ratio": "0.3",
+    "internal.segment.bytes": "60000",
+    "local.retention.bytes": "2000",
+}
+
+
+async def compacted(world: TieredWorld) -> None:
+    """All that is in the tier, as far as it is worth it."""
+    await world.until(lambda: world.catalog().compacted_until > 0.6 * world.tier_end() > 0)
+    await world.until(lambda: world.states() == {SegmentState.COPY_FINISHED})
+
+
+def test_tier_of_compacted_topic_does_not_grow_with_overwritten_records() -> None:
+    async def story(world: TieredWorld) -> None:
+        await world.start(configs=CONFIGS)
+        table = Table(world.operator, world.cluster)
+        await table.write(200)
+        await compacted(world)
+        before = world.catalog().compacted_until
+        await table.write(200)
+        await world.until(lambda: world.catalog().compacted_until > before)
+        await compacted(world)
+        written = 400 * 20 * 400
+        assert world.catalog().size_bytes < written / 3
+        left = [each for each in world.catalog().chain if each.end_offset <= before]
+        assert len(left) <= 2, "what the first run left of segments, the second put together"
+        assert world.leader is not None
+        assert world.left_disk()
+        assert await table.check() < table.next * 20 / 3
+        await world.until(lambda: world.states() == {SegmentState.COPY_FINISHED})  # another run may have begun
+        world.check_bucket()
+
+    tell(81, story, settings=SETTINGS)
+
+
+def test_tombstones_leave_the_tier_after_their_time_and_nothing_comes_to_life_again() -> None:
+    async def story(world: TieredWorld) -> None:
+        await world.start(3, {**CONFIGS, "delete.retention.ms": "2000"})
+        table = Table(world.operator, world.cluster)
+        await table.write(60)
+        doomed = sorted(table.state)[:6]
+        for key in doomed:
+            await table.delete(key)
+        assert len(doomed) == 6
+
+        async def tombstones() -> int:
+            await table.check()
+            return len({key for _, key, number in await table.read() if number < 0 and key in doomed})
+
+        left = await tombstones()
+        assert left == 6
+        while left:
+            for number in range(25):
+                await table.write_to(b"another%d" % (number % 5))
+            await asyncio.sleep(1)
+            left = await tombstones()
+        await asyncio.sleep(25)
+        await table.check()
+        await world.until(lambda: world.states() == {SegmentState.COPY_FINISHED})
+        world.check_bucket()
+
+    tell(93, story, nodes=3, settings=SETTINGS, limit=1000)
+
+
+def test_nothing_is_lost_when_leaders_die_while_the_store_fails() -> None:
+    async def story(world: TieredWorld) -> None:
+        await world.start(3, CONFIGS)
+        table = Table(world.operator, world.cluster)
+        await table.write(60)
+        bad_day(world.faults)
+        for node in (1, 2, 3):
+            await table.write(50)
+            await asyncio.sleep(6 * world.world.driver.runtime.rng.random())
+            world.cluster.members[node].kill()
+            await table.write(10)
+            world.cluster.members[node].restart()
+            await asyncio.sleep(2)
+        world.faults.heal()
+        await table.check()
+        await compacted(world)
+        await table.check()
+        await asyncio.sleep(25)
+        world.check_bucket()
+
+    tell(82, story, nodes=3, settings=SETTINGS, limit=1000)
+
+
+def test_one_failure_delays_an_erasure_in_the_tier_by_seconds(monkeypatch) -> None:
+    async def fail_once(*_: object) -> None:
+        monkeypatch.undo()
+        raise StoreUnavailable("a bad moment")
+
+    async def story(world: TieredWorld) -> None:
+        await world.start(configs=CONFIGS | {"max.compaction.lag.ms": "2000"})
+        await produce(world, b"key", b"private")
+        await world.until(lambda: world.catalog().compacted_until > 0)
+        monkeypatch.setattr(TierCompaction, "_learn", fail_once)
+        await produce(world, b"key", None)
+        await asyncio.sleep(60)
+        assert TierCompaction._learn is not fail_once
+        assert not [name for name in holders(world, b"private") if "topics/" in name]
+
+    tell(1, story, settings=SETTINGS)
+
+
+def test_tombstones_of_a_backed_up_topic_wait_for_an_absent_replica_and_then_expire_without_new_records() -> None:
+    async def story(world: TieredWorld) -> None:
+        quick = {"delete.retention.ms": "1000", "max.compaction.lag.ms": "2000", "local.retention.bytes": "-2"}
+        await world.start(3, CONFIGS | quick)
+        await world.until(lambda: len(world.replicas()) == 3 and world.leader is not None)
+        await produce(world, b"ended-session", b"value")
+        await asyncio.sleep(5)
+        absent = world.cluster.members[next(node for node, replica in world.replicas().items() if not replica.leading)]
+        absent.kill()
+        await produce(world, b"ended-session", None)
+        await asyncio.sleep(30)
+        assert list((await read_log(world.operator.links, TOPIC)).values())[-1:] == [b""], "too early"
+        absent.start()
+        await asyncio.sleep(30)
+        assert await read_log(world.operator.links, TOPIC) == {}
+        assert [name for name in holders(world, b"ended-session") if "write-ahead" not in name] == []
+
+    tell(1, story, nodes=3, settings=SETTINGS | {"broker.heartbeat.interval.ms": "1000"})
+
+
+@pytest.mark.parametrize(
+    "bug",
+    [
+        Mutant(
+            "disk goes first", "sprawl.storage.cleanup.cleaner:Cleaner._rules", "self._expirable_until(log)", "until"
+        ),
+        Mutant(
+            "silence counts",
+            "sprawl.broker.tiers.upload.compacted_replicas:CompactedReplicas._look",
+            "else 0",
+            "else own[term]",
+        ),
+    ],
+    ids=lambda bug: bug.name,
+)
+def test_tombstone_that_expires_too_early_is_noticed(bug: Mutant) -> None:
+    with planted(bug), pytest.raises(AssertionError, match="too early"):
+        test_tombstones_of_a_backed_up_topic_wait_for_an_absent_replica_and_then_expire_without_new_records()

@@ -1,0 +1,56 @@
+"""Nodes keep reading and writing the JSON of released calls, because clusters are upgraded node by node.
+
+`released_calls.jsonl` has queries and answers that nodes of 0.3.0 have exchanged, and an example of each further call.
+Its lines never change.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterator
+from pathlib import Path
+
+from sprawl.base.contract.groups import LAGS, SentLag
+from sprawl.base.reporting.history import GroupLag
+from sprawl.base.security.access import ANONYMOUS
+from sprawl.cluster.calls.envelopes import call_json
+from sprawl.cluster.calls.node_calls import CallUser
+from tests.node.collectors.watched import watched
+
+RELEASED = [json.loads(line) for line in Path(__file__).with_name("released_calls.jsonl").read_text().splitlines()]
+
+
+def losses(released: object, present: object, path: str) -> Iterator[str]:
+    """Yields the values that are missing or changed. New fields are no loss."""
+    if isinstance(released, dict) and isinstance(present, dict):
+        for name, value in released.items():
+            yield from losses(value, present.get(name, "missing"), f"{path}.{name}")
+    elif isinstance(released, list) and isinstance(present, list) and len(released) == len(present):
+        for old, new in zip(released, present, strict=True):
+            yield from losses(old, new, f"{path}[]")
+    elif released != present:
+        yield f"{path}: {released!r} is now {present!r}"
+
+
+async def test_released_queries_and_answers_pass_through_their_types(tmp_path: Path) -> None:
+    bucket = (tmp_path / "bucket").as_uri()
+    async with watched(tmp_path, remote_log_storage_system_enable="true", sprawl_tier_url=bucket) as world:
+        calls = world.built[0].metadata.calls
+    lost: list[str] = []
+    for released in RELEASED:
+        call = calls.call_for(released["call"], released["query"])
+        assert call is not None, released
+        query = call.query_json(call.parse_query(released["query"]))
+        present = {"call": call.name, "query": query, "answer": call.parse_answer(released["answer"])}
+        lost += losses(released, json.loads(call_json(present)), call.name)
+    assert lost == []
+    assert {call.name for call in calls.served.values()} == {released["call"] for released in RELEASED}
+
+
+async def test_the_first_releases_exchange_lags_with_three_values(tmp_path: Path) -> None:
+    async with watched(tmp_path) as world:
+        services = world.built[0]
+        services.monitoring.history.lags = {"billing": GroupLag(5, None, unknown=1)}
+        envelope = await services.metadata.calls.answer(CallUser(ANONYMOUS), "lags", b"{}")
+    assert json.loads(envelope.response_data) == {"answer": [["billing", 5, 0.0]]}
+    assert LAGS.parse_answer([["billing", 5, 2]]) == [SentLag("billing", 5, 2.0, unknown_partitions=0)]

@@ -1,0 +1,112 @@
+"""Changes of settings become records of the metadata."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from uuid import UUID
+
+import pytest
+
+from sprawl.base.config.broker import BrokerConfig
+from sprawl.cluster.controller.config_changes import ConfigChange, ConfigOperation, ConfigTarget, alter, replace_all
+from sprawl.cluster.controller.config_descriptions import (
+    TopicDescriptions,
+    describe_broker,
+    describe_client_metrics,
+    describe_group,
+)
+from sprawl.cluster.controller.topic_changes import Ground, WantedTopic, create_topic
+from sprawl.cluster.metadata.features import REGISTERED
+from sprawl.cluster.metadata.image import BrokerImage, ConfigKind, MetadataImage
+from sprawl.cluster.metadata.records import ConfigRecord
+from sprawl.cluster.metadata.settings import ClusterSettings
+from sprawl_protocol.errors import ApiError
+from sprawl_protocol.primitives import NO_ID
+from tests.cluster.controller.placed import at, placed, then
+from tests.cluster.controller.world import Spread
+
+
+def test_blanks_around_a_value_are_not_kept() -> None:
+    changes = [
+        ConfigChange("share.isolation.level", ConfigOperation.SET, "read_committed "),
+        ConfigChange("share.renew.acknowledge.enable", ConfigOperation.SET, " true"),
+    ]
+    records = alter(MetadataImage("c"), BrokerConfig(), ConfigTarget(ConfigKind.GROUP, "mails"), changes)
+    assert [each.value for each in records if isinstance(each, ConfigRecord)] == ["read_committed", "true"]
+
+
+@pytest.mark.parametrize(
+    ("name", "value"), [("share.key.order.mode", "strict"), ("share.release.backoff.mode", "fixed")]
+)
+def test_no_group_gets_an_order_that_an_older_broker_would_ignore(name: str, value: str) -> None:
+    brokers = {number: BrokerImage(number, (), None, 0, fenced=False, incarnation=NO_ID) for number in (1, 2)}
+    brokers[1] = replace(brokers[1], features=REGISTERED)
+    image, target = MetadataImage("c", brokers=brokers), ConfigTarget(ConfigKind.GROUP, "mails")
+    with pytest.raises(ApiError, match=f"Broker 2 runs an older version, which would ignore {name}"):
+        alter(image, BrokerConfig(), target, [ConfigChange(name, ConfigOperation.SET, value)])
+    assert alter(image, BrokerConfig(), target, [ConfigChange(name, ConfigOperation.SET, "off")])
+    upgraded = replace(image, brokers={1: brokers[1]})
+    assert alter(upgraded, BrokerConfig(), target, [ConfigChange(name, ConfigOperation.SET, value)])
+
+
+@pytest.mark.parametrize("creates", [True, False])
+def test_no_topic_gets_a_setting_at_which_a_broker_of_the_first_version_would_stop(creates: bool) -> None:
+    def changed(name: str, levels: tuple[int, int]) -> bool:
+        old = {"metadata.version": levels}
+        brokers = {number: replace(each, features=old) for number, each in placed().brokers.items()}
+        image = replace(placed(at([1, 2], 1, [1, 2])), brokers=brokers)
+        if creates:
+            wanted = WantedTopic("new", configs={name: "86400000"})
+            return bool(create_topic(Ground(image, BrokerConfig(), Spread()), wanted, UUID(int=8)))
+        change = ConfigChange(name, ConfigOperation.SET, "86400000")
+        return bool(alter(image, BrokerConfig(), ConfigTarget(ConfigKind.TOPIC, "t"), [change]))
+
+    assert changed("retention.ms", (25, 29))
+    assert changed("sprawl.table.retention.ms", REGISTERED["metadata.version"])
+    with pytest.raises(ApiError, match="runs an older version, which would stop at this setting: upgrade it"):
+        changed("sprawl.table.retention.ms", (25, 29))
+
+
+def with_topic(own: dict[str, str]) -> MetadataImage:
+    image = placed(at([1, 2], 1, [1, 2]))
+    brokers = {number: replace(broker, features=REGISTERED) for number, broker in image.brokers.items()}
+    image = replace(image, brokers=brokers)
+    image = then(image, create_topic(Ground(image, BrokerConfig(), Spread()), WantedTopic("target", 1), UUID(int=9)))
+    settings = [ConfigRecord(resource_type=ConfigKind.TOPIC, resource_name="t", name=n, value=own[n]) for n in own]
+    return then(image, settings)
+
+
+DELAY_TOPIC = {"sprawl.deliver.to": "target", "retention.ms": "-1", "retention.bytes": "-1", "cleanup.policy": "delete"}
+
+
+@pytest.mark.parametrize(
+    "own",
+    [{}, {"sprawl.link": "old"}, {"sprawl.link.promoted": "old:7", "sprawl.link.begun": "5"}, DELAY_TOPIC],
+    ids=["ordinary", "mirror", "promoted", "delay topic"],
+)
+def test_a_topic_takes_the_settings_that_describe_it(own: dict[str, str]) -> None:
+    image = with_topic(own)
+    entries = TopicDescriptions(ClusterSettings(BrokerConfig(), 1)).of_topic(image, "t")
+    described = {entry.name: entry.value for entry in entries}
+    changed = then(image, replace_all(image, BrokerConfig(), ConfigTarget(ConfigKind.TOPIC, "t"), described))
+    assert special(changed, "t") == special(image, "t")
+    if "sprawl.link" not in own:
+        wanted = WantedTopic("copy", configs=described)
+        copied = then(image, create_topic(Ground(image, BrokerConfig(), Spread()), wanted, UUID(int=8)))
+        assert special(copied, "copy") == ({"sprawl.deliver.to": "target"} if own is DELAY_TOPIC else {})
+
+
+def special(image: MetadataImage, topic: str) -> dict[str, str]:
+    own = image.config(ConfigKind.TOPIC, topic)
+    return {name: value for name, value in own.items() if name.startswith(("sprawl.link", "sprawl.deliver"))}
+
+
+def test_other_resources_take_the_defaults_that_describe_them() -> None:
+    image, settings = with_topic({}), ClusterSettings(BrokerConfig(), 1)
+    for target, entries in {
+        ConfigTarget(ConfigKind.GROUP, "g"): describe_group(settings, image, "g"),
+        ConfigTarget(ConfigKind.CLIENT_METRICS, "m"): describe_client_metrics(image, "m"),
+        ConfigTarget(ConfigKind.BROKER, ""): describe_broker(settings, image),
+    }.items():
+        described = {entry.name: entry.value for entry in entries if entry.value is not None and not entry.read_only}
+        assert len(replace_all(image, BrokerConfig(), target, described)) == len(described)

@@ -1,0 +1,140 @@
+"""The controller's rules for delay topics."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from dataclasses import replace
+from uuid import UUID
+
+import pytest
+
+from sprawl.base.config.broker import BrokerConfig
+from sprawl.cluster.controller.config_changes import ConfigChange, ConfigOperation, ConfigTarget, alter, replace_all
+from sprawl.cluster.controller.topic_changes import (
+    Ground,
+    NewPartitions,
+    WantedTopic,
+    create_partitions,
+    create_topic,
+    delete_topic,
+)
+from sprawl.cluster.metadata.delta import apply
+from sprawl.cluster.metadata.features import REGISTERED
+from sprawl.cluster.metadata.image import BrokerImage, ConfigKind, MetadataImage
+from sprawl.cluster.metadata.records import ConfigRecord, MetadataRecord
+from sprawl_protocol.errors import ApiError, ErrorCode
+from sprawl_protocol.primitives import NO_ID
+
+LATER = {"sprawl.deliver.to": "orders"}
+
+
+class OnBroker1:
+    def propose(
+        self, topic_id: UUID, partitions: range, replication_factor: int, brokers: Sequence[BrokerImage]
+    ) -> list[tuple[int, ...]]:
+        return [(1,)] * len(partitions)
+
+
+class Topics:
+    def __init__(self) -> None:
+        broker = BrokerImage(1, (), None, 0, fenced=False, incarnation=NO_ID, features=REGISTERED)
+        self.image = MetadataImage("c", brokers={1: broker})
+
+    @property
+    def ground(self) -> Ground:
+        return Ground(self.image, BrokerConfig(), OnBroker1())
+
+    def take(self, records: Sequence[MetadataRecord]) -> None:
+        self.image = apply(self.image, records, offset=self.image.offset + len(records))
+
+    def create(self, name: str, configs: Mapping[str, str] | None = None, partitions: int = -1) -> None:
+        wanted = WantedTopic(name, partitions, configs=configs or {})
+        self.take(create_topic(self.ground, wanted, UUID(int=100 + self.image.offset)))
+
+    def alter(self, name: str, key: str, value: str | None) -> None:
+        change = ConfigChange(key, ConfigOperation.DELETE if value is None else ConfigOperation.SET, value)
+        self.take(alter(self.image, BrokerConfig(), ConfigTarget(ConfigKind.TOPIC, name), [change]))
+
+
+@pytest.fixture
+def topics() -> Topics:
+    found = Topics()
+    found.create("orders", partitions=3)
+    found.create("orders.later", LATER)
+    return found
+
+
+def test_partitions_follow_the_target(topics: Topics) -> None:
+    assert len(topics.image.topics["orders.later"].partitions) == 3
+    topics.take(create_partitions(topics.ground, NewPartitions("orders", 5)))
+    assert [len(each.partitions) for each in topics.image.topics.values()] == [5, 5]
+    with pytest.raises(ApiError, match="add them to orders"):
+        create_partitions(topics.ground, NewPartitions("orders.later", 6))
+    with pytest.raises(ApiError, match="orders has 5, not 2"):
+        topics.create("more", LATER, partitions=2)
+
+
+def test_no_record_is_too_old(topics: Topics) -> None:
+    assert topics.image.config(ConfigKind.TOPIC, "orders.later")["retention.ms"] == "-1"
+    for value in ("1000", None):
+        with pytest.raises(ApiError, match=r"retention\.ms of a delay topic must be -1"):
+            topics.alter("orders.later", "retention.ms", value)
+    with pytest.raises(ApiError, match=r"retention\.bytes of a delay topic must be -1"):
+        topics.create("more", {**LATER, "retention.bytes": "1000"})
+
+
+@pytest.mark.parametrize(
+    ("name", "configs", "reason"),
+    [
+        ("more", {"sprawl.deliver.to": "nowhere"}, "there is no such topic"),
+        ("more", {"sprawl.deliver.to": "more"}, "cannot deliver to itself"),
+        ("more", {"sprawl.deliver.to": "orders.later"}, "Deliver to orders instead"),
+        ("more", {"sprawl.deliver.after.ms": "5"}, r"needs sprawl\.deliver\.to"),
+        ("more", {**LATER, "message.timestamp.type": "LogAppendTime"}, "due times of its records would change"),
+    ],
+)
+def test_refused_delay_topics(topics: Topics, name: str, configs: dict[str, str], reason: str) -> None:
+    with pytest.raises(ApiError, match=reason) as refusal:
+        topics.create(name, configs)
+    assert refusal.value.code is ErrorCode.INVALID_CONFIG
+
+
+def test_a_target_comes_back_with_its_partitions_and_not_as_a_delay_topic(topics: Topics) -> None:
+    orders = topics.image.topics["orders"]
+    topics.create("invoices", partitions=3)
+    topics.take(delete_topic(topics.ground, orders.id))
+    with pytest.raises(ApiError, match=r"orders\.later delivers to it"):
+        topics.create("orders", {"sprawl.deliver.to": "invoices"})
+    with pytest.raises(ApiError, match=r"orders\.later has 3, not 4"):
+        topics.create("orders", partitions=4)
+    topics.create("orders")
+    assert len(topics.image.topics["orders"].partitions) == 3
+
+
+def test_due_times_of_waiting_records_stay(topics: Topics) -> None:
+    with pytest.raises(ApiError, match="only when a topic is created|can be set only"):
+        topics.alter("orders", "sprawl.deliver.to", "orders.later")
+    with pytest.raises(ApiError, match="cannot be removed"):
+        topics.alter("orders.later", "sprawl.deliver.to", None)
+    with pytest.raises(ApiError, match="cannot be changed"):
+        topics.alter("orders.later", "sprawl.deliver.after.ms", "5")
+    with pytest.raises(ApiError, match="which waiting records are cancelled"):
+        topics.alter("orders.later", "cleanup.policy", "compact")
+    topics.create("invoices", partitions=3)
+    topics.alter("orders.later", "sprawl.deliver.to", "invoices")
+    topics.create("small", partitions=1)
+    with pytest.raises(ApiError, match="1 partitions"):
+        topics.alter("orders.later", "sprawl.deliver.to", "small")
+
+
+def test_tools_that_reset_all_settings_keep_the_delay(topics: Topics) -> None:
+    target = ConfigTarget(ConfigKind.TOPIC, "orders.later")
+    records = replace_all(topics.image, BrokerConfig(), target, {"max.message.bytes": "2000"})
+    assert {each.name for each in records if isinstance(each, ConfigRecord)} == {"max.message.bytes", "segment.ms"}
+
+
+def test_no_delay_topic_beside_an_older_broker(topics: Topics) -> None:
+    old = replace(topics.image.brokers[1], id=2, features={})
+    topics.image = replace(topics.image, brokers={**topics.image.brokers, 2: old})
+    with pytest.raises(ApiError, match="Broker 2 runs an older version"):
+        topics.create("more", LATER)

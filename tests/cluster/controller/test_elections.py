@@ -1,0 +1,123 @@
+"""Elections that are asked for, and preferred leaders that return."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from uuid import UUID
+
+import pytest
+
+from sprawl.base.config.broker import BrokerConfig
+from sprawl.cluster.controller import brokers
+from sprawl.cluster.controller.elections import Election, ElectionType, elect, elections, return_leaders
+from sprawl.cluster.controller.leadership import LeadershipRules, broker_gone, disk_lost, rules_changed
+from sprawl.cluster.controller.topic_changes import Ground, NewPartitions, WantedTopic, create_partitions, create_topic
+from sprawl.cluster.metadata.image import PartitionImage, TopicImage
+from sprawl_protocol.errors import ApiError, ErrorCode
+from tests.cluster.controller.placed import at, first, placed, rules, then
+from tests.cluster.controller.world import Spread
+
+PREFERRED, UNCLEAN = ElectionType.PREFERRED, ElectionType.UNCLEAN
+
+
+def one(_: TopicImage) -> LeadershipRules:
+    return rules()
+
+
+def risky(_: TopicImage) -> LeadershipRules:
+    return rules(unclean=True)
+
+
+def test_the_preferred_leader_leads_again() -> None:
+    image = placed(at([1, 2, 3], 2, [2, 1]))
+    now = first(then(image, elect(image, Election("t", 0, PREFERRED), one)))
+    assert (now.leader, now.leader_epoch, now.isr, now.recovering) == (1, 5, (2, 1), False)
+
+
+def test_an_unclean_election_lets_a_replica_lead_that_lacks_records() -> None:
+    image = placed(at([1, 2, 3], -1, []), fenced=[1])
+    now = first(then(image, elect(image, Election("t", 0, UNCLEAN), one)))
+    assert (now.leader, now.leader_epoch, now.isr, now.recovering) == (2, 5, (2,), True)
+
+
+@pytest.mark.parametrize(
+    ("partition", "fenced", "kind", "code"),
+    [
+        (at([1, 2], 1, [1, 2]), [], PREFERRED, ErrorCode.ELECTION_NOT_NEEDED),
+        (at([1, 2], 2, [2]), [], PREFERRED, ErrorCode.PREFERRED_LEADER_NOT_AVAILABLE),
+        (at([1, 2], 2, [2]), [1], PREFERRED, ErrorCode.PREFERRED_LEADER_NOT_AVAILABLE),
+        (at([1, 2, 3], 3, [2, 3]), [], PREFERRED, ErrorCode.PREFERRED_LEADER_NOT_AVAILABLE),
+        (at([1, 2], -1, []), [1], PREFERRED, ErrorCode.PREFERRED_LEADER_NOT_AVAILABLE),
+        (at([1, 2], 2, [2]), [], UNCLEAN, ErrorCode.ELECTION_NOT_NEEDED),
+        (at([1, 2], -1, []), [1, 2], UNCLEAN, ErrorCode.ELIGIBLE_LEADERS_NOT_AVAILABLE),
+    ],
+    ids=["leads", "lags", "fenced", "not the first", "nobody leads", "somebody leads", "nobody lives"],
+)
+def test_impossible_leader_elections_are_refused(
+    partition: PartitionImage, fenced: list[int], kind: ElectionType, code: ErrorCode
+) -> None:
+    image = placed(partition, fenced=fenced)
+    for rules_of in (one, risky):
+        with pytest.raises(ApiError) as refusal:
+            elect(image, Election("t", 0, kind), rules_of)
+        assert refusal.value.code is code
+
+
+@pytest.mark.parametrize(("topic", "partition"), [("missing", 0), ("t", 1), ("t", -1)])
+def test_election_for_unknown_partition_is_refused(topic: str, partition: int) -> None:
+    with pytest.raises(ApiError) as refusal:
+        elect(placed(at([1], 1, [1])), Election(topic, partition, PREFERRED), one)
+    assert refusal.value.code is ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
+
+
+def test_election_without_partitions_covers_all_partitions() -> None:
+    image = placed(at([1], 1, [1]), at([2], 2, [2]))
+    assert elections(image, UNCLEAN) == [Election("t", 0, UNCLEAN), Election("t", 1, UNCLEAN)]
+
+
+def test_preferred_leaders_return_only_if_in_sync() -> None:
+    image = placed(
+        at([1, 2], 2, [2, 1]), at([1, 2], 2, [2]), at([1, 2], 1, [1, 2]), at([3, 2], 2, [2, 3]), at([1, 2], -1, [])
+    )
+    after = then(image, return_leaders(image, one))
+    assert [each.leader for each in after.topics["t"].partitions] == [1, 2, 1, 3, -1]
+    assert return_leaders(after, one) == []
+    assert len(return_leaders(image, one, limit=1)) == 1
+
+
+def test_lower_min_insync_replicas_clears_eligible_leader_replicas() -> None:
+    def two(_: TopicImage) -> LeadershipRules:
+        return rules(2)
+
+    image = placed(at([1, 2, 3], 1, [1, 2]), fenced=[2, 3])
+    alone = then(image, broker_gone(image, 2, two))
+    assert (first(alone).isr, first(alone).eligible_leader_replicas) == ((1,), (2,))
+    now = first(then(alone, rules_changed(alone, two, one)))
+    assert (now.leader, now.leader_epoch, now.isr, now.eligible_leader_replicas) == (1, 4, (1,), ())
+    assert not rules_changed(alone, two, two)
+
+
+def test_a_partition_without_a_leader_gets_one_as_soon_as_losing_records_is_allowed() -> None:
+    image = placed(at([1, 2, 3], -1, []), fenced=[1])
+    now = first(then(image, rules_changed(image, one, risky)))
+    assert (now.leader, now.recovering) == (2, True)
+
+
+@pytest.mark.parametrize(("min_isr", "eligible", "leader"), [(2, (1,), 1), (1, (), -1)])
+def test_a_new_partition_outlives_its_only_disk_in_sync_if_nothing_was_committed(
+    min_isr: int, eligible: tuple[int, ...], leader: int
+) -> None:
+    def rules_of(_: TopicImage) -> LeadershipRules:
+        return rules(min_isr)
+
+    image = placed(fenced=[1])
+    ground = Ground(image, BrokerConfig.of({}), Spread())
+    wanted = WantedTopic("new", assignments=[(0, [1, 2])], configs={"min.insync.replicas": str(min_isr)})
+    image = then(image, create_topic(ground, wanted, UUID(int=8)))
+    ground = replace(ground, image=image)
+    image = then(image, create_partitions(ground, NewPartitions("new", 2, [[1, 2]])))
+    for each in image.topics["new"].partitions:
+        assert (each.leader, each.isr, each.eligible_leader_replicas) == (2, (2,), eligible)
+    image = then(image, brokers.unfence(image, 1, image.brokers[1].epoch, rules_of))
+    image = then(image, disk_lost(image, 2, rules_of))
+    assert [each.leader for each in image.topics["new"].partitions] == [leader, leader]

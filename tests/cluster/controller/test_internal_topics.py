@@ -1,0 +1,42 @@
+"""Settings of internal topics that their logs obey."""
+
+from __future__ import annotations
+
+import pytest
+
+from sprawl.base.config.topics import TopicConfig
+from sprawl.cluster.metadata.image import EVENTS_TOPIC, INTERNAL_TOPICS, LOAD_TOPIC
+from sprawl.cluster.metadata.settings import JOURNALS, obeyed, obeys
+
+HARMFUL = {
+    "retention.ms": "1",
+    "retention.bytes": "1",
+    "segment.ms": "1",
+    "max.message.bytes": "10",
+    "compression.type": "gzip",
+    "message.timestamp.type": "LogAppendTime",
+    "message.timestamp.before.max.ms": "1",
+    "message.timestamp.after.max.ms": "1",
+}
+
+
+@pytest.mark.parametrize("topic", sorted(JOURNALS))
+@pytest.mark.parametrize("policy", ["delete", "compact", "compact,delete", ""])
+def test_nothing_but_its_writer_deletes_from_a_journal(topic: str, policy: str) -> None:
+    config = obeyed(topic, TopicConfig.of({"cleanup.policy": policy, "segment.bytes": "1048576", **HARMFUL}))
+    assert (config.deletes, config.compacts) == (True, False), "what the writer trims leaves the disk"
+    assert (config.retention_ms, config.retention_bytes) == (-1, -1)
+    assert config == obeyed(topic, TopicConfig.of({"segment.bytes": "1048576"})), "only harmless settings count"
+
+
+@pytest.mark.parametrize("topic", [EVENTS_TOPIC, LOAD_TOPIC])
+def test_history_is_kept_as_long_as_its_settings_say_and_never_for_ever_by_compaction(topic: str) -> None:
+    config = obeyed(topic, TopicConfig.of({"cleanup.policy": "compact", "retention.ms": "1000"}))
+    assert (config.cleanup_policy, config.retention_ms) == (("delete",), 1000)
+
+
+def test_other_topics_obey_all_their_settings() -> None:
+    config = TopicConfig.of({"cleanup.policy": "compact", **HARMFUL})
+    assert obeyed("orders", config) is config
+    assert all(obeys("orders", name) for name in HARMFUL)
+    assert {topic for topic in INTERNAL_TOPICS if not obeys(topic, "retention.ms")} == JOURNALS

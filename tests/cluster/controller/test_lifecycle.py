@@ -1,0 +1,111 @@
+"""A broker's lease: the time after a heartbeat in which no other broker can lead in its place."""
+
+from __future__ import annotations
+
+import asyncio
+from types import SimpleNamespace
+from typing import Any
+
+from sprawl.cluster.controller.cluster_control import HeartbeatTimes
+from sprawl.cluster.controller.lifecycle import BrokerLifecycle
+from sprawl_protocol.messages import BrokerHeartbeatResponse
+from tests.broker.groups.fakes import FakeClock, on_virtual_time
+
+TIMES = HeartbeatTimes(interval=0.4, session=9.0)
+
+
+class SlowController:
+    """Answers heartbeats after `seconds`."""
+
+    def __init__(self, seconds: float) -> None:
+        self.seconds = seconds
+        self.knows_all = True
+        """True if the broker has applied every loss of leadership."""
+
+    async def ask(self, request: object, **_: object) -> BrokerHeartbeatResponse:
+        await asyncio.sleep(self.seconds)
+        return BrokerHeartbeatResponse(is_caught_up=self.knows_all, is_fenced=False)
+
+
+def lifecycle_with(controller: SlowController) -> BrokerLifecycle:
+    present = SimpleNamespace(epoch=-1, active=True)
+    quorum = SimpleNamespace(image=SimpleNamespace(brokers={1: present, 2: None}, offset=5))
+    partitions = SimpleNamespace(applied_offset=5, leadership_confirmed=lambda: None, settled=_never)
+    parts: list[Any] = [SimpleNamespace(id=1), controller, quorum, FakeClock(), TIMES, partitions]
+    return BrokerLifecycle(*parts)
+
+
+async def _never(offset: int) -> None:
+    await asyncio.sleep(3600)
+
+
+@on_virtual_time
+async def test_a_broker_whose_controller_is_slow_waits_for_its_word() -> None:
+    """Found with librdkafka: its OffsetFetch was refused whenever an answer to a heartbeat took 50 ms or more."""
+    slow = 0.9 * TIMES.lease
+    lifecycle = lifecycle_with(SlowController(slow))
+    beating = asyncio.create_task(lifecycle.run())
+    await asyncio.sleep(slow + 0.9 * TIMES.lease)  # the second heartbeat is on its way, and the first is too old
+    assert not lifecycle.surely_active
+    before = asyncio.get_running_loop().time()
+    await lifecycle.until_surely_active()
+    assert lifecycle.surely_active
+    assert asyncio.get_running_loop().time() - before <= slow
+    beating.cancel()
+
+
+@on_virtual_time
+async def test_silence_gives_no_lease() -> None:
+    lifecycle = lifecycle_with(SlowController(3600))
+    beating = asyncio.create_task(lifecycle.run())
+    await asyncio.sleep(2)
+    assert not lifecycle.surely_active
+    beating.cancel()
+
+
+@on_virtual_time
+async def test_a_leaving_broker_has_no_lease_until_it_knows_what_it_gave_away() -> None:
+    """Found in a simulated world: a broker with a failed metadata log answered from the state it had before."""
+    controller = SlowController(0.1)
+    lifecycle = lifecycle_with(controller)
+    beating = asyncio.create_task(lifecycle.run())
+    await asyncio.sleep(0.45)  # the second heartbeat is on its way
+    assert lifecycle.surely_active
+
+    controller.knows_all = False
+    leaving = asyncio.create_task(lifecycle.leave(60))
+    await asyncio.sleep(0)
+    assert not lifecycle.surely_active
+    await asyncio.sleep(5)
+    assert not lifecycle.surely_active
+
+    controller.knows_all = True
+    await asyncio.sleep(1)
+    assert lifecycle.surely_active
+    leaving.cancel()
+    beating.cancel()
+
+
+@on_virtual_time
+async def test_an_answer_to_an_earlier_heartbeat_gives_a_leaving_broker_no_lease() -> None:
+    lifecycle = lifecycle_with(SlowController(0.1))
+    beating = asyncio.create_task(lifecycle.run())
+    await asyncio.sleep(0.05)  # the first heartbeat is on its way
+    leaving = asyncio.create_task(lifecycle.leave(60))
+    await asyncio.sleep(0.1)
+    assert not lifecycle.surely_active
+    leaving.cancel()
+    beating.cancel()
+
+
+@on_virtual_time
+async def test_a_broker_knows_for_how_long_it_reaches_no_controller() -> None:
+    controller = SlowController(0.1)
+    lifecycle = lifecycle_with(controller)
+    assert lifecycle.seconds_without_controller is None
+    beating = asyncio.create_task(lifecycle.run())
+    await asyncio.sleep(0.35)
+    controller.seconds = 3600
+    await asyncio.sleep(75)
+    assert 74 < (lifecycle.seconds_without_controller or 0) < 76
+    beating.cancel()

@@ -1,0 +1,156 @@
+"""Decisions about replicas that lost their data, or that do not open: they are not in sync and do not lead."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from uuid import UUID
+
+import pytest
+
+from sprawl.cluster.controller import isr_changes
+from sprawl.cluster.controller.isr_changes import IsrChange, alter_partition
+from sprawl.cluster.controller.leadership import LeadershipRules, changed, disk_lost
+from sprawl.cluster.metadata.image import LOST, OFFLINE, MetadataImage, PartitionImage
+from sprawl.cluster.metadata.records import PartitionRecord, TopicRecord
+from sprawl_protocol.errors import ApiError, ErrorCode
+from tests.cluster.controller.test_decisions import FIRST, IMAGE, alive, then
+
+TOPIC = UUID(int=7)
+HOMES = {1: UUID(int=200), 2: UUID(int=201), 3: UUID(int=202)}
+
+
+def rules(_: object) -> LeadershipRules:
+    return LeadershipRules(2, unclean_elections=False)
+
+
+def cluster(isr: tuple[int, ...] = (1, 2, 3)) -> MetadataImage:
+    image = alive(
+        IMAGE,
+        *(
+            replace(FIRST, id=each, incarnation=UUID(int=100 + each), directories=(home,))
+            for each, home in HOMES.items()
+        ),
+    )
+    record = PartitionRecord(
+        partition_id=0,
+        topic_id=TOPIC,
+        replicas=[1, 2, 3],
+        isr=list(isr),
+        leader=isr[0],
+        leader_epoch=4,
+        partition_epoch=8,
+        directories=list(HOMES.values()),
+    )
+    return then(image, [TopicRecord(name="orders", topic_id=TOPIC), record])
+
+
+def assign(image: MetadataImage, broker: int, directory: UUID) -> MetadataImage:
+    return then(image, isr_changes.assign_directory(image, broker, directory, TOPIC, 0, rules))
+
+
+def lose(image: MetadataImage, broker: int) -> MetadataImage:
+    return assign(image, broker, LOST)
+
+
+def partition(image: MetadataImage) -> PartitionImage:
+    return image.topics["orders"].partitions[0]
+
+
+def asked(image: MetadataImage, isr: tuple[int, ...]) -> MetadataImage:
+    now = partition(image)
+    members = tuple((each, image.brokers[each].epoch) for each in isr)
+    isr_change = IsrChange(TOPIC, 0, now.leader_epoch, now.partition_epoch, members)
+    return then(image, alter_partition(image, now.leader, isr_change, rules))
+
+
+def test_a_damaged_leader_leads_no_more() -> None:
+    after = partition(lose(cluster(), 1))
+    assert (after.leader, after.leader_epoch, after.isr, after.lost) == (2, 5, (2, 3), (1,))
+
+
+def test_a_damaged_follower_is_out_of_sync_and_the_leader_stays() -> None:
+    after = partition(lose(cluster(), 3))
+    assert (after.leader, after.leader_epoch, after.isr, after.lost) == (1, 4, (1, 2), (3,))
+    assert after.partition_epoch == 9, "what the leader asks for on older grounds is refused"
+
+
+def test_the_last_in_sync_that_is_damaged_is_not_eligible_either() -> None:
+    before = cluster((1,))
+    after = partition(lose(before, 1))
+    assert (after.leader, after.isr, after.eligible_leader_replicas) == (-1, (), ())
+
+
+def test_it_is_counted_on_again_once_the_leader_finds_it_in_sync() -> None:
+    after = partition(asked(lose(cluster(), 3), (1, 2, 3)))
+    assert (after.isr, after.lost, after.directories) == ((1, 2, 3), (), tuple(HOMES.values()))
+
+
+def test_other_changes_of_the_in_sync_set_do_not_bring_it_back() -> None:
+    image = lose(cluster(), 3)
+    after = partition(asked(image, (1,)))
+    assert (after.isr, after.lost) == ((1,), (3,))
+    assert after.eligible_leader_replicas == (2,)
+
+
+def test_repeated_report_of_lost_directory_changes_nothing() -> None:
+    image = lose(cluster(), 3)
+    assert isr_changes.assign_directory(image, 3, LOST, TOPIC, 0, rules) == []
+
+
+def test_naming_its_directory_does_not_bring_lost_data_back() -> None:
+    image = lose(cluster(), 3)
+    assert isr_changes.assign_directory(image, 3, HOMES[3], TOPIC, 0, rules) == []
+
+
+def test_a_replica_that_opens_again_leads_after_the_other_disk_is_lost() -> None:
+    image = assign(cluster((1, 3)), 1, OFFLINE)
+    alone = partition(image)
+    assert (alone.leader, alone.isr, alone.eligible_leader_replicas, alone.offline) == (3, (3,), (1,), (1,))
+    image = then(image, disk_lost(image, 3, rules))
+    assert (partition(image).leader, partition(image).eligible_leader_replicas) == (-1, (1,))
+    after = partition(assign(image, 1, HOMES[1]))
+    assert (after.leader, after.isr, after.offline, after.directories) == (1, (1,), (), tuple(HOMES.values()))
+
+
+def test_the_last_in_sync_replica_leads_again_once_it_opens() -> None:
+    image = assign(cluster((1,)), 1, OFFLINE)
+    assert partition(image).leader == -1
+    assert partition(assign(image, 1, HOMES[1])).leader == 1
+
+
+def test_a_replica_that_opens_again_and_is_damaged_does_not_lead() -> None:
+    image = lose(assign(cluster((1,)), 1, OFFLINE), 1)
+    after = partition(assign(image, 1, HOMES[1]))
+    assert (after.leader, after.eligible_leader_replicas, after.lost) == (-1, (), (1,))
+
+
+def test_a_replica_that_was_offline_is_at_home_once_the_leader_finds_it_in_sync() -> None:
+    after = partition(asked(assign(cluster(), 3, OFFLINE), (1, 2, 3)))
+    assert (after.isr, after.offline, after.directories) == ((1, 2, 3), (), tuple(HOMES.values()))
+
+
+@pytest.mark.parametrize(
+    ("broker", "directory", "topic", "index", "code"),
+    [
+        (1, LOST, UUID(int=8), 0, ErrorCode.UNKNOWN_TOPIC_ID),
+        (1, LOST, TOPIC, 1, ErrorCode.UNKNOWN_TOPIC_OR_PARTITION),
+        (9, LOST, TOPIC, 0, ErrorCode.UNKNOWN_TOPIC_OR_PARTITION),
+        (1, UUID(int=999), TOPIC, 0, ErrorCode.LOG_DIR_NOT_FOUND),
+    ],
+)
+def test_assigning_unknown_replica_directory_is_refused(
+    broker: int, directory: UUID, topic: UUID, index: int, code: ErrorCode
+) -> None:
+    with pytest.raises(ApiError) as refusal:
+        isr_changes.assign_directory(cluster(), broker, directory, topic, index, rules)
+    assert refusal.value.code is code
+
+
+@pytest.mark.parametrize(
+    ("name", "goes_on"), [("__sprawl_events", True), ("__sprawl_load", True), ("__consumer_offsets", False)]
+)
+def test_only_events_and_loads_go_on_without_their_last_complete_replica(name, goes_on):
+    topic = replace(cluster(isr=(1,)).topics["orders"], name=name)
+    away = changed(topic, topic.partitions[0], rules(topic), lambda broker: broker != 1)
+    wiped = changed(topic, topic.partitions[0], rules(topic), lambda broker: True, without=[1])
+    assert (away.leader, wiped.leader) == (-1, 2 if goes_on else -1)

@@ -1,0 +1,71 @@
+"""The controller's verdict on brokers that do not reach each other."""
+
+from __future__ import annotations
+
+from sprawl.cluster.controller.network_cuts import CUT_SECONDS, CutJudge, NetworkCuts, work_around
+from tests.cluster.controller.placed import at, placed, rules
+
+CONTROLLER = 3
+
+
+def judged(judge, reports, begin, end, silent=()):
+    """Lets brokers 1 to 5 send heartbeats and their reports twice a second. Returns the last verdict."""
+    for step in range(int(2 * begin), int(2 * end) + 1):
+        now = step / 2
+        for broker, unreachable in reports.items():
+            judge.report(broker, unreachable, now)
+        heard = {broker: 0.0 if broker in silent else now for broker in range(1, 6)}
+        cuts = judge.judge(heard, CONTROLLER, now)
+    return cuts
+
+
+def cut(cut_off, *others):
+    return NetworkCuts(frozenset(frozenset((cut_off, other)) for other in others), frozenset({cut_off}))
+
+
+def test_short_failure_is_no_cut():
+    assert judged(CutJudge(2.0), {1: [2]}, 0, CUT_SECONDS - 0.5) == NetworkCuts()
+
+
+def test_one_broker_of_a_pair_is_cut_off_and_never_the_controller():
+    assert judged(CutJudge(2.0), {1: [2]}, 0, CUT_SECONDS) == cut(2, 1)
+    assert judged(CutJudge(2.0), {1: [CONTROLLER]}, 0, CUT_SECONDS) == cut(1, CONTROLLER)
+
+
+def test_broker_that_all_others_miss_is_cut_off_even_if_it_is_the_controller():
+    assert judged(CutJudge(2.0), {4: [CONTROLLER], 5: [CONTROLLER]}, 0, CUT_SECONDS) == cut(CONTROLLER, 4, 5)
+
+
+def test_paused_broker_is_no_cut_neither_when_it_goes_on():
+    judge = CutJudge(2.0)
+    assert judged(judge, {1: [2]}, 0, 8, silent={2}) == NetworkCuts()
+    assert judged(judge, {1: [2]}, 8.5, 10) == NetworkCuts()
+
+
+def test_cut_ends_with_its_reports():
+    judge = CutJudge(2.0)
+    assert judged(judge, {1: [2], 4: [5]}, 0, 4).cut_off == {2, 5}
+    assert judged(judge, {1: []}, 4.5, 5).cut_off == {5}
+    assert judged(judge, {}, 5.5, 10) == NetworkCuts()
+    assert judged(judge, {}, 10, 11) == NetworkCuts()
+    assert not judge.has_reports
+
+
+def changes(partition, cuts):
+    return work_around(placed(partition), cuts, lambda _: rules(), 10)
+
+
+def test_follower_on_the_leaders_side_of_the_cut_takes_over():
+    (record,) = changes(at([1, 2, 3], 1, [1, 2, 3]), cut(1, 2))
+    assert (record.leader, record.isr) == (3, None)
+
+
+def test_follower_behind_the_cut_leaves_the_in_sync_replicas():
+    (record,) = changes(at([2, 1, 3], 2, [2, 1, 3]), cut(1, 2))
+    assert record.isr == [2, 3]
+    assert changes(at([3, 1, 2], 3, [3, 1, 2]), cut(1, 2)) == []
+
+
+def test_only_replica_goes_on_leading():
+    assert changes(at([1], 1, [1]), cut(1, 2)) == []
+    assert changes(at([1, 2, 3], 1, [1]), cut(1, 2, 3)) == []

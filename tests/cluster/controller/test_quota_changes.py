@@ -1,0 +1,52 @@
+"""AlterClientQuotas: Kafka's rules for entities and values."""
+
+import pytest
+
+from sprawl.cluster.controller.security_changes import QuotaChange, alter_quotas
+from sprawl.cluster.metadata.delta import apply
+from sprawl.cluster.metadata.image import MetadataImage
+from sprawl_protocol.errors import ApiError, ErrorCode
+
+EMPTY = MetadataImage("cluster")
+ALICE = [("user", "alice")]
+
+
+def after(image, change):
+    return apply(image, alter_quotas(image, change), offset=image.offset + 1)
+
+
+def test_quotas_are_set_changed_and_removed():
+    image = after(EMPTY, QuotaChange(ALICE, [("producer_byte_rate", 1024.0), ("request_percentage", 12.5)]))
+    assert image.security.quotas == {frozenset(ALICE): {"producer_byte_rate": 1024.0, "request_percentage": 12.5}}
+    assert alter_quotas(image, QuotaChange(ALICE, [("producer_byte_rate", 1024.0), ("consumer_byte_rate", None)])) == []
+    image = after(image, QuotaChange(ALICE, [("producer_byte_rate", None), ("request_percentage", None)]))
+    assert image.security.quotas == {}
+
+
+def test_the_largest_long_is_a_quota():
+    image = after(EMPTY, QuotaChange(ALICE, [("consumer_byte_rate", float(2**63 - 1))]))
+    assert image.security.quotas[frozenset(ALICE)] == {"consumer_byte_rate": 2.0**63}
+
+
+@pytest.mark.parametrize(
+    ("entity", "values", "reason"),
+    [
+        ([], [], "needs a user"),
+        ([("users", "a")], [], "unknown"),
+        ([("user", "a"), ("user", "b")], [], "twice"),
+        ([("user", "")], [], "empty"),
+        ([("ip", "1.2.3.4"), ("user", "a")], [], "combined"),
+        ([("ip", "nowhere")], [], "IP address"),
+        (ALICE, [("producer_byte_rate", 0.0)], "greater than 0"),
+        (ALICE, [("producer_byte_rate", float("nan"))], "greater than 0"),
+        (ALICE, [("producer_byte_rate", 1.5)], "whole number"),
+        (ALICE, [("producer_byte_rate", 1e300)], "at most"),
+        (ALICE, [("producer_byte_rate", 1.0), ("producer_byte_rate", 2.0)], "twice"),
+        (ALICE, [("connection_creation_rate", 1.0)], "does not exist"),
+        ([("ip", None)], [("producer_byte_rate", 1.0)], "does not exist"),
+    ],
+)
+def test_wrong_quotas_are_refused(entity, values, reason):
+    with pytest.raises(ApiError, match=reason) as refusal:
+        alter_quotas(EMPTY, QuotaChange(entity, values))
+    assert refusal.value.code is ErrorCode.INVALID_REQUEST

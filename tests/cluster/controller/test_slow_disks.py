@@ -1,0 +1,66 @@
+"""The controller's decisions on brokers that have stepped aside."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+import pytest
+
+from sprawl.base.config.broker import BrokerConfig
+from sprawl.cluster.controller import elections, leadership
+from sprawl.cluster.controller.elections import leadership_rules
+from sprawl.cluster.controller.slow_disks import note_slow, step_aside, stepped_aside
+from sprawl.cluster.metadata.features import REGISTERED
+from sprawl.cluster.metadata.image import MetadataImage, PartitionImage
+from sprawl.cluster.metadata.settings import ClusterSettings
+from tests.cluster.controller.placed import at, first, placed, then
+
+
+def with_slow(slow: set[int], *partitions: PartitionImage) -> MetadataImage:
+    image = placed(*partitions)
+    image = replace(image, brokers={id_: replace(broker, features=REGISTERED) for id_, broker in image.brokers.items()})
+    return then(image, note_slow(image, slow, dict.fromkeys(slow, 400.0)))
+
+
+def rules_of(image: MetadataImage, min_isr: int = 2) -> leadership.RulesOf:
+    return leadership_rules(ClusterSettings(BrokerConfig.of({"min.insync.replicas": str(min_isr)}), 1), image)
+
+
+@pytest.mark.parametrize(
+    ("slow", "isr", "min_isr", "leader", "in_sync"),
+    [
+        pytest.param({1}, [1, 2, 3], 2, 2, {2, 3}, id="leader"),
+        pytest.param({3}, [1, 2, 3], 2, 1, {1, 2}, id="follower"),
+        pytest.param({1}, [1, 2, 3], 3, 2, {1, 2, 3}, id="all are needed"),
+        pytest.param({1}, [1, 3], 2, 3, {1, 3}, id="another replica is missing"),
+        pytest.param({1, 2}, [1, 2, 3], 2, 3, {1, 3}, id="one of two is needed"),
+        pytest.param({1}, [1], 1, 1, {1}, id="the last one"),
+        pytest.param({1, 2, 3}, [1, 2, 3], 1, 1, {1, 2, 3}, id="all are slow"),
+    ],
+)
+def test_slow_brokers_give_up_what_others_can_take(slow, isr, min_isr, leader, in_sync):
+    image = with_slow(slow, at([1, 2, 3], 1, isr))
+    image = then(image, step_aside(image, rules_of(image, min_isr), 10))
+    assert (first(image).leader, set(first(image).isr), first(image).replicas) == (leader, in_sync, (1, 2, 3))
+    assert not step_aside(image, rules_of(image, min_isr), 10)
+
+
+def test_slow_broker_leads_last_after_a_failure():
+    image = with_slow({2}, at([1, 2, 3], 1, [1, 2, 3]), at([1, 2], 1, [1, 2]))
+    after = then(image, leadership.broker_gone(image, 1, rules_of(image)))
+    assert [partition.leader for partition in after.topics["t"].partitions] == [3, 2]
+
+
+def test_no_periodic_task_gives_a_leadership_to_a_slow_broker():
+    image = with_slow({1}, at([1, 2], 2, [1, 2]))
+    assert not elections.return_leaders(image, rules_of(image))
+    assert not elections.relieve(image, {2})
+    well = then(image, note_slow(image, set(), {}))
+    assert first(then(well, elections.return_leaders(well, rules_of(well)))).leader == 1
+
+
+def test_notes_do_not_count_while_a_broker_of_an_earlier_version_runs():
+    image = with_slow({1}, at([1, 2, 3], 1, [1, 2, 3]))
+    earlier = replace(image.brokers[6], features={})
+    assert not stepped_aside(replace(image, brokers={**image.brokers, 6: earlier}))
+    assert stepped_aside(replace(image, brokers={**image.brokers, 6: replace(earlier, fenced=True)})) == {1}

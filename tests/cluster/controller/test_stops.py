@@ -1,0 +1,170 @@
+"""The rule for stops, on three pods that share a machine. Pod N has the brokers N and N + 10."""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+from dataclasses import replace
+from uuid import UUID
+
+import pytest
+
+from sprawl.base.runtime.turns import finish
+from sprawl.cluster.controller import departures
+from sprawl.cluster.controller.brokers import RAMP
+from sprawl.cluster.controller.leadership import LeadershipRules, changed
+from sprawl.cluster.controller.stop_grants import GRANT_SECONDS, STOP_SECONDS, StopGrants
+from sprawl.cluster.controller.stops import ReplicaCensus, StopJudge
+from sprawl.cluster.metadata.addresses import HOST_LABEL
+from sprawl.cluster.metadata.delta import apply
+from sprawl.cluster.metadata.image import (
+    BrokerImage,
+    ConfigKind,
+    ListenerImage,
+    MetadataImage,
+    PartitionImage,
+    TopicImage,
+)
+from sprawl.cluster.metadata.voters import ReplicaKey, Voters
+from sprawl_protocol.errors import ApiError
+
+PODS = (1, 2, 3)
+TWO_IN_SYNC = LeadershipRules(2, unclean_elections=False)
+
+
+def partition(replicas: tuple[int, ...], in_sync: tuple[int, ...]) -> PartitionImage:
+    return PartitionImage(0, in_sync[0] if in_sync else -1, 0, 0, replicas, in_sync)
+
+
+def census(
+    *partitions: PartitionImage,
+    down: Collection[int] = (),
+    rules: LeadershipRules = TWO_IN_SYNC,
+    wanted: int = 0,
+    joining: Collection[int] = (),
+) -> ReplicaCensus:
+    def broker(number: int) -> BrokerImage:
+        listeners = ListenerImage("PLAINTEXT", f"pod-{number % 10}", number, 0), ListenerImage(HOST_LABEL, "all", 0, 0)
+        return BrokerImage(number, listeners, None, number, number in down, UUID(int=0), (UUID(int=number),))
+
+    image = MetadataImage(
+        "cluster",
+        topics={"orders": TopicImage("orders", UUID(int=9), partitions, internal=False)},
+        brokers={number: broker(number) for number in (1, 2, 3, 11, 12, 13)},
+        configs={ConfigKind.BROKER: {str(number): {RAMP: "25"} for number in joining}},
+    )
+    return finish(ReplicaCensus(image).count(lambda _: rules, lambda _: wanted))
+
+
+def judge(counted: ReplicaCensus, voting: Collection[int] = PODS) -> StopJudge:
+    voters = Voters(())
+    for number in voting:
+        voters = voters.with_voter(ReplicaKey(number, UUID(int=number)), None)
+    return StopJudge(counted, voters, controller=1, most_voters=3)
+
+
+CASES = {
+    "all in sync": (judge(census(partition(PODS, PODS))), [], []),
+    "a second node is behind": (judge(census(partition((11, 2, 13), (11, 2)))), [1, 2], [3]),
+    "a second node is down": (judge(census(partition((1, 2, 13), (1, 2, 13)), down=[13])), [1, 2], [3]),
+    "one replica": (judge(census(partition((1,), (1,)))), [], []),
+    "a lost partition": (judge(census(partition((1,), ()))), [], []),
+    "the last copy of two": (judge(census(partition((1, 2), (1,)))), [1], [2]),
+    "a spare replica is behind": (judge(census(partition((1, 2, 3, 13), PODS))), [], []),
+    "the only replica moves": (
+        judge(census(replace(partition((2, 1), (1,)), adding_replicas=(2,), removing_replicas=(1,)))),
+        [1],
+        [],
+    ),
+    "a lost replica is rebuilt": (
+        judge(census(replace(partition((1, 2, 3, 4), (1, 2)), adding_replicas=(3,), removing_replicas=(4,)))),
+        [1, 2],
+        [],
+    ),
+    "the only copy waits for its move": (judge(census(partition((1,), (1,)), wanted=3)), [1], [2, 3]),
+    "the only copy is being copied": (
+        judge(census(replace(partition(PODS, (1,)), adding_replicas=(2, 3)))),
+        [1],
+        [2, 3],
+    ),
+    "the third copy is to come": (
+        judge(census(partition((1, 2), (1, 2)), wanted=3, rules=replace(TWO_IN_SYNC, min_insync_replicas=1))),
+        [1, 2],
+        [],
+    ),
+    "a growing partition has lost a pod": (judge(census(partition((2, 3), (2,)), wanted=3, down=[3, 13])), [1, 2], [3]),
+    "the last pod has the only copy": (judge(census(partition((3,), (3,)), wanted=3)), [3], [2]),
+    "each pod has an only copy": (
+        judge(census(*(partition((pod,), (pod,)) for pod in PODS), wanted=3)),
+        [1, 2, 3],
+        [2, 3],
+    ),
+    "the only copy is lost": (judge(census(partition((13,), ()), wanted=3, down=[13])), [], []),
+    "replicas of one pod wait to be spread": (judge(census(partition((1, 11), (1, 11)), joining=[2])), [1], [2, 3]),
+    "diskless": (judge(census(partition(PODS, (1,)), rules=replace(TWO_IN_SYNC, diskless_hosts=PODS))), [], []),
+    "all pods are behind": (judge(census(partition(PODS, (1,)), partition(PODS, (2, 3)))), [1, 2, 3], [2, 3]),
+    "a voter is down": (judge(census(down=[3])), [1, 2], [3]),
+    "a voter is still to join": (judge(census(), voting=(1, 2)), [1, 2], [3]),
+}
+
+
+@pytest.mark.parametrize(("rule", "waiting", "unavailable"), CASES.values(), ids=CASES)
+def test_pods_wait_for_those_that_are_unavailable(rule: StopJudge, waiting: list[int], unavailable: list[int]) -> None:
+    assert [pod for pod in PODS if rule.stop_obstacle(pod)] == waiting
+    assert [pod for pod in PODS if rule.availability_obstacle(pod)] == unavailable
+
+
+def test_harm_that_waiting_cannot_prevent_is_named() -> None:
+    rule = judge(census(partition((11,), (11,))))
+    assert [rule.lasting_harm(pod) for pod in PODS] == ["1 partition will stop, for lack of replicas elsewhere", "", ""]
+
+
+def test_a_pod_leaves_only_when_all_its_nodes_are_empty() -> None:
+    assert judge(census(partition((13,), (13,)))).departure_obstacle(3, {}) == "draining, replicas left: 1"
+
+
+def test_a_departure_is_refused_if_a_topic_needs_the_brokers() -> None:
+    counted = census(partition((1, 2, 11, 12, 13), (1, 2)))
+    with pytest.raises(ApiError, match="5 replicas, and 4 brokers would stay"):
+        departures.begin(counted.image, 3, counted, voters=1)
+
+
+def test_the_death_of_a_replica_that_is_being_added_stops_no_writes() -> None:
+    growing = replace(partition(PODS, (1, 2)), adding_replicas=(2, 3))
+    record = changed(census(growing).image.topics["orders"], growing, TWO_IN_SYNC, lambda broker: broker != 2)
+    assert record is not None
+    assert (record.isr, record.eligible_leader_replicas) == ([1], None)
+
+
+class Granting:
+    def __init__(self) -> None:
+        self.image = census().image
+        self.grants = StopGrants(epoch=1, now=0)
+
+    def may(self, pod: int, now: float) -> bool:
+        self.image = apply(self.image, self.grants.end(self.image, now), offset=0)
+        obstacle, records = self.grants.request(self.image, frozenset({pod, pod + 10}), now)
+        self.image = apply(self.image, records, offset=0)
+        return not obstacle
+
+
+def test_a_grant_ends_when_all_nodes_of_its_pod_have_started_again() -> None:
+    world = Granting()
+    assert world.may(1, now=0)
+    for broker in (1, 11):
+        assert not world.may(2, now=1)
+        restarted = replace(world.image.brokers[broker], incarnation=UUID(int=1))
+        world.image = replace(world.image, brokers={**world.image.brokers, broker: restarted})
+    assert [world.may(pod, now=2) for pod in (3, 2)] == [False, True]
+
+
+def test_a_pod_cannot_keep_the_grant_by_asking() -> None:
+    world = Granting()
+    granted = [(now, pod) for now in range(0, int(GRANT_SECONDS) + 1, 10) for pod in (1, 2) if world.may(pod, now)]
+    assert granted[-2:] == [(GRANT_SECONDS - STOP_SECONDS, 1), (GRANT_SECONDS, 2)]
+
+
+def test_the_next_controller_honours_a_grant_for_its_whole_time() -> None:
+    world = Granting()
+    assert world.may(1, now=0)
+    world.grants = StopGrants(epoch=2, now=500)
+    assert [world.may(2, 500 + GRANT_SECONDS + late) for late in (-1, 0)] == [False, True]

@@ -1,0 +1,277 @@
+"""A link with a bug skips something in silence. `link verify` must fail, and an alert must fire.
+
+`test_verify_simulated.py` has the faults that need no bug: missing rights, a pause, expired records, added partitions.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from functools import partial
+
+import pytest
+
+from sprawl.base.contract.link_findings import FindingKind
+from sprawl.base.security.access import Operation, ResourceType
+from sprawl.cluster.metadata.image import ConfigKind
+from sprawl_protocol.errors import ApiError
+from tests.features.links.test_operators_simulated import NOW, Pair, tell
+from tests.features.links.test_verify_simulated import (
+    WITH_ACLS,
+    ShareGroup,
+    alerts,
+    create_topic,
+    deny,
+    followed,
+    mattering,
+    services_of,
+    set_setting,
+)
+from tools.simulate.clients import TOPIC
+from tools.simulate.link_incidents import LOOKS, MovingGroup, eventually
+from tools.simulate.links import order_until_done
+from tools.simulate.mutants.links import MUTANTS
+from tools.simulate.planting import Mutant, planted
+from tools.simulate.transactions import TransactionWriter
+
+LASTING = 345
+"""Seconds after which a finding alerts that mostly ends by itself."""
+
+
+def bug(where: str, old: str, new: str):
+    return planted(Mutant(where, f"sprawl.{where}", old, new))
+
+
+def bug_of_worlds(name: str):
+    return planted(next(mutant for mutant in MUTANTS if mutant.name == name))
+
+
+async def is_lagging(pair: Pair) -> bool:
+    """Returns True if `SprawlLinkLagging` has its reason."""
+    service = services_of(pair).mirrors.service
+    service.lags()
+    await asyncio.sleep(65)
+    return service.lags()["source"] > 60
+
+
+def test_a_share_group_without_positions() -> None:
+    async def story(pair: Pair) -> None:
+        await followed(pair)
+        await ShareGroup(pair.at_source).seek(30)
+        (finding,) = await mattering(pair)
+        assert finding.startswith(f"group-not-copied group workers: has no position here in {TOPIC}-0")
+        assert await alerts(pair) == [FindingKind.GROUP_NOT_COPIED]
+
+    with bug_of_worlds("share-group-not-copied"):
+        tell(story)
+
+
+@pytest.mark.long
+def test_a_group_without_its_settings() -> None:
+    async def story(pair: Pair) -> None:
+        await set_setting(pair.at_source, ConfigKind.GROUP, "workers", "share.isolation.level", "read_committed")
+        await followed(pair)
+        (finding,) = await mattering(pair)
+        assert "share.isolation.level is read_committed at the source, and not set here" in finding
+        assert await alerts(pair, LASTING) == [FindingKind.GROUP_DIFFERS]
+
+    with bug("features.links.group_settings:follow_group_settings", "if changes else", "if False else"):
+        tell(story)
+
+
+def test_offsets_of_transactions_at_the_source() -> None:
+    async def story(pair: Pair) -> None:
+        await create_topic(pair.at_source, "results")
+        await MovingGroup(pair.at_source, "counter").commit(40)
+        await followed(pair, writes="forward")
+        await order_until_done(pair.copy, "promote", **NOW | {"topics": []})
+        await pair.write(pair.at_copy, 20)
+        writer = TransactionWriter(pair.runtime, ["m1"], "counter", topic="results")
+        await writer.start()
+        await writer.write(0, b"120")
+        await writer.commit_offset("counter", 120, TOPIC)
+        await writer.end(commit=True)
+        await asyncio.sleep(LOOKS)
+        assert "way-back-broken group counter: the source has offsets that it committed in" in str(
+            await mattering(pair)
+        )
+        assert await alerts(pair) == [FindingKind.WAY_BACK_BROKEN]
+
+    with bug_of_worlds("offsets-of-transactions-sent-back"):
+        tell(story)
+
+
+@pytest.mark.long
+def test_a_group_without_members_is_set_back() -> None:
+    async def story(pair: Pair) -> None:
+        here = MovingGroup(pair.at_copy, "flink")
+        await MovingGroup(pair.at_source, "flink").commit(40)
+        await followed(pair)
+        await eventually("the copied offset", here.offset, lambda offset: offset == 40)
+        await here.commit(100)
+        await pair.ask("alter", settings={"bytes.per.second": "1000000"})
+        await eventually("the setback", here.offset, lambda offset: offset == 40)
+        (finding,) = await mattering(pair)
+        assert (
+            f"was set back here to the source's positions, and would read records again: {TOPIC}-0 from 100" in finding
+        )
+        assert await alerts(pair, LASTING) == [FindingKind.GROUP_DIFFERS]
+
+    with bug("features.links.group_offsets:offsets_to_copy", "or reads_here", "or False"):
+        tell(story)
+
+
+def test_a_link_follows_its_own_cluster() -> None:
+    async def story(pair: Pair) -> None:
+        await followed(pair)
+        with (
+            bug(
+                "features.links.source:SourceCluster._other_cluster",
+                "if self._image is",
+                "return ''\n    if self._image is",
+            ),
+            bug("features.links.source:SourceCluster._open", "self._candidates(broker)", "[('m1', 9092)]"),
+        ):
+            pair.source.members[1].kill()
+            await asyncio.sleep(LOOKS)
+            (finding,) = await mattering(pair)
+            assert "the link leads to this cluster itself" in finding
+            assert await is_lagging(pair)
+
+    tell(story)
+
+
+@pytest.mark.parametrize(
+    ("name", "value"), [("cleanup.policy", "compact"), ("message.timestamp.after.max.ms", "9223372036854775807")]
+)
+def test_a_setting_is_dropped(name: str, value: str) -> None:
+    async def story(pair: Pair) -> None:
+        await pair.follow()
+        await pair.until((0, 0))
+        (finding,) = await mattering(pair)
+        assert finding.startswith(f"setting-differs setting {name}: is {value} at the source")
+        assert await alerts(pair) == [FindingKind.SETTING_DIFFERS]
+
+    with bug(
+        "features.links.watcher:LinkWatcher._decide", "settings_to_copy(settings, self._inherited(ground.broker))", "{}"
+    ):
+        tell(story, topic={name: value})
+
+
+@pytest.mark.long
+def test_a_topic_never_comes() -> None:
+    async def story(pair: Pair) -> None:
+        await pair.follow()
+        (finding,) = await mattering(pair)
+        assert finding.startswith(f"topic-pending topic {TOPIC}")
+        assert not await alerts(pair)
+        assert await alerts(pair, LASTING) == [FindingKind.TOPIC_PENDING]
+
+    with bug("features.links.watcher:topics_to_follow", "if topic.name and", "if False and"):
+        tell(story)
+
+
+@pytest.mark.parametrize(
+    ("where", "old", "new"),
+    [
+        ("features.links.fetcher:whole_batches", "end_of_whole(records, 0)", "0"),
+        (
+            "features.links.fetcher:MirrorFetcher.run",
+            "if answer.error_code in",
+            "answer.error_code = 31\n        if 31 in",
+        ),
+    ],
+    ids=["unreadable records", "a refused fetch"],
+)
+def test_a_partition_stands(where: str, old: str, new: str) -> None:
+    async def story(pair: Pair) -> None:
+        await followed(pair)
+        with bug(where, old, new):
+            await pair.ask("alter", settings={"bytes.per.second": "1000000"})
+            await asyncio.sleep(1)
+            await pair.write(pair.at_source, 5)
+            assert f"records-behind topic {TOPIC}: 5 records" in str(await mattering(pair))
+            assert await is_lagging(pair)
+            (partition,) = (await services_of(pair).mirrors.service.progress("source")).partitions
+            assert partition.problem
+
+    tell(story)
+
+
+def test_the_way_back_stands() -> None:
+    async def story(pair: Pair) -> None:
+        await followed(pair, writes="forward")
+        await order_until_done(pair.copy, "promote", **NOW)
+        await pair.write(pair.at_copy, 5)
+        (finding,) = await mattering(pair)
+        assert finding.startswith(f"way-back-behind topic {TOPIC}: 5 records")
+        assert await is_lagging(pair)
+        assert services_of(pair).mirrors.service.missing_records() == {"source": 5}
+
+    with bug("features.links.writes.back_writer:BackWriter._begin", "if written.is_due", "if False"):
+        tell(story)
+
+
+@pytest.mark.long
+def test_an_error_that_lasts_alerts_with_its_name() -> None:
+    async def story(pair: Pair) -> None:
+        await MovingGroup(pair.at_source).commit(40)
+        await followed(pair)
+        (finding,) = await mattering(pair)
+        assert finding.startswith("unchecked group movers: the source answers COORDINATOR_LOAD_IN_PROGRESS")
+        assert await alerts(pair, LASTING) == [FindingKind.UNCHECKED]
+
+    with bug("features.links.source_groups:_offsets_in", "if error not in", "error = 14\n    if error not in"):
+        tell(story)
+
+
+def test_a_new_share_group_waits_while_the_source_does_not_tell_its_start_offsets() -> None:
+    async def story(pair: Pair) -> None:
+        await followed(pair)
+        prepare = partial(services_of(pair).mirrors.service.before_first_member, "workers")
+        with (
+            bug("features.links.source_groups:list_groups", "in answer.groups", "in ()"),
+            bug(
+                "features.links.source_groups:_starts_in", "    if group.e", "    group.error_code = 15\n    if group.e"
+            ),
+        ):
+            await ShareGroup(pair.at_source).seek(30)
+            await eventually("a coordinator", ShareGroup(pair.at_copy).start)
+            for _ in range(2):
+                with pytest.raises(ApiError, match=r"waits for its positions .* COORDINATOR_NOT_AVAILABLE"):
+                    await pair.copy.up[0].machine.run(prepare())
+                await asyncio.sleep(LOOKS)
+        await pair.copy.up[0].machine.run(prepare())
+        assert await ShareGroup(pair.at_copy).start() == 30
+
+    tell(story)
+
+
+@pytest.mark.long
+def test_a_new_group_waits_for_its_topic() -> None:
+    async def story(pair: Pair) -> None:
+        await pair.write(pair.at_source, 100)
+        await MovingGroup(pair.at_source).commit(40)
+        group = MovingGroup(pair.at_copy)
+        with bug("features.links.watcher:LinkWatcher._follow", "for topic in topics", "for topic in ()"):
+            await pair.follow()
+            await asyncio.sleep(1)
+            joining = asyncio.create_task(group.beat(0))
+            await asyncio.sleep(LOOKS)
+            assert not joining.done()
+        await create_topic(pair.at_source, "news")
+        await joining
+        assert await group.offset() == 40
+
+    tell(story)
+
+
+def test_a_group_that_the_source_does_not_know_has_no_right_there() -> None:
+    async def story(pair: Pair) -> None:
+        await deny(pair, ResourceType.GROUP, "movers", Operation.ALL)
+        await followed(pair, writes="forward")
+        await MovingGroup(pair.at_copy).commit(40)
+        (finding,) = await mattering(pair)
+        assert "its positions do not go back, because the source answers GROUP_AUTHORIZATION_FAILED" in finding
+        assert await alerts(pair) == [FindingKind.WAY_BACK_BROKEN]
+
+    tell(story, WITH_ACLS)

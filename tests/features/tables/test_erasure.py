@@ -1,0 +1,196 @@
+"""Tombstones remove the rows of their keys from all files of a table, whatever fails."""
+
+import asyncio
+import io
+from dataclasses import replace
+
+import pytest
+from pyarrow import parquet
+
+from sprawl.base.objects.store import ObjectStore, Policy
+from sprawl.base.runtime.real import RealRuntime
+from sprawl.cluster.metadata.features import SUPPORTED
+from sprawl.features.tables.conversion import DataFile, TableMode
+from sprawl.features.tables.converter import tombstones
+from sprawl.features.tables.iceberg.lake_table import TableChange
+from sprawl.features.tables.iceberg.table_metadata import Position
+from sprawl.features.tables.iceberg.table_store import TableDirectory, location
+from sprawl.features.tables.writer.converter_process import ConverterProcess
+from sprawl.features.tables.writer.table_writer import TableWriter, WriterSettings
+from sprawl.features.tables.writer.topic_reader import TopicReader
+from sprawl_protocol.errors import ApiError
+from tests import unguarded
+from tests.cluster.controller.judged import judge
+from tests.features.tables.readers import by_duckdb, by_pyiceberg
+from tests.features.tables.writing import ConverterHere
+from tools.simulate.objects import Bucket, Faulty, InMemory, StoreFaults
+from tools.simulate.tables import SimulatedTopic, rows_of
+from tools.simulated_runtime import Simulation
+
+ERASING = WriterSettings(TableMode.JSON, 1.0, merged_files=3, erase_lag_seconds=60)
+SETTING = "sprawl.table.erase.lag.ms"
+
+
+class ErasingWorld:
+    def __init__(self, runtime):
+        self.runtime = runtime
+        self.topic = SimulatedTopic(2, runtime)
+        self.topic.healthy = True
+        self.bucket = Bucket()
+        self.faults = StoreFaults()
+        policy = Policy(deadline=20.0, attempt=5.0)
+        self.store = ObjectStore(Faulty(InMemory(self.bucket, runtime), self.faults, runtime), runtime, policy)
+
+    def send(self, key, value, partition=0, timestamp=1000):
+        self.topic.partitions[partition].append([value], key=key, timestamp=timestamp)
+
+    async def write(self, settings=ERASING, *, once=False):
+        lake, converter = unguarded.lake(self.store, "memory", self.runtime), ConverterProcess(self.runtime)
+        await TableWriter(TopicReader(self.topic, "orders"), lake, converter, self.runtime, settings).run(once=once)
+
+    async def tables(self):
+        return await unguarded.lake(self.store, "memory", self.runtime).open("orders", self.topic.id)
+
+    async def in_tables(self):
+        tables = await self.tables()
+        return sorted(map(place, await rows_of(tables.rows, self.store) + await rows_of(tables.invalid, self.store)))
+
+    def in_files(self):
+        files = [data for key, (data, _) in self.bucket.objects.items() if key.endswith(".parquet")]
+        return sorted({place(row) for data in files for row in parquet.read_table(io.BytesIO(data)).to_pylist()})
+
+
+def place(row):
+    return row["kafka"]["partition"], row["kafka"]["offset"]
+
+
+def tell(story, seed=1):
+    with Simulation(seed=seed) as simulation:
+        node = simulation.node("writer")
+        simulation.run(story(ErasingWorld(node.runtime)), on=node, limit=10_000)
+
+
+def test_rows_of_a_key_leave_all_files_within_the_lag_and_others_stay():
+    async def story(world):
+        writing = asyncio.ensure_future(world.write())
+        world.send(b"ada", b'{"n": 0}', partition=1)
+        for key, value in [(b"ada", b'{"n": 0}'), (b"bob", b'{"n": 1}'), (b"ada", b"no JSON"), (b"bob", b"no JSON")]:
+            world.send(key, value)
+            await asyncio.sleep(3)
+        world.send(None, b'{"n": 4}')
+        world.send(None, None)
+        world.send(b"ada", None)
+        world.send(b"ada", b'{"n": 7, "new": true}')
+        await asyncio.sleep(62)
+        assert world.in_files() == await world.in_tables() == [(0, 1), (0, 3), (0, 4), (0, 5), (0, 7), (1, 0)]
+        assert (await (await world.tables()).rows.newest()).rows == 5
+        writing.cancel()
+
+    tell(story)
+
+
+def test_deleted_row_of_a_former_partition_never_returns_although_it_is_read_late():
+    async def story(world):
+        world.send(b"ada", None, timestamp=2000)
+        await world.write(replace(ERASING, erase_lag_seconds=None), once=True)
+        for timestamp in (3000, 1000):  # the last record of a partition counts, whatever the times before it are
+            world.send(b"ada", b'{"n": 0}', partition=1, timestamp=timestamp)
+        world.send(b"bob", b'{"n": 1}', partition=1)
+        writing = asyncio.ensure_future(world.write())
+        await asyncio.sleep(62)
+        assert world.in_files() == await world.in_tables() == [(1, 2)]
+        writing.cancel()
+
+    tell(story)
+
+
+def test_table_keeps_rows_and_snapshots_until_the_setting_and_a_tombstone_meet():
+    async def story(world):
+        for _ in range(2):
+            world.send(b"ada", b'{"n": 0}')
+            await world.write(once=True)
+        assert len((await (await world.tables()).rows.newest()).content["snapshots"]) == 2
+        world.send(b"ada", None)
+        await world.write(replace(ERASING, erase_lag_seconds=None), once=True)
+        assert len(await world.in_tables()) == 3
+        await world.write(once=True)
+        assert world.in_files() == []
+        world.send(b"bob", b'{"n": 3}')
+        await world.write(once=True)
+        assert await world.in_tables() == [(0, 3)], "erased records are not read again"
+
+    tell(story)
+
+
+def test_writer_cannot_commit_a_file_that_another_one_has_swept():
+    async def story(world):
+        world.send(b"ada", b'{"n": 0}')
+        await world.write(once=True)
+        slow = await world.tables()
+        base = await slow.settled()
+
+        async def content(path):
+            return b"rows"
+
+        file = await slow.rows.store(DataFile(1, 4, {}, {}), content)
+        assert await (await world.tables()).sweep()
+        assert await slow.change(TableChange(base.positions, {0: Position(2, 0)}, base.table_schema, [file])) is None
+
+    tell(story)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("seed", range(4))
+def test_writers_that_die_and_race_erase_the_right_rows(seed, monkeypatch):
+    monkeypatch.setattr(tombstones, "_FULL_BYTES", 500)
+
+    async def story(world):
+        rng = world.runtime.rng
+        world.faults.unavailable = world.faults.lost_answers = 0.05
+
+        async def dying_writer():
+            for _ in range(6):
+                writing = asyncio.ensure_future(world.write(replace(ERASING, erase_lag_seconds=9)))
+                await asyncio.sleep(rng.random() * 15)
+                writing.cancel()
+                await asyncio.wait([writing])
+
+        writers = asyncio.gather(dying_writer(), dying_writer())
+        kept = {}
+        while not writers.done():
+            partition, key = rng.randrange(2), b"%d" % rng.randrange(8)
+            value = rng.choice([b'{"n": 1}', b'{"n": 2}', b'{"m": "x"}', b"no JSON", None])
+            kept.setdefault(key, []).append((partition, world.topic.partitions[partition].end))
+            if value is None:
+                del kept[key]
+            world.send(key, value, partition, world.runtime.clock.wall_ms())
+            await asyncio.sleep(0.5)
+        await writers
+        world.faults.heal()
+        await world.write(once=True)
+        assert world.in_files() == await world.in_tables() == sorted(row for rows in kept.values() for row in rows)
+
+    tell(story, seed)
+
+
+async def test_other_engines_read_a_table_after_an_erasure(tmp_path):
+    runtime = RealRuntime()
+    topic, store = SimulatedTopic(1, runtime), TableDirectory(str(tmp_path), runtime)
+    topic.healthy = True
+    topic.partitions[0].append([b'{"n": 1}'], key=b"ada")
+    for key, value, numbers in ((b"bob", b'{"n": 2}', [1, 2]), (b"ada", None, [2]), (b"bob", None, [])):
+        topic.partitions[0].append([value], key=key)
+        lake = unguarded.lake(store, location(store.url), runtime)
+        await TableWriter(TopicReader(topic, "orders"), lake, ConverterHere(), runtime, ERASING).run(once=True)
+        table = tmp_path / "topics/orders"
+        assert [row["n"] for row in by_duckdb(table)] == [row["n"] for row in by_pyiceberg(table)[0]] == numbers
+    runtime.close()
+
+
+def test_setting_is_refused_where_it_would_erase_nothing():
+    with pytest.raises(ApiError, match=r"needs cleanup\.policy=compact"):
+        judge({SETTING: "60000"})
+    compacted = {SETTING: "60000", "cleanup.policy": "compact"}
+    judge(compacted)
+    with pytest.raises(ApiError, match="Broker 2 runs an older version, which would ignore"):
+        judge(compacted, features=SUPPORTED)

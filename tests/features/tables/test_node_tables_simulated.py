@@ -1,0 +1,232 @@
+"""Nodes write the tables of topics by themselves, also after the node that did so has died."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Coroutine
+from contextlib import suppress
+from typing import Any
+from uuid import UUID
+
+import pytest
+
+from sprawl.base.objects.store import ObjectStore
+from sprawl.base.runtime import Runtime
+from sprawl.base.wire.client import ClientError
+from sprawl.cluster.metadata.image import ConfigKind
+from sprawl.features.tables.iceberg.lake_table import LakeTable
+from sprawl.features.tables.writer import node_requests
+from sprawl.features.tables.writer.node_requests import NodeRequests
+from sprawl.features.tables.writer.topic_reader import Fetched
+from sprawl.node.services import Services
+from sprawl.storage.files import batches_in_file
+from sprawl_protocol.errors import ErrorCode
+from sprawl_protocol.messages import (
+    DeleteTopicsRequest,
+    DeleteTopicsResponse,
+    DeleteTopicState,
+    IncrementalAlterConfigsRequest,
+    IncrementalAlterConfigsRequestAlterableConfig,
+    IncrementalAlterConfigsRequestAlterConfigsResource,
+    IncrementalAlterConfigsResponse,
+    PartitionProduceData,
+    ProduceRequest,
+    ProduceResponse,
+    TopicProduceData,
+)
+from sprawl_protocol.records import Record, build_batch
+from tests import unguarded
+from tools.simulate.clients import TOPIC, ClientLinks, create
+from tools.simulate.cluster import SimulatedCluster
+from tools.simulate.objects import Bucket, Faulty, InMemory, StoreFaults
+from tools.simulate.tables import rows_of
+from tools.simulated_runtime import Simulation
+
+SETTINGS = {"sprawl.table.mode": "json", "sprawl.table.target.lag.ms": "1000"}
+
+
+async def scenario(world: Simulation, cluster: SimulatedCluster, store: ObjectStore, faults: StoreFaults) -> None:
+    runtime = world.driver.runtime
+    links = ClientLinks(runtime, list(map("n{}".format, cluster.members)))
+    cluster.start()
+    await create(links, partitions=2, replicas=3, min_isr=2, settings=SETTINGS)
+    table = unguarded.lake_table(store, f"topics/{TOPIC}", "", runtime)
+    await produce(links, 0, b'{"n": 1}')
+    await until_written(table, store, {1})
+    writer = next(
+        each for each in cluster.up if each.node and each.node.services and each.node.services.tables.service.writers
+    )
+    writer.kill()
+    await produce(links, 1, b'{"n": 2}')
+    await until_written(table, store, {1, 2})
+
+
+async def deletion(world: Simulation, cluster: SimulatedCluster, store: ObjectStore, faults: StoreFaults) -> None:
+    """The only replica of the topic is on a node that is down when the topic is deleted."""
+    links = ClientLinks(world.driver.runtime, list(map("n{}".format, cluster.members)))
+    cluster.start()
+    await create(links, partitions=1, replicas=1, min_isr=1, settings=SETTINGS)
+    await produce(links, 0, b'{"n": 1}')
+    await until_written(unguarded.lake_table(store, f"topics/{TOPIC}", "", world.driver.runtime), store, {1})
+    leader = (await links.leaders(TOPIC))[0]
+    next(each for at, each in cluster.members.items() if f"n{at}" == leader).kill()
+    await delete(links)
+    while (await store.list("topics/")).objects:
+        await asyncio.sleep(1)
+
+
+async def deletion_without_store(
+    world: Simulation, cluster: SimulatedCluster, store: ObjectStore, faults: StoreFaults
+) -> None:
+    """The store is down when the topic is deleted, and all nodes restart before it is back."""
+    links = ClientLinks(world.driver.runtime, list(map("n{}".format, cluster.members)))
+    cluster.start()
+    await create(links, partitions=1, replicas=3, min_isr=1, settings=SETTINGS)
+    await produce(links, 0, b'{"n": 1}')
+    await until_written(unguarded.lake_table(store, f"topics/{TOPIC}", "", world.driver.runtime), store, {1})
+    faults.down = True
+    await delete(links)
+    while any(TOPIC in each.node.services.image().topics for each in cluster.up if each.node and each.node.services):
+        await asyncio.sleep(0.1)
+    for each in cluster.members.values():
+        each.kill()
+    for each in cluster.members.values():
+        each.restart()
+    faults.heal()
+    while (await store.list("topics/")).objects:
+        await asyncio.sleep(1)
+
+
+async def queries_at_once(
+    world: Simulation, cluster: SimulatedCluster, store: ObjectStore, faults: StoreFaults
+) -> None:
+    """The first table of a cluster, and a later one, have their records in the first query, on any node."""
+    links = ClientLinks(world.driver.runtime, list(map("n{}".format, cluster.members)))
+    cluster.start()
+    for _ in range(2):
+        await create(links, partitions=1, replicas=1, min_isr=1, settings={"sprawl.table.mode": "json"})
+        await produce(links, 0, b'{"n": 1}')
+        for each in cluster.up:
+            assert each.node is not None and each.node.services is not None
+            while TOPIC not in each.node.services.image().configs.get(ConfigKind.TOPIC, {}):
+                await asyncio.sleep(0.01)
+            began = world.driver.runtime.clock.monotonic()
+            await each.machine.run(_caught_up(each.node.services))
+            assert world.driver.runtime.clock.monotonic() - began < 5
+            assert await rows_of(unguarded.lake_table(store, f"topics/{TOPIC}", "", world.driver.runtime), store)
+        await delete(links)
+        while (await store.list("topics/")).objects:
+            await asyncio.sleep(1)
+
+
+async def _caught_up(services: Services) -> None:
+    tables = await services.tables.begun()
+    assert tables is not None
+    await tables.catch_up(TOPIC)
+
+
+async def old_records(world: Simulation, cluster: SimulatedCluster, store: ObjectStore, faults: StoreFaults) -> None:
+    links = ClientLinks(world.driver.runtime, list(map("n{}".format, cluster.members)))
+    cluster.start()
+    await asyncio.sleep(5)  # until leaders can be on all nodes
+    await create(links, partitions=6, replicas=3, min_isr=1)
+    expected = set(range(60))
+    for number in expected:
+        await produce(links, number % 6, b'{"n": %d}' % number)
+    await asyncio.sleep(2)  # until all replicas know that the records are committed
+    await make_table(links)
+    await until_written(unguarded.lake_table(store, f"topics/{TOPIC}", "", world.driver.runtime), store, expected)
+
+
+async def make_table(links: ClientLinks) -> None:
+    configs = [
+        IncrementalAlterConfigsRequestAlterableConfig(name=name, value=value) for name, value in SETTINGS.items()
+    ]
+    resource = IncrementalAlterConfigsRequestAlterConfigsResource(resource_type=2, resource_name=TOPIC, configs=configs)
+    request = IncrementalAlterConfigsRequest(resources=[resource])
+    answer = await (await links.any()).request(request, expect=IncrementalAlterConfigsResponse)
+    assert not answer.responses[0].error_code
+
+
+async def delete(links: ClientLinks) -> None:
+    while True:
+        try:
+            request = DeleteTopicsRequest(topics=[DeleteTopicState(name=TOPIC)], timeout_ms=2000)
+            answer = await (await links.any()).request(request, expect=DeleteTopicsResponse)
+            if answer.responses[0].error_code in (0, ErrorCode.UNKNOWN_TOPIC_OR_PARTITION):
+                return
+        except (ClientError, OSError):
+            pass
+        await asyncio.sleep(0.1)
+
+
+async def produce(links: ClientLinks, partition: int, value: bytes) -> None:
+    data = PartitionProduceData(index=partition, records=bytes(build_batch([Record(0, 0, None, value)])))
+    request = ProduceRequest(acks=-1, topic_data=[TopicProduceData(name=TOPIC, partition_data=[data])])
+    while True:
+        with suppress(ClientError, OSError):
+            leader = (await links.leaders(TOPIC)).get(partition)
+            if leader is not None:
+                answer = await (await links.to(leader)).request(request, version=8, expect=ProduceResponse)
+                if not answer.responses[0].partition_responses[0].error_code:
+                    return
+        await asyncio.sleep(0.1)
+
+
+async def until_written(table: LakeTable, store: ObjectStore, expected: set[int]) -> None:
+    """Each record must be there once. Producing may have written a value twice, because it tries again."""
+    rows = await rows_of(table, store)
+    while {row["n"] for row in rows} != expected:
+        await asyncio.sleep(0.5)
+        rows = await rows_of(table, store)
+    places = [(row["kafka"]["partition"], row["kafka"]["offset"]) for row in rows]
+    assert len(places) == len(set(places))
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("story", [scenario, deletion, deletion_without_store, queries_at_once])
+def test_another_node_takes_care_of_the_table(story: Callable[..., Coroutine[Any, Any, None]]) -> None:
+    bucket, faults = Bucket(), StoreFaults()
+
+    async def opened(url: str, runtime: Runtime) -> ObjectStore:
+        assert url == "s3://lake/prod"
+        return ObjectStore(Faulty(InMemory(bucket, runtime), faults, runtime), runtime)
+
+    with Simulation(seed=1) as world:
+        cluster = SimulatedCluster(world, 3, {"sprawl.table.url": "s3://lake/prod"}, open_store=opened)
+        store = ObjectStore(InMemory(bucket, world.driver.runtime), world.driver.runtime)
+        world.run(story(world, cluster, store, faults), limit=200)
+
+
+@pytest.mark.parametrize("damaged", [False, True])
+def test_old_records_are_read_from_files(damaged: bool, monkeypatch: pytest.MonkeyPatch) -> None:
+    """If a file is damaged, the leader of its partition reads the records."""
+    bucket, found, find = Bucket(), {}, NodeRequests.find_in_file
+    led: set[bool] = set()
+
+    def find_noted(cluster: NodeRequests, topic: UUID, partition: int, *rest: Any) -> Fetched | None:
+        fetched, kept = find(cluster, topic, partition, *rest), cluster._partitions.find_by_id(topic, partition)
+        if fetched is not None and kept is not None:
+            file = kept.log.segments.active.file
+            found[file.path] = file, kept.leading
+        return fetched
+
+    def read_part(path: str, offset: int, size: int) -> bytes:
+        file, leading = found[path]
+        data = file.read_now(offset, size)
+        if data is None:
+            raise OSError("the simulated disk needs time")
+        led.add(leading)
+        return bytes(len(data)) if damaged else bytes(data)
+
+    async def opened(url: str, runtime: Runtime) -> ObjectStore:
+        return ObjectStore(InMemory(bucket, runtime), runtime)
+
+    monkeypatch.setattr(node_requests, "_BYTES_IN_FILE", 4000)
+    monkeypatch.setattr(NodeRequests, "find_in_file", find_noted)
+    monkeypatch.setattr(batches_in_file, "read_part", read_part)
+    with Simulation(seed=1) as world:
+        cluster = SimulatedCluster(world, 3, {"sprawl.table.url": "s3://lake/prod"}, open_store=opened)
+        store = ObjectStore(InMemory(bucket, world.driver.runtime), world.driver.runtime)
+        world.run(old_records(world, cluster, store, StoreFaults()), limit=200)
+    assert led == {False, True}, "also those of partitions that other nodes lead"

@@ -1,0 +1,360 @@
+"""Produce and Fetch through node 3, which has no replica: node 1 leads partition 0, and node 2 partition 1."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Coroutine, Mapping
+from typing import Any
+
+import pytest
+
+from sprawl.base.contract.calls import NodeCall, NoQuery
+from sprawl.base.wire.client import KafkaClient
+from sprawl.broker.any_node.relay import NodeRelays
+from sprawl.node.wiring import records_feature
+from sprawl_protocol.errors import ErrorCode
+from sprawl_protocol.messages import (
+    AlterClientQuotasRequest,
+    CreateTopicsRequest,
+    CreateTopicsResponse,
+    FetchPartition,
+    FetchRequest,
+    FetchResponse,
+    FetchTopic,
+    ForgottenTopic,
+    PartitionData,
+    PartitionProduceData,
+    ProduceRequest,
+    ProduceResponse,
+    TopicProduceData,
+)
+from sprawl_protocol.records import Record, build_batch, headers
+from tests.broker.handlers.access_world import filled
+from tests.scenarios.test_reassignment_simulated import Operator
+from tools.simulate.clients import TOPIC
+from tools.simulate.cluster import SimulatedCluster
+from tools.simulated_runtime import Simulation
+
+MUCH = 1 << 20
+
+
+class ThroughOneAddress:
+    def __init__(self, world: Simulation, cluster: SimulatedCluster) -> None:
+        self.world = world
+        self.cluster = cluster
+        self.operator = Operator(world, cluster)
+
+    async def connect(self, name: str = "n3", client_id: str = "test") -> KafkaClient:
+        return await KafkaClient(self.world.driver.runtime, client_id=client_id).connect(name, 9092)
+
+    async def send(self, client: KafkaClient, *partitions: int, acks: int = -1, size: int = 100) -> ProduceResponse:
+        batch = build_batch([Record(0, 0, None, bytes(size))])
+        topic = TopicProduceData(name=TOPIC)
+        topic.partition_data = [PartitionProduceData(index=index, records=batch) for index in partitions]
+        request = ProduceRequest(acks=acks, timeout_ms=5000, topic_data=[topic])
+        return await client.request(request, 12, expect=ProduceResponse)
+
+    async def produce(self, *partitions: int, size: int = 100) -> None:
+        answer = await self.send(await self.connect(), *partitions, size=size)
+        rows = answer.responses[0].partition_responses
+        assert [(row.index, row.error_code) for row in rows] == [(index, 0) for index in partitions]
+
+    def sessions_at(self, node_id: int) -> int:
+        node = self.cluster.members[node_id].node
+        assert node is not None and node.services is not None
+        return len(node.services.records.fetch_sessions)
+
+
+class SessionConsumer:
+    """Fetches in a session, as Java's consumer does, or else without one, as librdkafka does."""
+
+    def __init__(self, client: KafkaClient, *, has_session: bool = True) -> None:
+        self.client = client
+        self.answer = FetchResponse()
+        self._epoch = 0 if has_session else -1
+
+    async def fetch(self, offsets: Mapping[int, int], most: int = MUCH, **fields: Any) -> dict[int, PartitionData]:
+        places = [FetchPartition(partition=at, fetch_offset=to, partition_max_bytes=most) for at, to in offsets.items()]
+        request = FetchRequest(
+            **{"max_wait_ms": 10_000, "min_bytes": 1, "max_bytes": MUCH, **fields},
+            session_id=self.answer.session_id,
+            session_epoch=self._epoch,
+            topics=[FetchTopic(topic=TOPIC, partitions=places)],
+        )
+        self.answer = await self.client.request(request, 12, expect=FetchResponse)
+        assert not self.answer.error_code
+        self._epoch += self._epoch >= 0
+        return {row.partition_index: row for topic in self.answer.responses for row in topic.partitions}
+
+
+def offsets_in(rows: Mapping[int, PartitionData]) -> dict[int, list[int]]:
+    return {at: [header.base_offset for _, header in headers(row.records)] for at, row in rows.items() if row.records}
+
+
+def tell(story: Callable[[ThroughOneAddress], Coroutine[None, None, None]], first: tuple[int, ...] = (1,)) -> None:
+    """`first`: the replicas of partition 0."""
+
+    async def whole() -> None:
+        cluster.start()
+        through = ThroughOneAddress(world, cluster)
+        replicas = [
+            {"partition_index": at, "broker_ids": list(ids)} for at, ids in enumerate([first, (2, 1)[: len(first)]])
+        ]
+        topic = {"name": TOPIC, "num_partitions": -1, "replication_factor": -1, "assignments": replicas}
+        creation = filled(CreateTopicsRequest, {"topics": [topic], "timeout_ms": 2000})
+        created = (ErrorCode.NONE, ErrorCode.TOPIC_ALREADY_EXISTS)
+        while (await through.operator.ask(creation, CreateTopicsResponse)).topics[0].error_code not in created:
+            await asyncio.sleep(0.1)
+        await asyncio.sleep(1)
+        await story(through)
+        cluster.stop()
+
+    with Simulation(5, strict=False) as world:
+        cluster = SimulatedCluster(world, 3, {"sprawl.routing": "any"})
+        world.run(whole(), limit=120)
+
+
+@pytest.fixture(params=["relay", "0.4.0", "older nodes"])
+def any_nodes(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> None:
+    if request.param != "relay":
+        monkeypatch.setattr(records_feature, "RELAY_WITH_WINDOWS", NodeCall[NoQuery, None]("unknown name"))
+    if request.param == "older nodes":
+        monkeypatch.setattr(records_feature, "RELAY", NodeCall[NoQuery, None]("another name"))
+
+
+@pytest.fixture
+def relayed(monkeypatch: pytest.MonkeyPatch) -> list[Any]:
+    """The requests that nodes have passed on."""
+    requests: list[Any] = []
+    ask = NodeRelays.ask
+
+    def noting(relays: NodeRelays, node: int, context: Any, request: Any, *rest: Any) -> None:
+        requests.append(request)
+        ask(relays, node, context, request, *rest)
+
+    monkeypatch.setattr(NodeRelays, "ask", noting)
+    return requests
+
+
+@pytest.mark.usefixtures("any_nodes")
+@pytest.mark.parametrize("has_session", [True, False])
+def test_a_consumer_gets_each_record_once_and_at_once(has_session: bool) -> None:
+    async def story(through: ThroughOneAddress) -> None:
+        consumer, positions = SessionConsumer(await through.connect(), has_session=has_session), {0: 0, 1: 0}
+        for partition in (0, 1, 1, 0, 0):
+            fetching = asyncio.create_task(consumer.fetch(positions))
+            await asyncio.sleep(0.33)
+            await through.produce(partition)
+            rows = await asyncio.wait_for(fetching, 0.02)
+            assert offsets_in(rows) == {partition: [positions[partition]]}
+            positions[partition] += 1
+            assert all(row.high_watermark == positions[at] for at, row in rows.items())
+            assert has_session or len(rows) == 2
+
+    tell(story)
+
+
+def test_a_record_costs_one_request_that_names_only_its_partition(relayed: list[Any]) -> None:
+    async def story(through: ThroughOneAddress) -> None:
+        consumer = SessionConsumer(await through.connect())
+        await consumer.fetch({0: 0, 1: 0}, max_wait_ms=100)
+        relayed.clear()
+        for offset in range(5):
+            await through.produce(0)
+            assert offsets_in(await consumer.fetch({0: offset} if offset else {})) == {0: [offset]}
+        fetches = [request for request in relayed if isinstance(request, FetchRequest)]
+        named = [[(at.partition, at.fetch_offset) for at in request.topics[0].partitions] for request in fetches]
+        assert named == [[(0, offset)] for offset in range(1, 5)]
+
+    tell(story)
+
+
+@pytest.mark.usefixtures("any_nodes")
+def test_a_consumer_may_seek_and_pause_while_its_leaders_wait() -> None:
+    async def story(through: ThroughOneAddress) -> None:
+        await through.produce(0, 1)
+        consumer = SessionConsumer(await through.connect())
+        assert not offsets_in(await consumer.fetch({0: 1, 1: 1}, max_wait_ms=50))
+        assert offsets_in(await asyncio.wait_for(consumer.fetch({0: 0}), 0.15)) == {0: [0]}
+        paused = [ForgottenTopic(topic=TOPIC, partitions=[1])]
+        await through.produce(1)
+        assert await consumer.fetch({0: 1}, max_wait_ms=50, forgotten_topics_data=paused) == {}
+        assert offsets_in(await consumer.fetch({1: 1})) == {1: [1]}
+        assert (await consumer.fetch({0: 9, 1: 2}))[0].error_code == ErrorCode.OFFSET_OUT_OF_RANGE
+
+    tell(story)
+
+
+@pytest.mark.usefixtures("any_nodes")
+def test_a_fetch_that_does_not_wait_has_all_that_was_acknowledged() -> None:
+    async def story(through: ThroughOneAddress) -> None:
+        consumer = SessionConsumer(await through.connect(), has_session=False)
+        for offset in range(3):
+            await through.produce(0, 1)
+            rows = await consumer.fetch({0: offset, 1: offset}, max_wait_ms=0)
+            assert offsets_in(rows) == {0: [offset], 1: [offset]}
+
+    tell(story)
+
+
+@pytest.mark.parametrize("limit", [{"max_bytes": 1}, {"most": 1}])
+def test_the_answers_of_all_leaders_together_keep_the_limits_and_take_turns(limit: dict[str, int]) -> None:
+    """A consumer with a quota would never get an answer that is larger."""
+
+    async def story(through: ThroughOneAddress) -> None:
+        for _ in range(3):
+            await through.produce(0, 1)
+        consumer, positions = SessionConsumer(await through.connect()), {0: 0, 1: 0}
+        for _ in range(4):
+            ((partition, offsets),) = offsets_in(await consumer.fetch(positions, **limit)).items()
+            assert offsets == [positions[partition]]
+            positions[partition] += 1
+        assert positions == {0: 2, 1: 2}
+
+    tell(story)
+
+
+def test_records_gather_until_min_bytes_unless_a_leader_has_more() -> None:
+    async def story(through: ThroughOneAddress) -> None:
+        consumer = SessionConsumer(await through.connect())
+        fetching = asyncio.create_task(consumer.fetch({0: 0, 1: 0}, min_bytes=2500))
+        for _ in range(3):
+            await asyncio.sleep(0.3)
+            assert not fetching.done()
+            await through.produce(0, size=1000)
+        assert offsets_in(await asyncio.wait_for(fetching, 0.2)) == {0: [0, 1, 2]}
+        backlog = consumer.fetch({0: 0}, most=1, min_bytes=MUCH)
+        assert offsets_in(await asyncio.wait_for(backlog, 0.1)) == {0: [0]}
+
+    tell(story)
+
+
+def test_sessions_at_leaders_end_while_their_consumer_is_away() -> None:
+    async def story(through: ThroughOneAddress) -> None:
+        consumer = SessionConsumer(await through.connect())
+        await consumer.fetch({0: 0, 1: 0}, max_wait_ms=100)
+        assert (through.sessions_at(1), through.sessions_at(2)) == (1, 1)
+        await through.produce(1)
+        await asyncio.sleep(3)
+        assert (through.sessions_at(1), through.sessions_at(2)) == (0, 0)
+        assert offsets_in(await consumer.fetch({})) == {1: [0]}
+
+    tell(story)
+
+
+def test_sessions_at_leaders_end_with_the_connection_of_a_waiting_consumer() -> None:
+    async def story(through: ThroughOneAddress) -> None:
+        consumer = SessionConsumer(await through.connect(), has_session=False)
+        fetching = asyncio.create_task(consumer.fetch({0: 0}))
+        await asyncio.sleep(0.1)
+        assert through.sessions_at(1) == 1
+        fetching.cancel()
+        consumer.client.abort()
+        await asyncio.sleep(0.1)
+        assert through.sessions_at(1) == 0
+
+    tell(story)
+
+
+def test_a_partition_without_a_leader_has_an_error_that_consumers_know() -> None:
+    """Java's `poll` fails for good with LEADER_NOT_AVAILABLE."""
+
+    async def story(through: ThroughOneAddress) -> None:
+        consumer = SessionConsumer(await through.connect())
+        await consumer.fetch({1: 0}, max_wait_ms=100)
+        through.cluster.members[2].kill()
+        for _ in range(2):
+            assert (await consumer.fetch({}))[1].error_code == ErrorCode.NOT_LEADER_OR_FOLLOWER
+            await asyncio.sleep(15)
+
+    tell(story)
+
+
+def test_the_own_write_of_a_node_is_not_passed_on(relayed: list[Any]) -> None:
+    """It would arrive without the rights of a node, and be refused for good where the topic is an internal one."""
+
+    async def story(through: ThroughOneAddress) -> None:
+        member = through.cluster.members[2]
+
+        async def write() -> ProduceResponse:
+            assert member.node is not None and member.node.services is not None
+            return await through.send(await member.node.services.peers.client_of(3, "test"), 0)
+
+        answer = await member.machine.run(write())
+        assert answer.responses[0].partition_responses[0].error_code == ErrorCode.NOT_LEADER_OR_FOLLOWER
+        assert not relayed
+
+    tell(story)
+
+
+def test_a_request_that_waits_for_a_follower_holds_up_no_other_client() -> None:
+    async def story(through: ThroughOneAddress) -> None:
+        slow, quick = await through.connect(), await through.connect()
+        through.cluster.members[2].machine.pause()
+        waiting = asyncio.create_task(through.send(slow, 0))
+        await asyncio.sleep(0.05)
+        answer = await asyncio.wait_for(through.send(quick, 0, acks=1), 0.05)
+        assert answer.responses[0].partition_responses[0].base_offset == 1
+        assert not waiting.done()
+        through.cluster.members[2].machine.resume()
+        assert (await waiting).responses[0].partition_responses[0].base_offset == 0
+
+    tell(story, first=(1, 2))
+
+
+def test_the_requests_of_all_clients_in_one_turn_are_written_together(monkeypatch: pytest.MonkeyPatch) -> None:
+    async def story(through: ThroughOneAddress) -> None:
+        clients = [await through.connect() for _ in range(5)]
+        await through.send(clients[0], 0)
+        monkeypatch.setattr("tools.simulated_runtime.connections._READ_SHORT", 0.0)  # or a request takes two turns
+        writes: list[object] = []
+        write = KafkaClient.write_frames
+        monkeypatch.setattr(KafkaClient, "write_frames", lambda *given: writes.append(write(*given)))
+        through.cluster.members[3].machine.pause()
+        sending = asyncio.gather(*(through.send(client, 0) for client in clients))
+        await asyncio.sleep(0.05)
+        through.cluster.members[3].machine.resume()
+        assert {answer.responses[0].partition_responses[0].base_offset for answer in await sending} == {1, 2, 3, 4, 5}
+        assert len(writes) == 1
+
+    tell(story)
+
+
+def test_a_quota_throttles_its_client_alone_and_loses_no_record() -> None:
+    async def story(through: ThroughOneAddress) -> None:
+        rates = [{"key": key, "value": 1000.0} for key in ("producer_byte_rate", "consumer_byte_rate")]
+        entry = {"entity": [{"entity_type": "client-id", "entity_name": "limited"}], "ops": rates}
+        await (await through.connect()).request(filled(AlterClientQuotasRequest, {"entries": [entry]}))
+        await asyncio.sleep(1)
+        producer = await through.connect(client_id="limited")
+        assert any([(await through.send(producer, 0, size=6000)).throttle_time_ms for _ in range(4)])
+        await asyncio.wait_for(through.produce(0, size=6000), 0.1)
+        consumer, offsets, throttled_ms = SessionConsumer(await through.connect(client_id="limited")), [], 0
+        while len(offsets) < 5:
+            offsets += offsets_in(await consumer.fetch({0: len(offsets)})).get(0, [])
+            throttled_ms += consumer.answer.throttle_time_ms
+        assert offsets == [0, 1, 2, 3, 4]
+        assert throttled_ms
+
+    tell(story)
+
+
+@pytest.mark.usefixtures("any_nodes")
+@pytest.mark.parametrize("max_wait_ms", [0, 500])
+def test_a_batch_beyond_all_limits_arrives_whole_with_the_first_fetch(max_wait_ms: int) -> None:
+    async def story(through: ThroughOneAddress) -> None:
+        await through.produce(0, size=900_000)
+        consumer = SessionConsumer(await through.connect())
+        assert offsets_in(await consumer.fetch({0: 0}, most=1, max_bytes=1, max_wait_ms=max_wait_ms)) == {0: [0]}
+
+    tell(story)
+
+
+def test_min_bytes_may_exceed_the_initial_window() -> None:
+    async def story(through: ThroughOneAddress) -> None:
+        for _ in range(10):
+            await through.produce(0, size=30_000)
+        fetching = SessionConsumer(await through.connect()).fetch({0: 0}, min_bytes=250_000)
+        assert offsets_in(await asyncio.wait_for(fetching, 0.05)) == {0: list(range(10))}
+
+    tell(story)

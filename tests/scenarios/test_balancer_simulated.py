@@ -1,0 +1,239 @@
+"""The controller of a simulated cluster predicts overload of a node and moves leaders in time. Its successor can
+show, judge and undo the moves."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Coroutine
+from typing import Any
+
+import numpy as np
+import pytest
+from msgspec import to_builtins
+
+from sprawl.base.contract.loads import NodeLoad
+from sprawl.base.security.access import ANONYMOUS
+from sprawl.cluster.calls.node_calls import CallUser
+from sprawl.cluster.metadata.image import MetadataImage
+from sprawl.intelligence.balancer.moves import Goal
+from sprawl.intelligence.balancer.projection import Expected, Outlook
+from sprawl_protocol.errors import ApiError, ErrorCode
+from sprawl_protocol.messages import (
+    CreatableReplicaAssignment,
+    CreatableTopic,
+    CreateTopicsRequest,
+    CreateTopicsResponse,
+)
+from tests.scenarios.test_healing_simulated import events
+from tests.scenarios.test_reassignment_simulated import Operator
+from tools.simulate.cluster import SimulatedCluster, SimulatedMember
+from tools.simulated_runtime import Simulation
+
+TOPIC = "orders"
+PARTITIONS = 6
+QUICK = {"sprawl.balancer.interval.ms": "2000", "leader.imbalance.check.interval.seconds": "3"}
+
+
+def foreseen(image: MetadataImage, now: float, soon: float) -> Outlook:
+    """Each partition of the topic needs so much of a core, now and from in five minutes on; others nothing."""
+    keys = [(topic.id, each.index) for topic in image.topics.values() for each in topic.partitions]
+    ours = np.array([image.topics_by_id[topic].name == TOPIC for topic, _ in keys], float)
+    median = np.stack([ours * soon] * 3)
+    return Outlook(0, tuple(keys), {Goal.CPU: ours * now}, {Goal.CPU: Expected(median, median * 1.02)}, "baseline")
+
+
+class Story:
+    def __init__(self, world: Simulation, **settings: str) -> None:
+        given = {name.replace("_", "."): value for name, value in settings.items()}
+        self.cluster = SimulatedCluster(world, 3, {**QUICK, **given})
+        self.load = (0.1, 0.1)
+
+    async def begin(self, world: Simulation) -> None:
+        """All partitions are led by node 1."""
+        self.cluster.start()
+        self.operator = Operator(world, self.cluster)
+        assignments = [
+            CreatableReplicaAssignment(partition_index=each, broker_ids=[1, 2, 3]) for each in range(PARTITIONS)
+        ]
+        topic = CreatableTopic(name=TOPIC, num_partitions=-1, replication_factor=-1, assignments=assignments)
+        for member in self.cluster.members.values():
+            await self.foresees(member)
+        while True:
+            answer = await self.operator.ask(CreateTopicsRequest(topics=[topic]), CreateTopicsResponse)
+            if answer.topics[0].error_code in (0, ErrorCode.TOPIC_ALREADY_EXISTS):
+                break
+            await asyncio.sleep(0.1)
+
+    async def foresees(self, member: SimulatedMember) -> None:
+        while member.node is None or member.node.services is None:
+            await asyncio.sleep(0.01)
+        services = member.node.services
+        services.balancer.service.outlook = lambda: foreseen(services.image(), *self.load)
+
+    async def leaders(self) -> list[int]:
+        while len(found := (await self.operator.topic()).partitions) < PARTITIONS:
+            await asyncio.sleep(0.1)  # the node that was asked has not heard of the topic yet
+        found.sort(key=lambda each: each.partition_index)
+        return [each.leader_id for each in found]
+
+    async def until_led_by(self, holds: Callable[[list[int]], bool]) -> list[int]:
+        while not holds(found := await self.leaders()):
+            await asyncio.sleep(0.2)
+        return found
+
+    @property
+    def controller(self) -> SimulatedMember:
+        return next(
+            each for each in self.cluster.up if each.node and each.node.services and each.node.services.quorum.leading
+        )
+
+    async def order(self, order: str, **given: Any) -> Any:
+        """Sends an order through a node that is not the controller."""
+        other = next(each for each in self.cluster.up if each is not self.controller)
+        assert other.node is not None
+        assert other.node.services is not None
+        calls = other.node.services.metadata.calls
+        call = calls.served[f"balancer {order}"]
+        query = call.parse_query(given)
+        return to_builtins(await other.machine.run(calls.ask_controller(call, query, CallUser(ANONYMOUS))))
+
+
+def tell(story: Callable[[Story], Coroutine[Any, Any, None]], **settings: str) -> None:
+    with Simulation(7, strict=False) as world:
+        one = Story(world, **settings)
+
+        async def whole() -> None:
+            await one.begin(world)
+            await story(one)
+            one.cluster.stop()
+
+        world.run(whole(), limit=600)
+        assert not any(member.endings for member in one.cluster.members.values())
+
+
+def test_leaders_move_before_the_peak_and_stay_where_they_went() -> None:
+    async def story(one: Story) -> None:
+        one.load = (0.1, 0.3)
+        led = await one.until_led_by(lambda found: found.count(1) == 2)
+        await asyncio.sleep(4)
+        assert await one.leaders() == led, "the preferred leaders have not returned"
+        (first, *_) = await events(one.operator, "balance")
+        assert "in 5 minutes" in first["reason"]
+        assert first["foreseen"]["without"] > first["foreseen"]["source"] > first["foreseen"]["target"]
+
+    tell(story, sprawl_balancer_mode="auto")
+
+
+def test_by_default_it_proposes_and_waits_for_approval() -> None:
+    async def story(one: Story) -> None:
+        one.load = (0.1, 0.3)
+        while not (state := await one.order("state"))["plan"]:
+            await asyncio.sleep(0.5)
+        assert state["mode"] == "advise"
+        await asyncio.sleep(5)
+        assert set(await one.leaders()) == {1}
+        (told,) = await events(one.operator, "balance-plan")
+        assert told["subject"] == f"plan {state['plan']['id']}", "told once"
+        done = await one.order("approve", plan=state["plan"]["id"])
+        assert [each["what"] for each in done["moves"]] == ["leader", "leader"]
+        await one.until_led_by(lambda found: found.count(1) == 4)  # the node that is asked hears of it a little later
+        try:
+            await one.order("approve", plan=state["plan"]["id"])
+        except ApiError as refusal:
+            assert refusal.code is ErrorCode.NO_REASSIGNMENT_IN_PROGRESS
+        else:
+            raise AssertionError("a plan is approved once")
+
+    tell(story)
+
+
+def test_another_controller_remembers_and_can_take_back() -> None:
+    async def story(one: Story) -> None:
+        one.load = (0.1, 0.3)
+        await one.until_led_by(lambda found: found.count(1) <= 3)
+        await one.order("pause", paused=True)
+        while len(await one.operator.voters()) < 3:
+            await asyncio.sleep(0.1)
+        moved = await one.order("history", limit=100)
+        old = one.controller
+        old.kill()
+        one.operator.names.remove(old.name)
+        while not any(each is not old for each in one.cluster.up if each.node and each.node.services.quorum.leading):  # type: ignore[union-attr]
+            await asyncio.sleep(0.1)
+        old.start()
+        await one.foresees(old)
+        known = await one.order("history", limit=100)
+        assert [(each["id"], each["reason"]) for each in known] == [(each["id"], each["reason"]) for each in moved]
+        assert (await one.order("state"))["paused"]
+        while any(len(each.isr_nodes) < 3 for each in (await one.operator.topic()).partitions):
+            await asyncio.sleep(0.1)  # whoever is not in sync cannot lead again
+        last = [each for each in moved if each["id"].startswith(moved[-1]["id"].partition("-")[0])]
+        undone = await one.order("undo")
+        assert [each["undoes"] for each in undone["moves"]] == [each["id"] for each in reversed(last)]
+        returned = [each["partition"] for each in last]
+        await one.until_led_by(lambda found: {found[each] for each in returned} == {1})
+        await asyncio.sleep(5)
+        assert {(await one.leaders())[each] for each in returned} == {1}, "it is paused"
+
+    tell(story, sprawl_balancer_mode="auto")
+
+
+def overload_node_1(one: Story, latency_ms: Callable[[int], float]) -> None:
+    """Lets all nodes report an overload, with a latency by the number of leaders that node 1 has left."""
+    one.load = (0.2, 0.2)
+    for member in one.cluster.members.values():
+        assert member.node is not None
+        services = member.node.services
+        assert services is not None
+
+        async def load(*_: object, image: Callable[[], MetadataImage] = services.image) -> NodeLoad:
+            led = sum(each.leader == 1 for each in image().topics[TOPIC].partitions)
+            return NodeLoad(full=1.2, wait_ms=0.0, produce_p50_ms=latency_ms(led), records_per_second=100.0)
+
+        async def no_recent_outlook() -> None: ...
+
+        services.metadata.calls._methods["load"] = load
+        services.balancer.service._recent_outlook = no_recent_outlook
+
+
+async def begin_reports(one: Story) -> None:
+    """The balancer watches the nodes once they have had traffic, and so have a topic for their reports."""
+    assert one.controller.node is not None
+    assert one.controller.node.services is not None
+    monitor = one.controller.node.services.balancer.load_monitor
+    assert monitor is not None
+    while len(one.controller.node.services.image().brokers) < 3:
+        await asyncio.sleep(0.1)
+    await one.controller.machine.run(monitor._topic.make())
+
+
+@pytest.mark.long
+def test_present_overload_starts_a_plan_within_a_minute_and_moves_that_help_stay() -> None:
+    async def story(one: Story) -> None:
+        await begin_reports(one)
+        began = asyncio.get_running_loop().time()
+        overload_node_1(one, lambda led: 20.0 * led)
+        led = await one.until_led_by(lambda found: found.count(1) == 4)
+        assert asyncio.get_running_loop().time() - began < 30
+        await asyncio.sleep(60)
+        (check,) = await events(one.operator, "balance-check")
+        assert (check["harmed"], check["before_ms"], check["after_ms"]) == (False, 120, 80)
+        assert await one.leaders() == led
+
+    tell(story, sprawl_balancer_mode="auto", sprawl_balancer_interval_ms="300000")
+
+
+@pytest.mark.long
+def test_moves_that_harm_clients_are_taken_back_and_not_tried_again() -> None:
+    async def story(one: Story) -> None:
+        await begin_reports(one)
+        overload_node_1(one, lambda led: 46.0 if led == PARTITIONS else 70.0)
+        await one.until_led_by(lambda found: found.count(1) == 4)
+        await one.until_led_by(lambda found: found.count(1) == PARTITIONS)
+        await asyncio.sleep(65)
+        moves = await one.order("history", limit=100)
+        assert [bool(each["undoes"]) for each in moves] == [False, False, True, True]
+        assert moves[-1]["reason"].startswith("taken back: records took about 46 ms before, and 70 ms after")
+        assert "no move would help" in (await one.order("state"))["held"]
+
+    tell(story, sprawl_balancer_mode="auto", sprawl_balancer_interval_ms="300000")

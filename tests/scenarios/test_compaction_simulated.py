@@ -1,0 +1,224 @@
+"""A compacted topic on three nodes that die, lose power and lose their disks: readers find of each key the newest
+record, whichever replica leads."""
+
+from __future__ import annotations
+
+import asyncio
+
+import pytest
+
+from sprawl.base.wire.client import ClientError
+from sprawl_protocol.messages import (
+    FetchPartition,
+    FetchRequest,
+    FetchResponse,
+    FetchTopic,
+    PartitionProduceData,
+    ProduceRequest,
+    ProduceResponse,
+    TopicProduceData,
+)
+from sprawl_protocol.records import Record, build_batch, headers, records_of
+from tests.scenarios.test_reassignment_simulated import Operator
+from tools.simulate.clients import TOPIC
+from tools.simulate.cluster import SimulatedCluster
+from tools.simulate.transactions import TransactionWriter
+from tools.simulated_runtime import Simulation
+
+SETTINGS = {
+    "log.cleanup.policy": "compact",
+    "log.cleaner.backoff.ms": "300",
+    "log.cleaner.min.cleanable.ratio": "0.1",
+    "log.cleaner.delete.retention.ms": "1000",
+    "log.segment.bytes": str(1024 * 1024),
+    "min.insync.replicas": "2",
+}
+KEYS = 12
+
+
+class Table:
+    """One partition, written and read at its present leader."""
+
+    def __init__(self, operator: Operator, cluster: SimulatedCluster) -> None:
+        self.operator = operator
+        self.cluster = cluster
+        self.state: dict[bytes, int] = {}
+        self.next = 0
+
+    async def write(self, count: int) -> None:
+        for _ in range(count):
+            await self.write_to(b"key%d" % (self.next * 5 % KEYS))
+
+    async def write_to(self, key: bytes) -> None:
+        await self._put(Record(0, 1_000 + self.next, key, b"%d " % self.next + bytes(400)))
+        self.state[key] = self.next
+        self.next += 1
+
+    async def delete(self, key: bytes) -> None:
+        await self._put(Record(0, 1_000 + self.next, key, None))
+        self.state.pop(key, None)
+
+    async def _put(self, record: Record) -> None:
+        """Repeats the record until it is acknowledged, so it may be there twice."""
+        data = PartitionProduceData(index=0, records=build_batch([record] * 20))
+        while True:
+            topic = await self.operator.topic()
+            leader = topic.partitions[0].leader_id
+            topics = [TopicProduceData(topic_id=topic.topic_id, partition_data=[data])]
+            request = ProduceRequest(acks=-1, timeout_ms=2000, topic_data=topics)
+            try:
+                answer = await self.operator.ask_of(self._name(leader), request, ProduceResponse)
+                if not answer.responses[0].partition_responses[0].error_code:
+                    return
+            except (ClientError, OSError, KeyError):
+                pass
+            await asyncio.sleep(0.1)
+
+    async def read(self) -> list[tuple[int, bytes, int]]:
+        """Offset, key and number of every record, to the end; -1 is a tombstone's."""
+        found: list[tuple[int, bytes, int]] = []
+        offset, end = 0, -1
+        while end < 0 or offset < end:
+            topic = await self.operator.topic()
+            part = FetchPartition(partition=0, fetch_offset=offset, partition_max_bytes=100_000)
+            request = FetchRequest(
+                max_wait_ms=0,
+                min_bytes=0,
+                max_bytes=100_000,
+                topics=[FetchTopic(topic_id=topic.topic_id, partitions=[part])],
+            )
+            try:
+                answer = await self.operator.ask_of(self._name(topic.partitions[0].leader_id), request, FetchResponse)
+                data = answer.responses[0].partitions[0]
+            except (ClientError, OSError, KeyError, IndexError):
+                await asyncio.sleep(0.1)
+                continue
+            if data.error_code:
+                await asyncio.sleep(0.1)
+                continue
+            end, records = data.high_watermark, bytes(data.records or b"")
+            for pos, header in headers(records):
+                assert header.base_offset <= offset, "no offset is left out"
+                for one in records_of(records, pos):
+                    assert one.key is not None
+                    number = -1 if one.value is None else int(bytes(one.value).split()[0])
+                    found.append((one.offset, bytes(one.key), number))
+                offset = header.next_offset
+        return found
+
+    async def check(self) -> int:
+        found = await self.read()
+        newest: dict[bytes, int] = {}
+        for _, key, number in found:
+            if number < 0:
+                newest.pop(key, None)
+                continue
+            assert number >= newest.get(key, -1), "never back"
+            newest[key] = number
+        assert newest == self.state
+        return len(found)
+
+    def _name(self, node: int) -> str:
+        return self.cluster.members[node].name
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("seed", range(2))
+def test_the_newest_record_of_each_key_outlives_its_nodes(seed: int) -> None:
+    with Simulation(seed, strict=False) as world:
+        cluster = SimulatedCluster(world, 3, SETTINGS)
+
+        async def story() -> None:
+            cluster.start()
+            operator = Operator(world, cluster)
+            await operator.make_topic(1, 2, 3)
+            await operator.set(2, TOPIC, "internal.segment.bytes", "60000")
+            await operator.until(lambda now: len(now.isr_nodes) == 3)
+            table = Table(operator, cluster)
+            for step in range(6):
+                await table.write(60)
+                await asyncio.sleep(2.0)
+                await table.check()
+                victim = cluster.members[(await operator.partition()).leader_id if step % 2 else 1 + step % 3]
+                (victim.crash if step in (1, 2) else victim.kill)()
+                if step == 3:
+                    victim.machine.boot()
+                    victim.machine.disk.wipe()
+                    cluster.prepare(victim)
+                await table.write(5)
+                victim.restart()
+                await operator.until(lambda now: len(now.isr_nodes) == 3)
+            await asyncio.sleep(5.0)
+            assert await table.check() < table.next * 20 / 4, "most of it was compacted"
+            cluster.stop()
+
+        world.run(story(), limit=600)
+
+
+@pytest.mark.long
+def test_tombstone_and_marker_wait_for_a_replica_that_is_away() -> None:
+    with Simulation(1, strict=False) as world:
+        cluster = SimulatedCluster(world, 3, SETTINGS)
+
+        async def story() -> None:
+            cluster.start()
+            operator = Operator(world, cluster)
+            await operator.make_topic(1, 2, 3)
+            await operator.set(2, TOPIC, "internal.segment.bytes", "10000")
+            await operator.until(lambda now: len(now.isr_nodes) == 3)
+            table = Table(operator, cluster)
+
+            async def compact_often() -> None:
+                for _ in range(5):
+                    await table.write(3)
+                    await asyncio.sleep(1.5)
+
+            await table.write_to(b"deleted")
+            writer = TransactionWriter(world.driver.runtime, ["n2", "n3"], "aborting", keyed=True)
+            await writer.start()
+            await writer.write(0, b"1")
+            cluster.members[1].kill()
+            await writer.end(commit=False)
+            await table.delete(b"deleted")
+            await compact_often()
+            cluster.members[1].restart()
+            await operator.until(lambda now: len(now.isr_nodes) == 3)
+            await compact_often()
+            if (leader := (await operator.partition()).leader_id) != 1:
+                cluster.members[leader].kill()
+            await operator.until(lambda now: now.leader_id == 1)
+            assert not {b"deleted", b"1"} & {key for _, key, _ in await table.read()}
+            await table.check()
+            cluster.stop()
+
+        world.run(story(), limit=600)
+
+
+def test_the_cleaner_goes_by_settings_changed_while_it_runs() -> None:
+    with Simulation(1) as world:
+        cluster = SimulatedCluster(world, 1, {**SETTINGS, "min.insync.replicas": "1"})
+
+        async def story() -> None:
+            cluster.start()
+            operator = Operator(world, cluster)
+            await operator.make_topic(1)
+            await operator.set(2, TOPIC, "internal.segment.bytes", "60000")
+            table = Table(operator, cluster)
+            await table.write(60)
+            await asyncio.sleep(5.0)
+            compacted = await table.check()
+            assert compacted < table.next * 20
+
+            await operator.set(4, "", "log.cleaner.backoff.ms", "100000000")
+            await asyncio.sleep(5.0)
+            before = await table.check()
+            await table.write(60)
+            await asyncio.sleep(5.0)
+            assert await table.check() == before + 60 * 20, "the cleaner pauses for longer now"
+
+            await operator.set(4, "", "log.cleaner.backoff.ms", "300")
+            await asyncio.sleep(5.0)
+            assert await table.check() < before + 60 * 20, "it need not sit out that pause"
+            cluster.stop()
+
+        world.run(story(), limit=60)

@@ -1,0 +1,153 @@
+"""One node grows to three machines, or becomes the first of several on its machine."""
+
+from __future__ import annotations
+
+import asyncio
+import itertools
+from collections.abc import Awaitable, Callable
+from contextlib import suppress
+
+import pytest
+
+from sprawl.cluster.controller.config_descriptions import describe_growth_minimum
+from sprawl.cluster.controller.wanted_replicas import all_wanted, fewest_replicas
+from sprawl.cluster.metadata.growth_minimum import GROWTH_MINIMA
+from sprawl.server.data_directory import moving_node
+from sprawl.server.first_member import move_below
+from tests.scenarios.test_lost_majority_simulated import is_ready, quorum_of
+from tools.harness.waiting import eventually
+from tools.simulate.clients import TOPIC, ClientLinks, Seen, SimulatedProducer, check, create, read_whole
+from tools.simulate.cluster import DIRECTORY, SimulatedCluster
+from tools.simulate.planting import Mutant, planted
+from tools.simulated_runtime import Simulation
+from tools.simulated_runtime.tripwire import Tripwire
+
+
+class YoungCluster:
+    """One node, with a producer on a topic that names no number of replicas."""
+
+    def __init__(self, world: Simulation) -> None:
+        self.cluster = SimulatedCluster(world, 1)
+        self.first = self.cluster.members[1]
+        self.runtime = world.driver.runtime
+        self.names = [self.first.name]
+        self.seen = Seen()
+
+    @property
+    def links(self) -> ClientLinks:
+        return ClientLinks(self.runtime, self.names)
+
+    async def begin(self) -> None:
+        self.cluster.start()
+        await eventually(lambda: is_ready(self.first))
+        await create(self.links, partitions=2, replicas=-1, min_isr=2)
+        self.producer = asyncio.create_task(SimulatedProducer(self.runtime, self.names, 0, self.seen, pause=0.1).run())
+        await self.until_more_is_acknowledged()
+
+    async def until_more_is_acknowledged(self) -> None:
+        wanted = len(self.seen.acknowledged) + 10
+        await eventually(lambda: len(self.seen.acknowledged) >= wanted)
+
+    async def check_records(self) -> None:
+        self.producer.cancel()
+        with suppress(asyncio.CancelledError):
+            await self.producer
+        check(0, self.seen, await read_whole(self.links, 0, max(self.seen.acknowledged.values()) + 1))
+
+
+def tell(story: Callable[[YoungCluster], Awaitable[None]]) -> None:
+    async def main() -> None:
+        await young.begin()
+        try:
+            await story(young)
+        finally:
+            young.cluster.stop()
+
+    with Simulation(1, strict=False) as world:
+        young = YoungCluster(world)
+        world.run(main(), limit=600)
+
+
+def test_topics_without_a_number_grow_with_the_machines_and_outlive_the_first() -> None:
+    async def story(young: YoungCluster) -> None:
+        quorum = quorum_of(young.first)
+        await create(young.links, partitions=1, replicas=1, min_isr=1, topic="named")
+        for machines in (2, 3):
+            member = young.cluster.join()
+            member.start()
+            young.names.append(member.name)
+            while fewest_replicas(quorum.image.topics[TOPIC]) < machines:
+                await young.until_more_is_acknowledged()
+            await create(young.links, partitions=1, replicas=-1, min_isr=2, topic=f"on-{machines}")
+            assert fewest_replicas(quorum.image.topics[f"on-{machines}"]) == machines
+        await eventually(lambda: not any(all_wanted(quorum.image)) and len(quorum.voters) == 3)
+        await young.until_more_is_acknowledged()
+        assert [name for name, topic in quorum.image.topics.items() if fewest_replicas(topic) != 3] == ["named"]
+        young.first.crash()
+        young.names.remove(young.first.name)
+        await young.until_more_is_acknowledged()
+        await young.check_records()
+
+    tell(story)
+
+
+def test_writes_need_a_second_copy_only_once_there_is_a_third_replica() -> None:
+    async def story(young: YoungCluster) -> None:
+        quorum, second = quorum_of(young.first), young.cluster.join()
+        second.start()
+        await eventually(lambda: fewest_replicas(quorum.image.topics[TOPIC]) == 2)
+        second.kill()
+        await young.until_more_is_acknowledged()
+        assert young.first.node is not None and young.first.node.services is not None
+        services = young.first.node.services
+        assert [entry.value for entry in describe_growth_minimum(services.settings, quorum.image, TOPIC)] == ["1"]
+        second.start()
+        young.cluster.join().start()
+        await eventually(lambda: not GROWTH_MINIMA.read(quorum.image))
+        await young.until_more_is_acknowledged()
+        logs = [partition.log for partition in services.records.partitions]
+        assert {log.config.min_insync_replicas for log in logs if log.topic == TOPIC} == {2}
+        await young.check_records()
+
+    tell(story)
+
+
+async def move_with_a_power_failure_at_each_step(young: YoungCluster) -> None:
+    await young.check_records()
+    node, machine, target = young.first, young.first.machine, f"{DIRECTORY}/node-1"
+    node.crash()  # leaves the newest records in the write-ahead log
+    names = {*machine.boot().files.list(DIRECTORY), ".lock"}
+    machine.kill()
+    before = machine.disk.copy()
+    node.config["log.dirs"] = target
+    for step in itertools.count():
+        machine.disk = before.copy()
+        wire = Tripwire(step, machine.crash)
+        wire.armed = True
+        with suppress(BrokenPipeError):  # the process is dead
+            move_below(wire.runtime(machine.boot()), DIRECTORY, 1, ())
+            machine.crash()
+        runtime = machine.boot()
+        if moving_node(DIRECTORY, runtime) is None:
+            home = target if runtime.files.exists(target) else DIRECTORY
+            assert {*runtime.files.list(home), ".lock"} == names, "a node could start with a part of its files"
+        if not runtime.files.exists(target):
+            assert wire.tripped, "a completed move was undone"
+            move_below(runtime, DIRECTORY, 1, ())
+        node.start()
+        await eventually(lambda: is_ready(node))
+        await young.check_records()
+        node.kill()
+        if not wire.tripped:
+            assert step > len(names)
+            return
+
+
+def test_power_failure_at_any_step_of_the_move_below_loses_no_record() -> None:
+    tell(move_with_a_power_failure_at_each_step)
+
+
+def test_move_straight_into_the_nodes_directory_is_caught() -> None:
+    bug = Mutant("moves-unmarked", "sprawl.server.first_member:move_below", "target + MOVING", "target")
+    with planted(bug), pytest.raises(AssertionError, match="a part of its files"):
+        tell(move_with_a_power_failure_at_each_step)

@@ -1,0 +1,158 @@
+"""A simulated cluster follows another one, while nodes of both die."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Coroutine
+from contextlib import suppress
+from typing import Any
+
+import pytest
+
+from sprawl.base.objects.store import ObjectStore
+from sprawl.base.runtime import Runtime
+from sprawl.base.wire.client import ClientError
+from sprawl_protocol.errors import ErrorCode
+from sprawl_protocol.messages import (
+    DeleteRecordsPartition,
+    DeleteRecordsRequest,
+    DeleteRecordsResponse,
+    DeleteRecordsTopic,
+    DeleteTopicsRequest,
+    DeleteTopicsResponse,
+    DeleteTopicState,
+)
+from tests.broker.tiers.world import POLICY
+from tests.broker.tiers.world import SETTINGS as TIER
+from tests.scenarios.test_cluster_simulated import until_whole
+from tools.simulate.clients import TOPIC, ClientLinks, Seen, SimulatedProducer, create
+from tools.simulate.cluster import SimulatedCluster, SimulatedMember
+from tools.simulate.links import following_cluster, log_bounds, stored_batches
+from tools.simulate.objects import Bucket, InMemory
+from tools.simulated_runtime import Simulation
+
+Story = Callable[["TwoClusters"], Coroutine[Any, Any, None]]
+
+
+class TwoClusters:
+    def __init__(self, world: Simulation, nodes: int) -> None:
+        self.world = world
+        self.source = SimulatedCluster(world, nodes, {"default.replication.factor": str(nodes)})
+        self.copy = following_cluster(world, self.source, nodes)
+        runtime = world.driver.runtime
+        self.at_source, self.at_copy = (
+            ClientLinks(runtime, [member.name for member in each.members.values()]) for each in (self.source, self.copy)
+        )
+        self.seen = Seen()
+
+    async def produce_while(self, story: Story) -> None:
+        names = [member.name for member in self.source.members.values()]
+        producer = SimulatedProducer(self.world.driver.runtime, names, 0, self.seen, pause=0.02)
+        producing = asyncio.create_task(producer.run())
+        await asyncio.sleep(2)
+        await story(self)
+        await until_whole(self.world, self.source, [self.seen])
+        producing.cancel()
+        await asyncio.gather(producing, return_exceptions=True)
+
+    async def until_equal(self) -> None:
+        end = max(self.seen.acknowledged.values()) + 1
+        expected = await stored_batches(self.at_source, 0, end)
+        assert await stored_batches(self.at_copy, 0, end) == expected
+        assert len(expected) > 50
+
+
+async def leading(cluster: SimulatedCluster, links: ClientLinks) -> SimulatedMember:
+    """Returns the node that leads the partition, once there is one."""
+    while not (leaders := await links.leaders(TOPIC)):
+        await asyncio.sleep(0.1)
+    return next(each for each in cluster.members.values() if each.name == leaders[0])
+
+
+def tell(story: Story, nodes: int = 3, seed: int = 5) -> None:
+    with Simulation(seed, strict=False) as world:
+        both = TwoClusters(world, nodes)
+
+        async def whole() -> None:
+            both.source.start()
+            await create(both.at_source, partitions=1, replicas=nodes, min_isr=min(nodes, 2))
+            both.copy.start()
+            await both.produce_while(story)
+            await both.until_equal()
+            both.source.stop()
+            both.copy.stop()
+
+        world.run(whole(), limit=600)
+
+
+@pytest.mark.long
+def test_a_mirror_has_the_same_batches_after_deaths_on_both_sides() -> None:
+    async def story(both: TwoClusters) -> None:
+        for cluster, links in ((both.copy, both.at_copy), (both.source, both.at_source), (both.copy, both.at_copy)):
+            member = await leading(cluster, links)
+            member.kill()
+            await asyncio.sleep(12)
+            member.restart()
+            await asyncio.sleep(3)
+
+    tell(story, seed=1)
+
+
+def test_producers_cannot_write_to_a_mirror() -> None:
+    async def story(both: TwoClusters) -> None:
+        await leading(both.copy, both.at_copy)
+        names = [member.name for member in both.copy.members.values()]
+        with pytest.raises(AssertionError, match=f"{ErrorCode.POLICY_VIOLATION.name}: {TOPIC} is read-only here"):
+            await SimulatedProducer(both.world.driver.runtime, names, 0, Seen()).run()
+
+    tell(story, nodes=1)
+
+
+async def until_bounds(links: ClientLinks, wanted: tuple[int, int]) -> None:
+    found = None
+    while found != wanted:
+        await asyncio.sleep(0.5)
+        with suppress(ClientError, KeyError, OSError):  # the leader changes
+            found = await log_bounds(links, TOPIC, 0)
+
+
+def test_a_diskless_cluster_follows_a_topic_whose_first_records_are_deleted() -> None:
+    """Its journal begins at offset 0, and has no gaps."""
+    with Simulation(3, strict=False) as world:
+        bucket = Bucket()
+
+        async def open_store(url: str, runtime: Runtime) -> ObjectStore:
+            return ObjectStore(InMemory(bucket, runtime), runtime, POLICY)
+
+        source = SimulatedCluster(world, 1)
+        settings = {**TIER, "diskless.storage.system.enable": "true", "log.diskless.enable": "true"}
+        copy = following_cluster(world, source, 1, settings, open_store=open_store)
+        at_source, at_copy = ClientLinks(world.driver.runtime, ["n1"]), ClientLinks(world.driver.runtime, ["m1"])
+
+        async def story() -> None:
+            source.start()
+            await create(at_source, partitions=1, replicas=1, min_isr=1)
+            seen = Seen()
+            producing = asyncio.create_task(SimulatedProducer(world.driver.runtime, ["n1"], 0, seen).run())
+            while len(seen.acknowledged) < 100:
+                await asyncio.sleep(0.1)
+            producing.cancel()
+            wanted = DeleteRecordsTopic(name=TOPIC, partitions=[DeleteRecordsPartition(offset=50)])
+            client = await at_source.to((await at_source.leaders(TOPIC))[0])
+            await client.request(DeleteRecordsRequest(topics=[wanted]), expect=DeleteRecordsResponse)
+            copy.start()
+            await leading(copy, at_copy)
+            bounds = await log_bounds(at_source, TOPIC, 0)
+            assert bounds[0] == 50
+            await until_bounds(at_copy, bounds)
+            copy.members[1].restart()  # raises the leader epoch
+            await until_bounds(at_copy, bounds)
+            gone = DeleteTopicsRequest(topics=[DeleteTopicState(name=TOPIC)], topic_names=[TOPIC], timeout_ms=2000)
+            client = await at_copy.to((await at_copy.leaders(TOPIC))[0])
+            assert not (await client.request(gone, expect=DeleteTopicsResponse)).responses[0].error_code
+            await asyncio.sleep(1)
+            await until_bounds(at_copy, bounds)  # the link creates it again, with the same id
+            source.stop()
+            copy.stop()
+
+        world.run(story(), limit=150)

@@ -1,0 +1,187 @@
+"""Nodes stop as soon as their probes allow it, as under Kubernetes. No acknowledged record may be lost."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable
+
+import pytest
+
+from sprawl.base.contract.nodes import LEAVE_FILE, StopAnswer, StopVerdict
+from sprawl.cluster.controller.brokers import weight_of
+from sprawl.cluster.controller.departures import departing
+from sprawl.cluster.metadata.image import MetadataImage
+from sprawl.node.wiring.stops_feature import StopsFeature
+from sprawl_protocol.messages import UnregisterBrokerRequest, UnregisterBrokerResponse
+from tests.scenarios.test_reassignment_simulated import Deed, Operator, under_load
+from tools.simulate.cluster import DIRECTORY, SimulatedCluster, SimulatedMember
+from tools.simulate.planting import Mutant, planted
+from tools.simulated_runtime import Simulation
+
+Question = Callable[[StopsFeature], Awaitable[StopAnswer]]
+SETTINGS = {"min.insync.replicas": "2", "sprawl.rebuild.bytes.per.second": "100000"}
+
+
+@pytest.fixture(autouse=True)
+def few_records(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("tests.scenarios.test_reassignment_simulated._PAUSE", 0.1)
+
+
+async def ask(member: SimulatedMember, question: Question) -> StopAnswer:
+    async def inside() -> StopAnswer:
+        while member.node is None or not member.node.ready:
+            await asyncio.sleep(0.01)
+        assert member.node.services is not None
+        return await question(member.node.services.stops)
+
+    return await member.machine.run(inside())
+
+
+async def until(member: SimulatedMember, question: Question, verdict: StopVerdict = StopVerdict.YES) -> None:
+    while (await ask(member, question)).verdict is not verdict:
+        await asyncio.sleep(0.1)
+
+
+def image_of(member: SimulatedMember) -> MetadataImage:
+    assert member.node is not None
+    assert member.node.image is not None
+    return member.node.image
+
+
+def ask_to_leave(member: SimulatedMember) -> None:
+    member.machine.runtime.files.write_atomic(f"{DIRECTORY}/{LEAVE_FILE}", b"")
+
+
+def play(deed: Deed, nodes: int, replicas: list[int], voters: int = 3) -> None:
+    async def with_all_voters(operator: Operator, cluster: SimulatedCluster) -> None:
+        while len(await operator.voters()) < voters:
+            await asyncio.sleep(0.1)
+        await deed(operator, cluster)
+
+    with Simulation(3, strict=False) as world:
+        cluster = SimulatedCluster(world, nodes, {**SETTINGS, "sprawl.quorum.voters.max": str(voters)})
+        world.run(under_load(world, cluster, replicas, with_all_voters), limit=80)
+
+
+async def replace_all_disks(operator: Operator, cluster: SimulatedCluster) -> None:
+    for member in cluster.members.values():
+        await member.stop()
+        member.machine.boot().files.remove_tree(DIRECTORY)
+        cluster.prepare(member)
+        member.start()
+        await until(member, StopsFeature.is_available)
+        await asyncio.sleep(0.05)  # for the metadata to reach all nodes
+        assert len((await operator.partition()).isr_nodes) == 3, "available too early"
+        assert await operator.voters() == [1, 2, 3], "available too early"
+
+
+@pytest.mark.long
+def test_a_node_with_an_empty_disk_is_available_once_the_next_may_stop() -> None:
+    play(replace_all_disks, 3, [1, 2, 3])
+
+
+def test_a_probe_that_ignores_the_backlog_is_caught() -> None:
+    where = "sprawl.cluster.controller.stops:StopJudge.availability_obstacle"
+    with (
+        planted(Mutant("always available", where, "self._backlog(hosts[broker])", "''")),
+        pytest.raises(AssertionError, match="available too early"),
+    ):
+        play(replace_all_disks, 3, [1, 2, 3])
+
+
+def test_one_of_all_nodes_gets_the_grant_and_keeps_it_under_the_next_controller() -> None:
+    async def deed(_: Operator, cluster: SimulatedCluster) -> None:
+        controller, *others = cluster.members.values()
+        for member in cluster.members.values():
+            await until(member, StopsFeature.may_stop)
+        answers = await asyncio.gather(*(ask(member, StopsFeature.request_stop) for member in others))
+        assert sorted(answer.verdict for answer in answers) == [StopVerdict.YES, StopVerdict.WAIT]
+        holder, waiting = others if answers[0].verdict is StopVerdict.YES else others[::-1]
+        await controller.stop()
+        controller.start()
+        await until(controller, StopsFeature.is_available)
+        await asyncio.sleep(2)
+        for question in (StopsFeature.may_stop, StopsFeature.request_stop):
+            assert f"broker {holder.node_id} stops first" in (await ask(waiting, question)).reason
+        await holder.stop()
+        holder.start()
+        await until(waiting, StopsFeature.request_stop)
+
+    play(deed, 3, [1, 2, 3])
+
+
+@pytest.mark.long
+def test_survivors_that_start_together_are_available_but_may_not_stop() -> None:
+    async def deed(_: Operator, cluster: SimulatedCluster) -> None:
+        first, second, lost = cluster.members.values()
+        cluster.stop()
+        first.start()
+        second.start()
+        await asyncio.sleep(15)
+        for survivor in (first, second):
+            await until(survivor, StopsFeature.is_available)
+            assert "other replicas are down" in (await ask(survivor, StopsFeature.may_stop)).reason
+        second.kill()
+        await until(first, StopsFeature.may_stop, StopVerdict.UNKNOWN)
+        second.start()
+        lost.start()
+        await until(first, StopsFeature.may_stop)
+
+    play(deed, 3, [1, 2, 3])
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(("nodes", "voters", "staying"), [(6, 3, [4, 5, 6]), (7, 5, [5, 6, 7])])
+def test_voters_that_leave_together_are_unregistered_and_can_return(
+    nodes: int, voters: int, staying: list[int]
+) -> None:
+    async def leave(member: SimulatedMember) -> None:
+        ask_to_leave(member)
+        await until(member, StopsFeature.may_leave)
+        await member.stop()
+
+    async def deed(operator: Operator, cluster: SimulatedCluster) -> None:
+        leaving = [member for member in cluster.members.values() if member.node_id not in staying]
+        witness = cluster.members[staying[0]]
+        await asyncio.gather(*map(leave, leaving))
+        assert sorted((await operator.partition()).isr_nodes) == staying
+        while departing(image_of(witness)) or await operator.voters() != staying:
+            await asyncio.sleep(0.1)
+        assert sorted(image_of(witness).brokers) == staying
+        for member in leaving:
+            member.start()
+            await until(member, StopsFeature.is_available)
+            assert weight_of(image_of(witness), member.node_id) > 0
+
+    play(deed, nodes, [3, 4, 5], voters)
+
+
+def test_a_departure_needs_its_file_and_enough_nodes_and_ends_with_a_start() -> None:
+    async def deed(_: Operator, cluster: SimulatedCluster) -> None:
+        witness, _second, third, fourth = cluster.members.values()
+        for member in (fourth, third):
+            assert (await ask(member, StopsFeature.may_leave)).verdict is StopVerdict.UNKNOWN
+            ask_to_leave(member)
+        assert (await ask(fourth, StopsFeature.may_leave)).reason == "the drain has begun"
+        assert "2 would stay" in (await ask(third, StopsFeature.may_leave)).reason
+        assert list(departing(image_of(witness))) == [4]
+        fourth.restart()
+        while departing(image_of(witness)):
+            await asyncio.sleep(0.1)
+        assert (await ask(fourth, StopsFeature.may_leave)).verdict is StopVerdict.UNKNOWN
+        assert weight_of(image_of(witness), 4) > 0
+
+    play(deed, 4, [2, 3, 4])
+
+
+def test_a_drain_ends_with_unregister() -> None:
+    async def deed(operator: Operator, cluster: SimulatedCluster) -> None:
+        member = cluster.members[4]
+        await operator.set(4, "4", "sprawl.weight", "0")
+        await member.stop()
+        await operator.ask(UnregisterBrokerRequest(broker_id=4), UnregisterBrokerResponse)
+        member.start()
+        await until(member, StopsFeature.is_available)
+        assert weight_of(image_of(member), 4) > 0
+
+    play(deed, 4, [1, 2, 3])

@@ -1,0 +1,196 @@
+"""Deleted topics in a simulated cluster: with nodes that are down, full disks, the cloud tier and the journal."""
+
+from __future__ import annotations
+
+import asyncio
+from dataclasses import replace
+
+import pytest
+
+from sprawl.base.contract.calls import NodeCall
+from sprawl.base.contract.deleted_topics import LIST_DELETED, PURGE_TOPIC, UNDELETE_TOPIC, UndeleteQuery
+from sprawl.base.security.access import ANONYMOUS
+from sprawl.broker.diskless import partitions as diskless_partitions
+from sprawl.cluster.calls.node_calls import CallUser
+from sprawl.cluster.controller import brokers
+from sprawl.cluster.controller.elections import leadership_rules
+from sprawl.cluster.metadata.deleted_topics import deleted_topics
+from sprawl.cluster.metadata.delta import apply
+from sprawl.cluster.metadata.features import SUPPORTED
+from sprawl_protocol.errors import ApiError
+from tests.broker.tiers.world import TieredWorld, tell
+from tools.simulate.clients import TOPIC, Seen, SimulatedProducer, check, read_whole
+from tools.simulate.cluster import DIRECTORY
+
+KEEPING = {"sprawl.deleted.topic.retention.ms": "86400000", "diskless.storage.system.enable": "true"}
+PLAIN = {"remote.storage.enable": "false"}
+DISKLESS = {"diskless.enable": "true", "internal.segment.bytes": "100000"}
+
+
+async def order(world: TieredWorld, method: NodeCall, topic: str = TOPIC, **fields):
+    member = world.cluster.up[0]
+    calls = member.node.services.metadata.calls
+    return await member.machine.run(
+        calls.ask_controller(method, UndeleteQuery(topic=topic, **fields), CallUser(ANONYMOUS))
+    )
+
+
+async def fill(world: TieredWorld, replicas: int, settings: dict[str, str]) -> None:
+    await world.start(replicas, settings)
+    world.produce()
+    await world.acknowledged(100)
+    await world.stop_producing()
+
+
+def kept_on(member) -> list[str]:
+    return [name for name in member.node.services.runtime.files.list(DIRECTORY) if name.endswith("-kept-delete")]
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("settings", [PLAIN, {}, DISKLESS], ids=["plain", "tiered", "diskless"])
+def test_topic_comes_back_after_a_power_failure_while_a_node_is_down(settings) -> None:
+    async def story(world: TieredWorld) -> None:
+        await fill(world, 3, settings)
+        late = world.cluster.members[3]
+        late.crash()
+        await world.delete_topic()
+        await asyncio.sleep(40)  # longer than the tier and the journal keep what belongs to no topic
+        for member in world.cluster.up:
+            member.crash()
+            member.start()
+        await asyncio.sleep(10)
+        await order(world, UNDELETE_TOPIC, new_name="renamed")
+        until = max(world.seen.acknowledged.values()) + 1
+        check(0, world.seen, await read_whole(world.operator.links, 0, until, topic="renamed"))
+        late.start()
+        quorum = world.cluster.members[1].node.services.quorum
+        await world.until(lambda: len(quorum.image.topics["renamed"].partitions[0].isr) == 3)
+        assert not any(map(kept_on, world.cluster.up))
+
+    tell(1, story, nodes=3, settings=KEEPING)
+
+
+@pytest.mark.long
+def test_only_replica_is_named_while_it_is_down_and_keeps_what_was_deleted_meanwhile() -> None:
+    async def story(world: TieredWorld) -> None:
+        await fill(world, 1, PLAIN)
+        (holder,) = (world.cluster.members[node] for node in world.replicas())
+        holder.crash()
+        await world.delete_topic()
+        await asyncio.sleep(10)
+        with pytest.raises(ApiError, match=f"partition 0: node {holder.node_id} does not answer"):
+            await order(world, UNDELETE_TOPIC)
+        holder.start()
+        await asyncio.sleep(10)
+        assert [topic.copies for topic in (await order(world, LIST_DELETED)).topics] == [[[holder.node_id]]]
+        await order(world, UNDELETE_TOPIC)
+        await world.read_back()
+
+    tell(2, story, nodes=3, settings=KEEPING)
+
+
+@pytest.mark.parametrize("full", [2, 3])
+def test_full_disks_free_deleted_topics_and_the_other_replicas_lead(full) -> None:
+    async def story(world: TieredWorld) -> None:
+        await fill(world, 3, PLAIN)
+        await world.until(lambda: len({replica.log.log_end_offset for replica in world.replicas().values()}) == 1)
+        await world.delete_topic()
+        await world.until(lambda: all(map(kept_on, world.cluster.up)))
+        members = world.cluster.up[:full]
+        for member in members:
+            member.machine.disk.capacity = member.machine.disk.used + 1_000_000
+        await world.until(lambda: not any(map(kept_on, members)))
+        if full == 3:
+            with pytest.raises(ApiError, match=r"partition 0: node \d no longer has its records"):
+                await order(world, UNDELETE_TOPIC)
+            return
+        await order(world, UNDELETE_TOPIC)
+        await world.read_back()
+
+    tell(3, story, nodes=3, settings=KEEPING)
+
+
+@pytest.mark.long
+def test_purge_frees_the_tier() -> None:
+    async def story(world: TieredWorld) -> None:
+        await fill(world, 1, {})
+        await world.until(world.left_disk)
+        await world.delete_topic()
+        await asyncio.sleep(40)
+        assert world.names() != ["cluster.json"]
+        await order(world, PURGE_TOPIC)
+        await world.until(lambda: world.names() == ["cluster.json"])
+
+    tell(4, story, settings=KEEPING)
+
+
+@pytest.mark.long
+def test_deleted_diskless_topic_does_not_let_the_journal_grow(monkeypatch) -> None:
+    monkeypatch.setattr(diskless_partitions, "_MOST_OBJECTS", 150)
+
+    async def story(world: TieredWorld) -> None:
+        await fill(world, 1, DISKLESS)
+        await world.make_topic(1, DISKLESS, "busy")
+        await world.delete_topic()
+        seen = Seen()
+        producer = SimulatedProducer(world.world.driver.runtime, world.operator.names, 0, seen, topic="busy")
+        producing = asyncio.create_task(producer.run())
+        diskless = world.tiering(1).diskless
+        first = diskless.writer
+        await world.until(lambda: diskless.writer is not first)
+        count = len(seen.acknowledged)
+        await asyncio.sleep(40)
+        producing.cancel()
+        assert len(seen.acknowledged) > count
+        check(0, seen, await read_whole(world.operator.links, 0, max(seen.acknowledged.values()) + 1, topic="busy"))
+        await order(world, UNDELETE_TOPIC)
+        await world.read_back()
+
+    tell(5, story, settings=KEEPING)
+
+
+def test_kept_topics_are_given_up_when_an_older_version_registers() -> None:
+    async def story(world: TieredWorld) -> None:
+        await fill(world, 1, PLAIN)
+        await world.delete_topic()
+        services = world.cluster.up[0].node.services
+        image = services.image()
+        present = image.brokers[1]
+        older = brokers.BrokerRegistration(2, image.cluster_id, present.incarnation, present.listeners, ())
+        for features, obstacle in ((present.features, ""), (SUPPORTED, "broker 2 has run an older version")):
+            records = brokers.register(
+                image, replace(older, features=features), leadership_rules(services.settings, image)
+            )
+            (deleted,) = deleted_topics(apply(image, records, offset=image.offset + len(records)))
+            assert deleted.obstacle.partition(" since")[0] == obstacle
+
+    tell(6, story, settings=KEEPING)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("settings", [PLAIN, {}, DISKLESS], ids=["plain", "tiered", "diskless"])
+def test_swap_keeps_both_topics_although_a_node_misses_it(settings) -> None:
+    async def story(world: TieredWorld) -> None:
+        await fill(world, 3, settings)
+        former = world.seen
+        await world.delete_topic()
+        await world.make_topic(3, settings)
+        world.seen = Seen()
+        world.produce()
+        await world.acknowledged(30)
+        await world.stop_producing()
+        newer, world.seen = world.seen, former
+        late = world.cluster.members[3]
+        late.crash()
+        await asyncio.sleep(15)
+        swapped = await order(world, UNDELETE_TOPIC, replace=True)
+        await world.read_back()
+        late.start()
+        quorum = world.cluster.members[1].node.services.quorum
+        await world.until(lambda: len(quorum.image.topics[TOPIC].partitions[0].isr) == 3)
+        await order(world, UNDELETE_TOPIC, str(swapped.replaced), new_name="meanwhile")
+        until = max(newer.acknowledged.values()) + 1
+        check(0, newer, await read_whole(world.operator.links, 0, until, topic="meanwhile"))
+        await world.read_back()
+
+    tell(7, story, nodes=3, settings=KEEPING)

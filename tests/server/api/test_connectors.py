@@ -1,0 +1,104 @@
+"""Connectors are shown without their secrets, and changed by Kafka Connect's own API."""
+
+from __future__ import annotations
+
+import json
+import threading
+from collections.abc import Iterator
+from contextlib import contextmanager
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from pathlib import Path
+from typing import Any
+
+from tests.server.api.asked import asked
+
+SECRETS = {
+    "connection.password": "geheim",
+    "connection.uri": "mongodb://ann:geheim@db:27017/shop",
+    "connection.url": "jdbc:postgresql://db/shop?user=ann&password=geheim",
+    "producer.override.ssl.keystore.key": "geheim",
+    "value.converter.basic.auth.user.info": "ann:geheim",
+}
+PLAIN = {
+    "connector.class": "Sink",
+    "db.password": "${file:/run/secrets:db}",
+    "key.converter": "StringConverter",
+    "mail.url": "http://mail:8080/send?to=ann@example.com",
+    "topics": "orders",
+}
+CONFIG = {**PLAIN, **SECRETS}
+FAILED = {"id": 0, "state": "FAILED", "worker_id": "w:8083", "trace": "refused"}
+STATUS = {"name": "to search", "connector": {"state": "RUNNING", "worker_id": "w:8083"}, "tasks": [FAILED]}
+
+
+@contextmanager
+def connect() -> Iterator[tuple[str, list[tuple[str, str, Any]]]]:
+    """Answers as Kafka Connect with one connector. Yields its address, and the changes that it was asked for."""
+    changes: list[tuple[str, str, Any]] = []
+
+    class Worker(BaseHTTPRequestHandler):
+        def answer(self) -> None:
+            body = self.rfile.read(int(self.headers.get("Content-Length", 0)))
+            if self.command != "GET":
+                changes.append((self.command, self.path, json.loads(body) if body else None))
+            answers = {
+                "/connectors?expand=status&expand=info": {
+                    "to search": {"status": STATUS, "info": {"type": "sink", "config": CONFIG}}
+                },
+                "/connectors/to%20search/config": CONFIG,
+                "/connectors/to%20search/restart?includeTasks=true": None,
+            }
+            known = self.path in answers
+            found = answers[self.path] if known else {"error_code": 404, "message": "Connector x not found"}
+            sent = b"" if found is None else json.dumps(found).encode()
+            self.send_response(404 if not known else 200 if sent else 204)
+            if sent:
+                self.send_header("Content-Length", str(len(sent)))
+            self.end_headers()
+            self.wfile.write(sent)
+
+        def do_GET(self) -> None:
+            self.answer()
+
+        def do_PUT(self) -> None:
+            self.answer()
+
+        def do_POST(self) -> None:
+            self.answer()
+
+        def log_message(self, format: str, *args: object) -> None: ...
+
+    server = ThreadingHTTPServer(("127.0.0.1", 0), Worker)
+    thread = threading.Thread(target=server.serve_forever, kwargs={"poll_interval": 0.05})
+    thread.start()
+    try:
+        yield f"http://127.0.0.1:{server.server_port}", changes
+    finally:
+        server.shutdown()
+        server.server_close()
+        thread.join()
+
+
+async def test_connectors_are_listed_restarted_and_changed(tmp_path: Path) -> None:
+    with connect() as (url, changes):
+        async with asked(tmp_path, sprawl_connect_url=url) as api:
+            [found] = await api.get("/v1/connectors")
+            assert (found["type"], found["state"], found["tasks"][0]["trace"]) == ("sink", "RUNNING", "refused")
+            assert found["config"] == {**PLAIN, **dict.fromkeys(SECRETS, "(hidden)")}
+            one = "/v1/connectors/to%20search"
+            assert (await api.ask("POST", one, {"action": "restart"}))[0] == 204
+            changed = {**found["config"], "topics": "orders,mails"}
+            assert (await api.ask("PUT", f"{one}/config", changed))[0] == 204
+            assert changes == [
+                ("POST", "/connectors/to%20search/restart?includeTasks=true", None),
+                ("PUT", "/connectors/to%20search/config", {**CONFIG, "topics": "orders,mails"}),
+            ]
+            status, problem = await api.ask("POST", "/v1/connectors/x", {"action": "pause"})
+            assert (status, problem["detail"]) == (404, "Kafka Connect: Connector x not found")
+
+
+async def test_a_node_without_connect_says_what_to_set(tmp_path: Path) -> None:
+    async with asked(tmp_path) as api:
+        status, problem = await api.ask("GET", "/v1/connectors")
+        assert status == 501
+        assert "sprawl.connect.url" in problem["detail"]

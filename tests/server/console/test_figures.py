@@ -1,0 +1,52 @@
+"""The console draws axes, durations, folds and differences so that people can read them."""
+
+from __future__ import annotations
+
+import json
+
+import pytest
+
+from sprawl.base.runtime.durations import duration_text
+from tests.server.console.test_sql_result import computed
+
+pytestmark = pytest.mark.needs("node")
+
+
+@pytest.mark.parametrize(
+    ("low", "high", "fractions", "marks"),
+    [
+        (None, None, False, [0, 1]),
+        (0, 1, False, [0, 1, 2]),
+        (40, 5900, False, [0, 2000, 4000, 6000]),
+        (-3, 4, False, [-4, -2, 0, 2, 4, 6]),
+        (0.1, 0.35, True, [0, 0.1, 0.2, 0.3, 0.4]),
+    ],
+)
+def test_marks_of_an_axis_are_round_and_differ(low, high, fractions, marks):
+    assert computed("valueMarks(...value)", [low, high, fractions], "chart.mjs") == marks
+
+
+def test_the_console_and_the_node_write_a_duration_alike():
+    seconds = [0, 45, 119, 120, 7199, 20_850, 172_800, 10**9]
+    texts = ["0 s", "45 s", "119 s", "2 minutes", "120 minutes", "6 hours", "2 days", "11,574 days"]
+    assert [computed("duration(value)", number, "text.mjs") for number in seconds] == texts
+    assert [duration_text(number) for number in seconds] == texts
+
+
+def test_only_long_parts_of_a_long_message_begin_folded():
+    message = json.dumps({"empty": [], "to": {"town": "{,["}, "items": list(range(50))})
+    folds = computed("foldsOf(module.pieces(value))", message, "json.mjs")
+    assert [(fold["size"], fold["isLong"]) for _, fold in folds] == [(1, False), (50, True), (3, False)]
+
+
+def test_a_change_of_a_schema_comes_without_far_lines():
+    lines = [[" ", "same"]] * 30 + [["+", "new"]] + [[" ", "same"]] * 2
+    assert computed("aroundChanges(value)", lines, "views/schemas.mjs") == [["…", 26], *lines[26:]]
+
+
+def test_an_unknown_age_of_the_backup_is_no_figure():
+    backup = {"age_seconds": 300, "oldest": "orders-0", "overdue": False, "topics_without_backup": ["payments"]}
+    tone, figure, explanation = computed("backupAge(value)", backup, "views/overview.mjs")
+    assert (tone, figure, explanation.endswith("Not in the backup: payments.")) == ("", "5 minutes", True)
+    unknown = backup | {"age_seconds": None, "unknown": "broker 2 does not tell its part"}
+    assert computed("backupAge(value)", unknown, "views/overview.mjs")[:2] == ["warn", "unknown"]

@@ -1,0 +1,63 @@
+"""The console shows and saves the rows of a query as they are."""
+
+from __future__ import annotations
+
+import json
+import subprocess
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+import sprawl.server.console
+
+STATIC = Path(sprawl.server.console.__file__).with_name("static")
+
+pytestmark = pytest.mark.needs("node")
+
+
+def computed(expression: str, value: Any, module: str = "views/sql_result.mjs") -> Any:
+    script = f"""
+        globalThis.window = {{ matchMedia: () => ({{}}) }};
+        const module = await import(process.argv[1]);
+        const value = JSON.parse(process.argv[2]);
+        const result = module.{expression};
+        console.log(JSON.stringify(result instanceof Map ? [...result] : result));
+    """
+    command = ["node", "--input-type=module", "--eval", script, (STATIC / module).as_uri(), json.dumps(value)]
+    return json.loads(subprocess.run(command, capture_output=True, text=True, check=True).stdout)
+
+
+def answer(types: dict[str, str], *rows: list[Any]) -> dict[str, Any]:
+    return {"columns": [{"name": name, "type": kind} for name, kind in types.items()], "rows": rows}
+
+
+@pytest.mark.parametrize(
+    ("value", "kind", "text"),
+    [
+        (1234567890123457, "BIGINT", "1234567890123457"),
+        (12345678901234.56, "DOUBLE", "12345678901234.56"),
+        (0.1 + 0.2, "DOUBLE", "0.3"),
+    ],
+)
+def test_numbers_keep_their_digits(value: float, kind: str, text: str) -> None:
+    assert computed("shownText(...value)", [value, kind]) == text
+
+
+def test_only_formulas_get_an_apostrophe_in_a_file() -> None:
+    rows = answer({"day": "DATE", "id": "UBIGINT", "note": "VARCHAR"}, ["2026-12-26", str(2**64 - 1), "=1+1"])
+    assert computed("csvOf(value)", rows)[-1] == f'"2026-12-26","{2**64 - 1}","\'=1+1"\r\n'
+
+
+@pytest.mark.parametrize(("kind", "first", "second"), [("VARCHAR", "tea", "coffee"), ("INTEGER", 200, 404)])
+def test_each_category_has_its_own_line_over_time(kind: str, first: Any, second: Any) -> None:
+    types = {"what": kind, "day": "DATE", "count": "BIGINT"}
+    rows = answer(types, [first, "2026-01-02", 2], [second, "2026-01-01", 50], [first, "2026-01-01", 1])
+    lines = computed("linesOverTime(value, module.chartOf(value))", rows)["series"]
+    assert [(line["label"], line["values"]) for line in lines] == [(str(second), [50, None]), (str(first), [1, 2])]
+
+
+def test_the_editor_colours_no_keyword_in_texts_comments_or_fields() -> None:
+    tokens = computed("tokensOf(value)", "SELECT sum(kafka.offset), 'from' -- from", "sql_tokens.mjs")
+    coloured = [token for token in tokens if token[0]]
+    assert coloured == [["keyword", "SELECT"], ["call", "sum"], ["string", "'from'"], ["comment", "-- from"]]

@@ -1,0 +1,94 @@
+"""Parts of segments that were written lately."""
+
+from __future__ import annotations
+
+from typing import Any, cast
+
+from sprawl.storage.files.segment import Segment
+from sprawl.storage.log.recent_places import RecentPlaces
+
+KB = 1024
+MINUTE = 60_000
+ALL = 1 << 40
+
+
+def segment(base: int = 0) -> Segment:
+    return Segment(base, cast(Any, None), 0, base)
+
+
+def write(places: RecentPlaces, to: Segment, batches: int, size: int, now_ms: int = 0) -> None:
+    """Writes batches of ten records."""
+    for _ in range(batches):
+        places.note(to, to.next_offset, to.size, now_ms)
+        to.size += size
+        to.next_offset += 10
+
+
+def test_a_part_leads_from_one_place_to_another() -> None:
+    places, file = RecentPlaces(), segment()
+    write(places, file, 100, 64 * KB)
+    part = places.part(0, 1024 * KB, ALL, 0)
+    assert part is not None
+    assert (part.position, part.size, part.next_offset) == (0, 1024 * KB, 160)
+    part = places.part(160, 1000 * KB, ALL, 0)
+    assert part is not None
+    assert (part.position, part.size, part.next_offset) == (1024 * KB, 768 * KB, 280)
+
+
+def test_only_readable_records_are_in_a_part() -> None:
+    places, file = RecentPlaces(), segment()
+    write(places, file, 8, 256 * KB)
+    assert places.part(0, ALL, 9, 0) is None
+    for until, size in ((10, 256), (39, 768), (80, 2048), (ALL, 2048)):
+        part = places.part(0, ALL, until, 0)
+        assert part is not None
+        assert part.size == size * KB
+        assert part.next_offset <= until
+
+
+def test_parts_begin_at_places_only() -> None:
+    places, file = RecentPlaces(), segment()
+    write(places, file, 40, 64 * KB)
+    assert places.part(10, ALL, ALL, 0) is None
+    assert places.next_after(10) == 40
+    assert places.next_after(199) == 200
+    assert places.next_after(200) is None, "only a megabyte follows"
+    assert RecentPlaces().next_after(0) is None
+
+
+def test_a_part_ends_with_its_segment() -> None:
+    places, first = RecentPlaces(), segment()
+    write(places, first, 3, 256 * KB)
+    second = segment(30)
+    write(places, second, 3, 256 * KB)
+    part = places.part(10, ALL, ALL, 0)
+    assert part is not None
+    assert part.segment is first
+    assert (part.size, part.next_offset) == (512 * KB, 30)
+    part = places.part(30, ALL, ALL, 0)
+    assert part is not None
+    assert part.segment is second
+
+
+def test_old_batches_are_read_and_verified() -> None:
+    places, file = RecentPlaces(), segment()
+    write(places, file, 4, 256 * KB, now_ms=MINUTE)
+    assert places.part(0, ALL, ALL, 6 * MINUTE) is not None
+    assert places.part(0, ALL, ALL, 6 * MINUTE + 1) is None
+    assert places.part(0, ALL, ALL, 0) is None, "the clock was set back"
+
+
+def test_the_oldest_places_are_forgotten() -> None:
+    places, file = RecentPlaces(), segment()
+    write(places, file, 3000, 256 * KB)
+    assert places.part(0, ALL, ALL, 0) is None
+    assert places.part(29_990, ALL, ALL, 0) is not None
+    places.clear()
+    assert places.part(29_990, ALL, ALL, 0) is None
+
+
+def test_a_slow_log_does_not_gather_places_that_are_too_old_to_be_used() -> None:
+    recent, segment = RecentPlaces(), Segment(0, None, size=1000 << 20, next_offset=1000)
+    for minute in range(1000):
+        recent.note(segment, minute, minute << 20, minute * 60_000)
+    assert [place.offset for place in recent._places] == list(range(994, 1000))
