@@ -55,7 +55,7 @@ UNAUTHENTICATED: Final = frozenset(key for key, declared in APIS.items() if decl
 class Services(NodeParts):
     """The features of a node, as the HTTP API and the monitoring share them.
 
-    Each feature takes the earlier ones whose services it uses, so that the type checker refuses a wrong order. Only a
+    Each feature takes the earlier ones whose services it uses, so that the type checker rejects a wrong order. Only a
     function that is called later may use later ones: `lambda: self.records.router`.
     """
 

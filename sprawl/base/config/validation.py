@@ -1,4 +1,4 @@
-"""Rules by which a topic refuses records that break their schema. `sprawl/features/validation` applies them."""
+"""Rules by which a topic rejects records that violate their schema. `sprawl/features/validation` applies them."""
 
 from __future__ import annotations
 

@@ -6,7 +6,7 @@ redirected. The ideas are those of SCRAM (RFC 5802) and ISO/IEC 9798-4, with HMA
 
 Nodes of different machines do this inside TLS (`sprawl.base.wire.node_encryption`). Both proofs then cover the hash of
 the certificate that the server shows, so that an attacker between the two is detected. A client that could encrypt, but
-was told that the server cannot, marks its nonce. A server that can encrypt refuses that mark (as in RFC 8446, 4.1.3).
+was told that the server cannot, marks its nonce. A server that can encrypt rejects that mark (as in RFC 8446, 4.1.3).
 
     client                                       server
     Hello: identity, nonce          ------>

@@ -1,7 +1,7 @@
 """Names the groups that have not read the records which a change of a topic deletes or reorders.
 
-The plans of commands, screens and files all ask here. `sprawl.broker.groups.health.losses` foresees the losses that
-time brings, and reports each loss afterwards.
+Commands, screens and `apply` files all use this check in their plans. `sprawl.broker.groups.health.losses` predicts
+the losses that occur over time, and reports each loss afterwards.
 """
 
 from __future__ import annotations
