@@ -2,14 +2,18 @@
 
 from __future__ import annotations
 
+from collections import defaultdict
+from collections.abc import Iterable, Sequence
 from typing import Annotated, Final, Literal
 
 from msgspec import Struct, field
 from msgspec.structs import force_setattr
 
 from sprawl.base.contract.calls import NodeCall, NoQuery
-from sprawl.base.contract.diagnosis import Diagnosis, Level, Subject, SubjectType
-from sprawl.base.contract.fields import Spec
+from sprawl.base.contract.diagnosis import Diagnosis, Level, Subject, SubjectType, brokers_named
+from sprawl.base.contract.fields import Spec, with_fields
+
+_MAX_CAUSES: Final = 3
 
 
 class Alert(Diagnosis, frozen=True, kw_only=True):
@@ -23,14 +27,45 @@ class Alert(Diagnosis, frozen=True, kw_only=True):
     text: Annotated[str, "Cause and remedy."]
     docs: Annotated[str, "Page with an explanation, relative to the repository."] = ""
     silenced_until: Annotated[int | None, "Milliseconds since 1970; null: not silenced."] = None
+    brokers: Annotated[tuple[int, ...], "Brokers on which the alert fires; several if alerts were merged."] = ()
+    local_problem: Annotated[str, "The headline without its brokers; empty if it concerns the whole cluster."] = ""
 
     def __post_init__(self) -> None:
-        """Fills the fields that an older node does not send."""
+        """Fills the derived fields, and those that an older broker does not send."""
+        force_setattr(self, "brokers", self.brokers or (self.node,))
+        if self.local_problem:
+            place = "a starting broker" if self.node < 0 else brokers_named(self.brokers)
+            force_setattr(self, "headline", f"{self.local_problem} on {place}")
         force_setattr(self, "cause", self.cause or self.text)
         force_setattr(self, "docs", self.docs or f"docs/alerts.md#{self.kind.lower()}")
 
     def is_about(self, subject: Subject) -> bool:
         return self.subject == alert_subject(subject)
+
+
+def merge_identical(alerts: Iterable[Alert]) -> list[Alert]:
+    """Returns one alert per problem, in the same order. Its `brokers` lists all brokers that report the problem."""
+    by_problem = defaultdict[tuple[str, str, bool], list[Alert]](list)
+    for alert in alerts:
+        by_problem[alert.kind, alert.subject, alert.silenced_until is None].append(alert)
+    return [same[0] if len(same) == 1 else _merged(same) for same in by_problem.values()]
+
+
+def _merged(alerts: Sequence[Alert]) -> Alert:
+    """Lists the evidence per broker if it differs. An older broker's alert has no headline, and may have no step."""
+    brokers_by_cause = defaultdict[str, set[int]](set)
+    for alert in alerts:
+        brokers_by_cause[alert.cause].update(alert.brokers)
+    causes = [f"{brokers_named(brokers)}: {cause}" for cause, brokers in brokers_by_cause.items()]
+    if len(causes) > _MAX_CAUSES:
+        causes[_MAX_CAUSES:] = [f"and {len(causes) - _MAX_CAUSES} more"]
+    most_detailed = max(alerts, key=lambda alert: (bool(alert.headline), bool(alert.step)))
+    return with_fields(
+        most_detailed,
+        brokers=tuple(sorted(set[int]().union(*brokers_by_cause.values()))),
+        cause=most_detailed.cause if len(causes) == 1 else "; ".join(causes),
+        for_seconds=max(alert.for_seconds for alert in alerts),
+    )
 
 
 def alert_subject(subject: Subject) -> str:

@@ -1,12 +1,13 @@
-"""`Diagnosis`, the one type of a problem, and the findings and incidents of the doctor.
+"""`Diagnosis`, the shape of every reported problem, and the doctor's check results and incidents.
 
-Alerts, findings, verdicts, and the findings of links and tiers are subclasses. Each adds its evidence, and keeps its
-released names in JSON. Code decides by `kind`, `level`, `subjects` and `caused_by`. People read `cause` and `step`.
+A diagnosis has a short `headline`, the evidence (`cause`), and one action (`step` and `command`). Those fields are
+for people. Code decides by `kind`, `level`, `subjects` and `caused_by`. Alerts, check results, lag diagnoses, and the
+problems of links and tiers are subclasses, which keep their released field names in JSON.
 """
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from enum import StrEnum
 from typing import Annotated, Final
 
@@ -97,9 +98,10 @@ class Diagnosis(Struct, frozen=True, kw_only=True):
     ]
     subjects: Annotated[
         tuple[Subject, ...],
-        "The first things that have the problem, if they are told.",
+        "The first few affected resources, if they are known.",
     ] = ()
-    cause: str
+    headline: Annotated[str, "The problem in one short line. Empty if a broker older than 0.7.0 reports it."] = ""
+    cause: Annotated[str, "The evidence."]
     step: Annotated[str | None, "The next step, without its command; null if there is none."] = None
     command: Annotated[str | None, "Command of the next step, ready to run; null if the step has none."] = None
     caused_by: Annotated[tuple[ProblemId, ...], "Other problems that together explain this one."] = ()
@@ -107,6 +109,11 @@ class Diagnosis(Struct, frozen=True, kw_only=True):
     @property
     def id(self) -> ProblemId:
         return ProblemId(self.kind, self.subjects[0].name if self.subjects else "")
+
+    @property
+    def title_line(self) -> str:
+        """The headline, or the evidence if the reporting broker is too old to send a headline."""
+        return self.headline or self.cause
 
     @property
     def step_with_command(self) -> str | None:
@@ -151,3 +158,9 @@ class Incident(Finding, frozen=True, kw_only=True):
 def some_names(names: Sequence[str], most: int = 3) -> str:
     """Returns a text such as `a, b, c and 4 more`."""
     return ", ".join(names[:most]) + (f" and {len(names) - most} more" if len(names) > most else "")
+
+
+def brokers_named(brokers: Iterable[int]) -> str:
+    """Returns `broker 2` or `brokers 1, 2`."""
+    names = [str(broker) for broker in sorted(brokers)]
+    return f"broker {names[0]}" if len(names) == 1 else f"brokers {', '.join(names)}"

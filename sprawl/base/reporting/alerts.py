@@ -23,6 +23,8 @@ class ActiveCondition:
     """Name for silences and webhooks, if the subject alone does not tell two alerts apart."""
     postscript: str = ""
     """Ends the alert's text, but belongs to neither cause nor step."""
+    headline: str = ""
+    """Replaces the headline of the `AlertKind`."""
 
 
 @dataclass(frozen=True, slots=True)

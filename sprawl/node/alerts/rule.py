@@ -11,7 +11,7 @@ from dataclasses import KW_ONLY, dataclass
 from typing import TYPE_CHECKING, TypeAlias, cast
 
 from sprawl.base.contract.alerts import Alert, alert_subject
-from sprawl.base.contract.diagnosis import DoctorCheck, Level
+from sprawl.base.contract.diagnosis import THIS_NODE, DoctorCheck, Level
 from sprawl.base.reporting.alerts import ActiveCondition
 
 if TYPE_CHECKING:
@@ -28,6 +28,10 @@ class AlertKind:
     level: Level
     """`WARNING` or `CRITICAL`."""
     _: KW_ONLY
+    headline: str = ""
+    """The problem in a few words. `{name}` and `{part}` are those of the subject, and `{value}` is the measurement."""
+    local: bool = False
+    """True if the headline ends with the reporting broker. That is implied if the broker itself is the subject."""
     after: float = 0.0
     """Seconds for which the condition must hold."""
     check: DoctorCheck | None = None
@@ -45,7 +49,11 @@ class AlertKind:
     def alert(self, node: int, held: ActiveCondition) -> Alert:
         run = f" (`{held.command}`)" if held.command else ""
         text = self.wording.format(cause=held.cause, step=held.step, command=held.command, run=run)
+        subject = held.subject
+        headline = held.headline or self.headline.format(name=subject.name, part=subject.part, value=held.value)
         return Alert(
+            headline=headline,
+            local_problem=headline if self.local or subject == THIS_NODE else "",
             kind=self.name,
             level=self.level,
             subjects=(held.subject,),

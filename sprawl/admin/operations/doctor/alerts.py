@@ -10,7 +10,6 @@ from sprawl.admin.operations.doctor.facts import Facts
 from sprawl.admin.operations.doctor.kinds import (
     NAMED_MOST,
     ProblemKind,
-    brokers_named,
     listed,
 )
 from sprawl.base.contract.alerts import Alert
@@ -20,6 +19,7 @@ from sprawl.base.contract.diagnosis import (
     Finding,
     Level,
     ProblemId,
+    brokers_named,
 )
 from sprawl.base.contract.fields import with_fields
 from sprawl.node.alerts.catalog import RULES

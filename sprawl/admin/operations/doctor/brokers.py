@@ -9,7 +9,6 @@ from sprawl.admin.operations.doctor.disks import DISK_SLOW, slow_disk_alerts
 from sprawl.admin.operations.doctor.facts import NO_CONTROLLER, Facts
 from sprawl.admin.operations.doctor.kinds import (
     ProblemKind,
-    brokers_named,
 )
 from sprawl.base.contract.diagnosis import (
     DoctorCheck,
@@ -17,6 +16,7 @@ from sprawl.base.contract.diagnosis import (
     Level,
     ProblemId,
     Subject,
+    brokers_named,
 )
 from sprawl.base.reporting.logs import HIDDEN
 

@@ -12,7 +12,6 @@ from sprawl.admin.operations.doctor.controller import check_clock, check_quorum
 from sprawl.admin.operations.doctor.disks import check_disks
 from sprawl.admin.operations.doctor.facts import NO_CONTROLLER, Facts
 from sprawl.admin.operations.doctor.kinds import (
-    brokers_named,
     passed,
     unchecked,
 )
@@ -26,6 +25,7 @@ from sprawl.base.contract.diagnosis import (
     DoctorCheck,
     Finding,
     Level,
+    brokers_named,
 )
 
 CHECKS: Final = tuple(DoctorCheck)

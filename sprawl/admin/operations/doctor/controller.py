@@ -11,13 +11,13 @@ from sprawl.admin.operations.doctor.brokers import Recovery, bring_back
 from sprawl.admin.operations.doctor.facts import NO_CONTROLLER, Facts
 from sprawl.admin.operations.doctor.kinds import (
     ProblemKind,
-    brokers_named,
 )
 from sprawl.base.contract.diagnosis import (
     DoctorCheck,
     Finding,
     Level,
     Subject,
+    brokers_named,
 )
 from sprawl.base.runtime.durations import duration_text
 from sprawl.node.alerts.brokers import controller_stalled

@@ -28,6 +28,8 @@ class ProblemKind:
     """The usual level. A finding may have another."""
     page: str
     """Section of the manual, relative to `docs`."""
+    headline: str = ""
+    """Template in which `{title}` lists the subjects, such as `broker 2`."""
 
     def about(
         self,
@@ -36,6 +38,7 @@ class ProblemKind:
         step: str | None = None,
         command: str | None = None,
         *,
+        headline: str | None = None,
         level: Level | None = None,
         caused_by: tuple[ProblemId, ...] = (),
     ) -> Finding:
@@ -48,6 +51,7 @@ class ProblemKind:
             kind=self.name,
             level=level,
             subjects=tuple(subjects[:NAMED_MOST]),
+            headline=headline or self.headline.format(title=title),
             cause=cause,
             step=step,
             command=command,
@@ -100,11 +104,6 @@ def _name(subject: Subject) -> str:
 
 def listed(names: Sequence[str]) -> str:
     return some_names(names, NAMED_MOST)
-
-
-def brokers_named(brokers: Iterable[int]) -> str:
-    names = [str(broker) for broker in sorted(brokers)]
-    return f"broker {names[0]}" if len(names) == 1 else f"brokers {', '.join(names)}"
 
 
 def partitions_counted(placed: Collection[Placed]) -> str:

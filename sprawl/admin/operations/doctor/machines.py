@@ -9,7 +9,6 @@ from sprawl.admin.operations.doctor.brokers import Recovery, bring_back
 from sprawl.admin.operations.doctor.facts import Facts
 from sprawl.admin.operations.doctor.kinds import (
     ProblemKind,
-    brokers_named,
     listed,
     partitions_counted,
     partitions_of,
@@ -24,6 +23,7 @@ from sprawl.base.contract.diagnosis import (
     Level,
     Subject,
     SubjectType,
+    brokers_named,
 )
 
 PLACE_AWAY: Final = ProblemKind("place-away", DoctorCheck.MACHINES, Level.WARNING, "operations.md#a-node-died")

@@ -11,7 +11,6 @@ from sprawl.admin.operations.doctor.disks import DISK_FULL, DISK_SLOW, slow_disk
 from sprawl.admin.operations.doctor.facts import NO_CONTROLLER, Facts
 from sprawl.admin.operations.doctor.kinds import (
     ProblemKind,
-    brokers_named,
     partitions_counted,
     partitions_of,
 )
@@ -20,6 +19,7 @@ from sprawl.base.contract.diagnosis import (
     DoctorCheck,
     Finding,
     Level,
+    brokers_named,
 )
 
 LEADERLESS: Final = ProblemKind(

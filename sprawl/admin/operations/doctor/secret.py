@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from typing import Final
 
-from sprawl.admin.operations.doctor.kinds import ProblemKind, brokers_named, listed
-from sprawl.base.contract.diagnosis import DoctorCheck, Finding, Level, Subject
+from sprawl.admin.operations.doctor.kinds import ProblemKind, listed
+from sprawl.base.contract.diagnosis import DoctorCheck, Finding, Level, Subject, brokers_named
 from sprawl.base.contract.secret_rotation import NodeSecrets, SecretRotation
 
 _PAGE: Final = "how-to/leaked-credential.md#the-clusters-secret"

@@ -13,7 +13,6 @@ from sprawl.admin.operations.cluster.hotspots import record_text, when_text
 from sprawl.admin.operations.cluster.quorum import describe_quorum
 from sprawl.admin.operations.doctor.checks import diagnose
 from sprawl.admin.operations.doctor.incidents import incidents_of
-from sprawl.admin.operations.doctor.kinds import brokers_named
 from sprawl.admin.operations.errors import ClusterRefusedError
 from sprawl.admin.operations.layout import Placed, leaders
 from sprawl.admin.operations.listings import registered_brokers
@@ -22,7 +21,7 @@ from sprawl.admin.tui.survey import KEPT, spark
 from sprawl.admin.tui.view import ClusterAccess, Note, OneRowView, Plot, View, ViewContent
 from sprawl.admin.tui.views.partitions import PartitionsView
 from sprawl.base.contract.alerts import Alert
-from sprawl.base.contract.diagnosis import Finding, Level
+from sprawl.base.contract.diagnosis import Finding, Level, brokers_named
 from sprawl.base.contract.hotspots import ClusterHotspots
 from sprawl_protocol.messages import DescribeClusterBroker
 
