@@ -82,8 +82,9 @@ test: $(TOOLS) ## the quick tests: logic, simulated clusters, stored formats, Py
 test-all: ## all checks of CI; continues after a failure, and lists all failures at the end
 	@.ci/run --no-install
 
-test-release: newest search ## before a release: all rolling upgrades, newest libraries, new examples, and a shuffled order
-	seed=$$(date +%s); echo "--shuffle $$seed"; $(MAKE) --keep-going unit compat PYTEST_ARGS="--shuffle $$seed"
+test-release: newest search ## before a release: all rolling upgrades, Ceph, newest libraries, new examples, and a shuffled order
+	.ci/install --release
+	seed=$$(date +%s); echo "--shuffle $$seed"; PATH="$$PATH:$(CURDIR)/.cache/programs/bin" $(MAKE) --keep-going unit compat PYTEST_ARGS="--shuffle $$seed"
 
 lint: export MYPY_NUM_WORKERS = $(CORES)
 lint: $(TOOLS) ## check style, types and imports

@@ -59,12 +59,14 @@ def _build(binary: Path) -> None:
         raise NoMinioError(f"building MinIO failed: {lines[-1]}")
 
 
-async def make_bucket(name: str) -> None:
-    """Makes a bucket in the store that the environment names."""
+async def make_bucket(name: str, *, versioning: bool = False, object_lock: bool = False) -> None:
+    """Creates a bucket in the S3 store that the environment specifies."""
     from sprawl.base.objects.s3_client import new_session
 
     async with new_session().create_client("s3") as client:
-        await client.create_bucket(Bucket=name)
+        await client.create_bucket(Bucket=name, **({"ObjectLockEnabledForBucket": True} if object_lock else {}))
+        if versioning:
+            await client.put_bucket_versioning(Bucket=name, VersioningConfiguration={"Status": "Enabled"})
 
 
 @dataclass
@@ -90,6 +92,7 @@ class Minio:
     def launch(self) -> None:
         self.directory.mkdir(parents=True, exist_ok=True)
         environment = {**os.environ, "MINIO_ROOT_USER": USER, "MINIO_ROOT_PASSWORD": SECRET, "MINIO_BROWSER": "off"}
+        environment["MINIO_UPDATE"] = "off"
         environment["MINIO_CI_CD"] = "1"  # several servers may use drives of one disk
         environment["_MINIO_SERVER_LOCAL"] = f"{self.host}:{self.port}"  # a container's loopback does not count
         with (self.directory.parent / f"{self.directory.name}.log").open("ab") as log:

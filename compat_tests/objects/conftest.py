@@ -1,4 +1,4 @@
-"""A MinIO for all tests here."""
+"""Real S3 stores for the tests: MinIO, SeaweedFS and Ceph."""
 
 from __future__ import annotations
 
@@ -9,7 +9,12 @@ import pytest
 
 from tests.base.objects.conftest import aws_environment, new_bucket
 from tests.base.runtime.conftest import RealPlace
+from tools import s3_servers
 from tools.minio import SECRET, USER, Minio, minio
+
+MINIO = pytest.param("minio", marks=pytest.mark.needs("minio"))
+SEAWEEDFS = pytest.param("seaweedfs", marks=pytest.mark.needs("weed"))
+CEPH = pytest.param("ceph", marks=[pytest.mark.needs(*s3_servers.CEPH_PROGRAMS), pytest.mark.release])
 
 
 @pytest.fixture(scope="session")
@@ -28,6 +33,19 @@ def only_minio(real_minio: Minio, monkeypatch: pytest.MonkeyPatch) -> Minio:
 @pytest.fixture
 def endpoint(only_minio: Minio) -> str:
     return only_minio.endpoint
+
+
+@pytest.fixture(params=[MINIO, SEAWEEDFS, CEPH])
+def s3_server(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> Iterator[str]:
+    """Starts each real store in turn, points the AWS variables at it, and yields its name."""
+    if request.param == "minio":
+        request.getfixturevalue("only_minio")
+        yield request.param
+        return
+    start = {"seaweedfs": s3_servers.seaweedfs, "ceph": s3_servers.ceph}[request.param]
+    with start(tmp_path / request.param) as endpoint:
+        aws_environment(monkeypatch, endpoint, USER, SECRET)
+        yield request.param
 
 
 @pytest.fixture

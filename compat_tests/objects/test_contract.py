@@ -1,26 +1,58 @@
-"""The contract of the object store, on a real MinIO."""
+"""The object store's contract and the probe's description, on a real MinIO, SeaweedFS and Ceph."""
 
 from __future__ import annotations
 
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+from dataclasses import replace
+
 import pytest
 
+from sprawl.base.contract.stores import StoreDescription
 from sprawl.base.objects.opening import open_store
-from sprawl.base.objects.store import Policy
+from sprawl.base.objects.probe import check_conditions
+from sprawl.base.objects.store import ObjectStore, Policy
 from sprawl.base.runtime import Runtime
-from tests.base.objects.contract import PART, judge
+from tests.base.objects.contract import PART, judge, judge_versions
 from tests.base.runtime.conftest import RealPlace
 from tools.minio import make_bucket
 
-pytestmark = pytest.mark.needs("minio")
+PLAIN = StoreDescription(
+    versioning=False,
+    soft_delete=False,
+    object_lock=False,
+    bare_etags=False,
+    conditional_writes=True,
+    listing_order="bytes",
+)
+DESCRIPTIONS = {
+    "minio": PLAIN,
+    "seaweedfs": replace(PLAIN, listing_order="directories"),
+    "ceph": replace(PLAIN, bare_etags=True),
+}
 
 
-def test_s3(real: RealPlace, endpoint: str, bucket: str) -> None:
+@pytest.mark.timeout(400)
+def test_the_probe_describes_the_store_and_the_contract_holds(real: RealPlace, s3_server: str, bucket: str) -> None:
     async def run(runtime: Runtime) -> None:
-        await make_bucket(bucket)
-        store = await open_store(f"s3://{bucket}/some/prefix", runtime, Policy(part_bytes=PART, deadline=10.0))
-        try:
-            await judge(store)
-        finally:
-            await store.close()
+        @asynccontextmanager
+        async def new_store(name: str, **settings: bool) -> AsyncIterator[ObjectStore]:
+            await make_bucket(name, **settings)
+            store = await open_store(f"s3://{name}/some/prefix", runtime, Policy(part_bytes=PART))
+            try:
+                yield store
+            finally:
+                await store.close()
 
-    real.run(run, seconds=100)
+        async with new_store(bucket) as store:
+            await check_conditions(store, "trial")
+            assert store.description == DESCRIPTIONS[s3_server]
+            await judge(store)
+        async with new_store(f"{bucket}-versioned", versioning=True) as store:
+            await check_conditions(store, "trial")
+            assert store.description == replace(DESCRIPTIONS[s3_server], versioning=True)
+            await judge_versions(store)
+        async with new_store(f"{bucket}-locked", object_lock=True) as store:
+            assert (await store.describe()).object_lock is True
+
+    real.run(run, seconds=300)

@@ -13,27 +13,32 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import Final, TypeVar
 
 from crc32c import crc32c as checksum
 
+from sprawl.base.contract.stores import StoreDescription
 from sprawl.base.objects.contract import (
     ALWAYS,
     Backend,
     Condition,
     ListedObject,
     ObjectInfo,
+    OldVersion,
     Page,
     Upload,
     UploadedPart,
+    VersionPage,
 )
-from sprawl.base.objects.errors import NotFound, PreconditionFailed, StoreUnavailable
+from sprawl.base.objects.errors import UNARCHIVE, AccessDenied, Archived, NotFound, PreconditionFailed, StoreUnavailable
 from sprawl.base.runtime import Buffer, Runtime
 
 R = TypeVar("R")
 
 _FOR_EVER: Final = 1e6
+_TOKEN: Final = "?"
+"""Begins a continuation token, so that code which compares one with a key fails here as it would on S3."""
 
 
 @dataclass
@@ -46,6 +51,21 @@ class Bucket:
     puts: int = 0
     forgets_uploads: bool = False
     """Unfinished ones are listed by their whole key only, as by a MinIO that was restarted."""
+    versioning: bool = False
+    soft_delete: bool = False
+    object_lock: bool = False
+    """Old versions cannot be deleted."""
+    old_versions: dict[OldVersion, bytes] = field(default_factory=dict)
+    archived: set[str] = field(default_factory=set)
+    """Keys of the objects that a lifecycle rule has moved to Glacier."""
+
+    def remove(self, key: str) -> None:
+        """Removes the current object, which remains as an old version if the bucket's settings require that."""
+        removed = self.objects.pop(key, None)
+        self.archived.discard(key)
+        if removed is not None and (self.versioning or self.soft_delete):
+            data, info = removed
+            self.old_versions[OldVersion(key, info.etag, info.size, is_soft_deleted=not self.versioning)] = data
 
     def names(self) -> list[str]:
         return sorted(self.objects)
@@ -80,22 +100,25 @@ class InMemory:
         data, info = self._find(key)
         if etag is not None and etag != info.etag:
             raise PreconditionFailed(f"{key} is another")
+        if key in self._bucket.archived:
+            raise Archived(f"{key} is in an archive", UNARCHIVE)
         return data[start : None if size is None else start + size], info
 
     async def head(self, key: str) -> ObjectInfo:
         return self._find(key)[1]
 
     async def list(self, prefix: str, after: str | None, limit: int) -> Page:
-        keys = [key for key in self._bucket.names() if key.startswith(prefix) and key > (after or "")]
-        found = tuple(listed(self._find(key)[1]) for key in keys[:limit])
-        return Page(found, found[-1].key if len(keys) > limit else None)
+        start = (after or "").removeprefix(_TOKEN)
+        keys = [key for key in self._bucket.names() if key.startswith(prefix) and key > start]
+        found = tuple(listed(self._find(key)[1], is_archived=key in self._bucket.archived) for key in keys[:limit])
+        return Page(found, _TOKEN + found[-1].key if len(keys) > limit else None)
 
     async def delete(self, key: str) -> None:
-        self._bucket.objects.pop(key, None)
+        self._bucket.remove(key)
 
     async def delete_many(self, keys: Sequence[str]) -> None:
         for key in keys:
-            self._bucket.objects.pop(key, None)
+            self._bucket.remove(key)
 
     async def begin_upload(self, key: str, mark: str, condition: Condition = ALWAYS) -> Upload:
         upload = Upload(key, self._runtime.token_bytes(8).hex(), self._runtime.clock.wall_ms())
@@ -120,6 +143,25 @@ class InMemory:
     async def uploads(self, prefix: str) -> Sequence[Upload]:
         found = [upload for upload, _, _ in self._bucket.uploads.values() if upload.key.startswith(prefix)]
         return [upload for upload in found if not self._bucket.forgets_uploads or upload.key == prefix]
+
+    async def describe(self) -> StoreDescription:
+        bucket = self._bucket
+        return StoreDescription(bucket.versioning, bucket.soft_delete, bucket.object_lock, bare_etags=False)
+
+    async def old_versions(self, prefix: str, after: str | None) -> VersionPage:
+        return VersionPage(tuple(old for old in self._bucket.old_versions if old.key.startswith(prefix)), None)
+
+    async def get_version(self, version: OldVersion, start: int, size: int) -> bytes:
+        if version not in self._bucket.old_versions or version.is_soft_deleted:
+            raise NotFound(version.key)
+        return self._bucket.old_versions[version][start : start + size]
+
+    async def delete_version(self, version: OldVersion) -> None:
+        if self._bucket.object_lock:
+            raise AccessDenied(f"{version.key} is protected by object lock")
+        data = self._bucket.old_versions.pop(version, None)
+        if data is not None and self._bucket.soft_delete:
+            self._bucket.old_versions[replace(version, is_soft_deleted=True)] = data
 
     async def close(self) -> None:
         return None
@@ -146,6 +188,7 @@ class InMemory:
             raise StoreUnavailable(f"{key} was damaged on the way", outcome_unknown=False)
         self._bucket.puts += 1
         info = ObjectInfo(key, len(data), f"e{self._bucket.puts}", self._runtime.clock.wall_ms(), crc32c, mark)
+        self._bucket.remove(key)
         self._bucket.objects[key] = (data, info)
         return info
 
@@ -255,6 +298,20 @@ class Faulty:
     async def uploads(self, prefix: str) -> Sequence[Upload]:
         return await self._ask("uploads", lambda: self._backend.uploads(prefix))
 
+    async def describe(self) -> StoreDescription:
+        return await self._ask("describe", self._backend.describe)
+
+    async def old_versions(self, prefix: str, after: str | None) -> VersionPage:
+        return await self._ask("old_versions", lambda: self._backend.old_versions(prefix, after))
+
+    async def get_version(self, version: OldVersion, start: int, size: int) -> bytes:
+        return await self._ask("get_version", lambda: self._backend.get_version(version, start, size))
+
+    async def delete_version(self, version: OldVersion) -> None:
+        if self._strikes("lost_deletes", "delete_version"):
+            return await self._ask("delete_version", _nothing)
+        return await self._ask("delete_version", lambda: self._backend.delete_version(version), changes=True)
+
     async def close(self) -> None:
         for task in list(self._late):
             task.cancel()
@@ -316,8 +373,10 @@ class Faulty:
     def _as_it_was(self, page: Page, prefix: str, after: str | None, limit: int) -> Page:
         now = self._runtime.clock.monotonic()
         found = {one.key: one for one in page.objects}
+        start = (after or "").removeprefix(_TOKEN)
+        end = None if page.after is None else page.after.removeprefix(_TOKEN)
         for key, (when, before) in sorted(self._faults.recent.items()):
-            within = key.startswith(prefix) and key > (after or "") and (page.after is None or key <= page.after)
+            within = key.startswith(prefix) and key > start and (end is None or key <= end)
             if not within or now - when >= self._faults.stale_seconds:
                 continue
             if before is None:
@@ -330,8 +389,8 @@ class Faulty:
         return Page(shown, page.after)
 
 
-def listed(info: ObjectInfo) -> ListedObject:
-    return ListedObject(info.key, info.size, info.modified_ms)
+def listed(info: ObjectInfo, *, is_archived: bool = False) -> ListedObject:
+    return ListedObject(info.key, info.size, info.modified_ms, "GLACIER" if is_archived else "STANDARD", is_archived)
 
 
 async def _nothing() -> None:

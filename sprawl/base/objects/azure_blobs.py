@@ -17,11 +17,24 @@ from azure.core import MatchConditions
 from azure.core.exceptions import AzureError, ClientAuthenticationError, HttpResponseError
 from azure.identity.aio import DefaultAzureCredential
 from azure.storage.blob import BlobBlock
-from azure.storage.blob.aio import ContainerClient
+from azure.storage.blob.aio import BlobServiceClient
 
-from sprawl.base.objects.contract import ALWAYS, Condition, ListedObject, ObjectInfo, Page, Upload, UploadedPart
+from sprawl.base.contract.stores import StoreDescription
+from sprawl.base.objects.contract import (
+    ALWAYS,
+    Condition,
+    ListedObject,
+    ObjectInfo,
+    OldVersion,
+    Page,
+    Upload,
+    UploadedPart,
+    VersionPage,
+)
 from sprawl.base.objects.errors import (
+    UNARCHIVE,
     AccessDenied,
+    Archived,
     NoSuchBucket,
     NotFound,
     PreconditionFailed,
@@ -58,7 +71,10 @@ class AzureBlobs:
         self._location = location
         self._prefix = location.prefix
         self._clock = runtime.clock
+        self._service: Any = None
         self._container: Any = None
+        self._writes_versions: bool | None = None
+        """Whether the last put returned a version ID. Only Azure's management API reports the setting itself."""
         self._open = AsyncExitStack()
 
     async def put(self, key: str, data: Buffer, crc32c: int, condition: Condition, mark: str) -> ObjectInfo:
@@ -70,6 +86,7 @@ class AzureBlobs:
                 metadata=_metadata(mark, crc32c),
                 **_headers(condition),
             )
+        self._writes_versions = bool(answer.get("version_id"))
         return ObjectInfo(key, len(data), answer["etag"], self._clock.wall_ms(), crc32c, mark)
 
     async def get(self, key: str, start: int, size: int | None, etag: str | None) -> tuple[bytes, ObjectInfo]:
@@ -102,7 +119,13 @@ class AzureBlobs:
             pages = blobs.by_page(marker)
             async for page in pages:
                 listed = [
-                    ListedObject(blob.name.removeprefix(self._prefix), blob.size, _time_ms(blob))
+                    ListedObject(
+                        key=blob.name.removeprefix(self._prefix),
+                        size=blob.size,
+                        modified_ms=_time_ms(blob),
+                        storage_class=getattr(blob.blob_tier, "value", blob.blob_tier) or "",
+                        is_archived=blob.blob_tier == "Archive",
+                    )
                     async for blob in page
                     if "hdi_isfolder" not in (blob.metadata or {})  # a directory of a hierarchical namespace
                 ]
@@ -143,6 +166,54 @@ class AzureBlobs:
     async def uploads(self, prefix: str) -> Sequence[Upload]:
         return ()
 
+    async def describe(self) -> StoreDescription:
+        soft_delete: bool | None = None
+        object_lock: bool | None = None
+        reasons = []
+        if self._writes_versions is None:
+            reasons.append("Azure reports versioning only to a client that writes")
+        try:
+            with self._translated("the container's properties"):
+                container = await self._connected().get_container_properties()
+            object_lock = bool(
+                container.has_immutability_policy
+                or container.has_legal_hold
+                or container.immutable_storage_with_versioning_enabled
+            )
+            with self._translated("the account's properties"):
+                soft_delete = bool((await self._service.get_service_properties())["delete_retention_policy"].enabled)
+        except (AccessDenied, Unsupported, WrongCredentials) as error:  # a container's SAS is invalid for the account
+            reasons.append(error.what)
+        return StoreDescription(
+            versioning=self._writes_versions,
+            soft_delete=soft_delete,
+            object_lock=object_lock,
+            unknown_reason="; ".join(reasons),
+            bare_etags=False,
+        )
+
+    async def old_versions(self, prefix: str, after: str | None) -> VersionPage:
+        with self._translated(prefix):
+            pages = self._connected().list_blobs(self._prefix + prefix, ["versions", "deleted"]).by_page(after)
+            versions = [
+                OldVersion(blob.name.removeprefix(self._prefix), blob.version_id or "", blob.size, bool(blob.deleted))
+                async for blob in await anext(pages)
+                if blob.deleted or (blob.version_id and not blob.is_current_version)
+            ]
+        return VersionPage(tuple(versions), pages.continuation_token or None)
+
+    async def get_version(self, version: OldVersion, start: int, size: int) -> bytes:
+        async with self._asking(version.key) as blob:
+            download = await blob.download_blob(start, size, version_id=version.id, decompress=False)
+            data: bytes = await download.readall()
+        return data
+
+    async def delete_version(self, version: OldVersion) -> None:
+        assert version.id, "without an ID, the request would delete the current blob"
+        with suppress(NotFound):
+            async with self._asking(version.key) as blob:
+                await blob.delete_blob(version_id=version.id)
+
     async def close(self) -> None:
         self._container = None
         await self._open.aclose()
@@ -151,20 +222,21 @@ class AzureBlobs:
         """Returns the client of the container. Raises `WrongCredentials`."""
         if self._container is None:
             try:
-                self._container = self._new_client()
+                self._service = self._new_client()
             except ValueError as problem:
                 raise WrongCredentials(
                     f"the credentials for {self.url} cannot be read ({problem})", _CREDENTIALS
                 ) from None
-            self._open.push_async_callback(self._container.close)
+            self._open.push_async_callback(self._service.close)
+            self._container = self._service.get_container_client(self._location.bucket)
         return self._container
 
     def _new_client(self) -> Any:
         """Uses the variables of Azure's command line, unless the URL names another account. Raises `ValueError`."""
-        container, account = self._location.bucket, self._location.account or azure_account()
+        account = self._location.account or azure_account()
         variables = os.environ if account == azure_account() else {}
         if connection := variables.get("AZURE_STORAGE_CONNECTION_STRING"):
-            return ContainerClient.from_connection_string(connection, container, **_OPTIONS)
+            return BlobServiceClient.from_connection_string(connection, **_OPTIONS)
         if not account:
             raise ValueError("no storage account is named")
         credential: Any = variables.get("AZURE_STORAGE_SAS_TOKEN")
@@ -174,7 +246,7 @@ class AzureBlobs:
             credential = DefaultAzureCredential()
             self._open.push_async_callback(credential.close)
         endpoint = variables.get("AZURE_STORAGE_SERVICE_ENDPOINT") or f"https://{account}.blob.core.windows.net"
-        return ContainerClient(endpoint, container, credential, **_OPTIONS)
+        return BlobServiceClient(endpoint, credential, **_OPTIONS)
 
     @asynccontextmanager
     async def _asking(self, key: str, condition: Condition = ALWAYS) -> AsyncIterator[Any]:
@@ -216,6 +288,8 @@ class AzureBlobs:
                 return NotFound(f"{key} in {self.url}")
             case _, "ConditionNotMet" | "BlobAlreadyExists":
                 return PreconditionFailed(f"{key} in {self.url} exists already, or has changed")
+            case _, "BlobArchived" | "BlobBeingRehydrated":
+                return Archived(f"{key} in {self.url} is in the archive tier, and cannot be read", UNARCHIVE)
             case 416, _:
                 return _BehindTheEnd(answered)
             case 400 | 409 | 412, _ if code not in ("Md5Mismatch", "PendingCopyOperation"):

@@ -14,6 +14,7 @@ from contextlib import contextmanager
 from itertools import count
 from typing import Any, Final, TypeVar, cast
 
+from sprawl.base.contract.stores import StoreDescription
 from sprawl.base.objects.client_rpc import READY, pack, unpack
 from sprawl.base.objects.contract import (
     ALWAYS,
@@ -22,9 +23,11 @@ from sprawl.base.objects.contract import (
     Content,
     HasPlace,
     ObjectInfo,
+    OldVersion,
     Page,
     Upload,
     UploadedPart,
+    VersionPage,
 )
 from sprawl.base.objects.errors import StoreError, StoreUnavailable
 from sprawl.base.objects.urls import BucketAt
@@ -92,6 +95,18 @@ class ClientProxy:
 
     async def uploads(self, prefix: str) -> Sequence[Upload]:
         return await self._ask(Backend.uploads, prefix)
+
+    async def describe(self) -> StoreDescription:
+        return await self._ask(Backend.describe)
+
+    async def old_versions(self, prefix: str, after: str | None) -> VersionPage:
+        return await self._ask(Backend.old_versions, prefix, after)
+
+    async def get_version(self, version: OldVersion, start: int, size: int) -> Content:
+        return await self._ask(Backend.get_version, version, start, size)
+
+    async def delete_version(self, version: OldVersion) -> None:
+        await self._ask(Backend.delete_version, version)
 
     async def place(self) -> tuple[str, str] | None:
         return await self._ask(HasPlace.place) if self._location.scheme == "s3" else None

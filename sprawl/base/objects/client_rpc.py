@@ -10,8 +10,18 @@ from collections.abc import Sequence
 from dataclasses import fields
 from typing import Any, Final
 
+from sprawl.base.contract.stores import StoreDescription
 from sprawl.base.objects import errors
-from sprawl.base.objects.contract import Condition, ListedObject, ObjectInfo, Page, Upload, UploadedPart
+from sprawl.base.objects.contract import (
+    Condition,
+    ListedObject,
+    ObjectInfo,
+    OldVersion,
+    Page,
+    Upload,
+    UploadedPart,
+    VersionPage,
+)
 from sprawl.base.objects.errors import StoreError, StoreUnavailable
 from sprawl.base.runtime import Buffer
 
@@ -20,7 +30,18 @@ READY: Final = 0
 numbers from 1."""
 _BYTES: Final = "bytes"
 _KINDS: Final[dict[str, type[Any]]] = {
-    kind.__name__: kind for kind in (Condition, ListedObject, ObjectInfo, Page, UploadedPart, Upload)
+    kind.__name__: kind
+    for kind in (
+        Condition,
+        ListedObject,
+        ObjectInfo,
+        OldVersion,
+        Page,
+        StoreDescription,
+        UploadedPart,
+        Upload,
+        VersionPage,
+    )
 }
 
 

@@ -9,9 +9,10 @@ from __future__ import annotations
 
 import re
 from collections.abc import Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Final, Protocol, runtime_checkable
 
+from sprawl.base.contract.stores import StoreDescription
 from sprawl.base.objects.errors import InvalidKey
 from sprawl.base.runtime import Buffer
 
@@ -50,15 +51,37 @@ class ListedObject:
     key: str
     size: int
     modified_ms: int
+    storage_class: str = ""
+    """The store's own name for the class; empty if the store reports none."""
+    is_archived: bool = False
+    """True for a class such as Glacier, whose objects must be restored before they can be read."""
 
 
 @dataclass(frozen=True, slots=True)
 class Page:
-    """Some objects under a prefix, in the order of their keys' bytes. More may follow a page without objects."""
+    """Some objects under a prefix, in the store's `listing_order`. More may follow a page without objects."""
 
     objects: tuple[ListedObject, ...]
     after: str | None
-    """Pass it to get the next page; None after the last one."""
+    """An opaque continuation token, which must not be compared with keys; None after the last page."""
+
+
+@dataclass(frozen=True, slots=True)
+class OldVersion:
+    """Content that the store retains although its object was deleted or overwritten."""
+
+    key: str
+    id: str
+    size: int
+    is_soft_deleted: bool = False
+    """A soft-deleted version can be neither read nor removed, but an administrator of the store can restore it."""
+
+
+@dataclass(frozen=True, slots=True)
+class VersionPage:
+    versions: tuple[OldVersion, ...]
+    after: str | None
+    """As in `Page`."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -167,6 +190,22 @@ class Backend(Protocol):
         """
         ...
 
+    async def describe(self) -> StoreDescription:
+        """Reads the bucket's settings. A setting is unknown if the store denies or does not support the request."""
+        ...
+
+    async def old_versions(self, prefix: str, after: str | None) -> VersionPage:
+        """Lists noncurrent and soft-deleted versions, without delete markers. `after` is a continuation token."""
+        ...
+
+    async def get_version(self, version: OldVersion, start: int, size: int) -> Content:
+        """Returns a range, which must lie within the version."""
+        ...
+
+    async def delete_version(self, version: OldVersion) -> None:
+        """Succeeds even if the version does not exist."""
+        ...
+
     async def close(self) -> None: ...
 
 
@@ -187,6 +226,13 @@ class Policy:
     """For all uploads together."""
     damaged_tries: int = 3
     """After so many damaged answers in a row the object itself counts as damaged."""
+
+
+@dataclass(slots=True)
+class StoreObservations:
+    """Holds the latest description, which all `ObjectStore`s on one backend share."""
+
+    description: StoreDescription = field(default_factory=StoreDescription)
 
 
 @dataclass(slots=True)

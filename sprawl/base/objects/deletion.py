@@ -10,7 +10,8 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable, Sequence
 from typing import Protocol
 
-from sprawl.base.objects.store import DELETED_AT_ONCE
+from sprawl.base.objects.contract import OldVersion
+from sprawl.base.objects.store import DELETED_AT_ONCE, ObjectStore
 
 ConfirmHistory = Callable[[], Awaitable[None]]
 """Returns if the bucket has just confirmed this node's history. Raises `ForeignBucket` if not, and `StoreError`."""
@@ -25,6 +26,12 @@ async def delete_objects(store: DeletesObjects, keys: Sequence[str], confirm: Co
     for first in range(0, len(keys), DELETED_AT_ONCE):
         await confirm()
         await store.delete_many(keys[first : first + DELETED_AT_ONCE])
+
+
+async def delete_old_version(store: ObjectStore, version: OldVersion, confirm: ConfirmHistory) -> None:
+    """Raises as `confirm`."""
+    await confirm()
+    await store.delete_version(version)
 
 
 async def without_history() -> None:

@@ -21,7 +21,18 @@ from typing import Final, TypeVar
 
 from crc32c import crc32c as checksum
 
-from sprawl.base.objects.contract import ALWAYS, Condition, ListedObject, ObjectInfo, Page, Upload, UploadedPart
+from sprawl.base.contract.stores import StoreDescription
+from sprawl.base.objects.contract import (
+    ALWAYS,
+    Condition,
+    ListedObject,
+    ObjectInfo,
+    OldVersion,
+    Page,
+    Upload,
+    UploadedPart,
+    VersionPage,
+)
 from sprawl.base.objects.errors import (
     AccessDenied,
     Corrupt,
@@ -199,6 +210,19 @@ class Directory:
 
         with translated(self.url, prefix):
             return await self._runtime.in_thread(find)
+
+    async def describe(self) -> StoreDescription:
+        """Snapshots of the file system are outside of the store, and cannot be detected."""
+        return StoreDescription(versioning=False, soft_delete=False, object_lock=False, bare_etags=False)
+
+    async def old_versions(self, prefix: str, after: str | None) -> VersionPage:
+        return VersionPage((), None)
+
+    async def get_version(self, version: OldVersion, start: int, size: int) -> bytes:
+        raise NotFound(f"version {version.id} of {version.key} in {self.url}")
+
+    async def delete_version(self, version: OldVersion) -> None:
+        """A directory has no old versions."""
 
     async def close(self) -> None:
         return None

@@ -10,10 +10,14 @@ from __future__ import annotations
 from typing import Final
 
 OTHER_STORE: Final = (
-    "Use a store with conditional writes: AWS S3, Cloudflare R2, MinIO, Ceph, gs://, az://, or a directory. Backblaze "
-    "B2 and Google Cloud Storage's S3 interface have none"
+    "Use a store with conditional writes, such as AWS S3, Cloudflare R2, MinIO, Ceph, SeaweedFS 4.18, gs://, az:// or "
+    "a directory. Backblaze B2 and Google Cloud Storage's S3 interface do not support them"
 )
 """Next step for a store that the tier cannot use."""
+UNARCHIVE: Final = (
+    "Move the objects back to a readable storage class, and exclude this prefix from the bucket's lifecycle rule"
+)
+"""Next step for objects in an archive storage class."""
 MEND: Final = "Repair it from a replica or the second region; `sprawl-admin tier verify` lists other damaged objects"
 """Next step for an object whose bytes have changed."""
 
@@ -63,6 +67,10 @@ class ClockSkew(StoreError):
 
 class Unsupported(StoreError):
     """The store lacks a feature that the tier needs."""
+
+
+class Archived(Unsupported):
+    """The object is in an archive storage class, and cannot be read until it is restored."""
 
 
 class InvalidKey(StoreError):

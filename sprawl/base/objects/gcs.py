@@ -26,7 +26,18 @@ from google.auth.exceptions import GoogleAuthError, TransportError
 from google.auth.transport.requests import AuthorizedSession, Request
 from google.cloud import storage
 
-from sprawl.base.objects.contract import ALWAYS, Condition, ListedObject, ObjectInfo, Page, Upload, UploadedPart
+from sprawl.base.contract.stores import StoreDescription
+from sprawl.base.objects.contract import (
+    ALWAYS,
+    Condition,
+    ListedObject,
+    ObjectInfo,
+    OldVersion,
+    Page,
+    Upload,
+    UploadedPart,
+    VersionPage,
+)
 from sprawl.base.objects.errors import (
     AccessDenied,
     NoSuchBucket,
@@ -54,6 +65,10 @@ _QUANTUM: Final = 256 * 1024
 _INCOMPLETE: Final = 308
 _CANCELLED: Final = 499
 _BEHIND_THE_END: Final = 416
+_CONTINUED: Final = "?"
+"""Begins and divides a continuation token: the key after which the listing starts, and Google's page token."""
+_NONCURRENT: Final = "noncurrent"
+_SOFT_DELETED: Final = "soft-deleted"
 _CREDENTIALS: Final = (
     "Set them as for any Google Cloud tool: a service account of the machine or pod, GOOGLE_APPLICATION_CREDENTIALS, "
     "or `gcloud auth application-default login`"
@@ -120,16 +135,27 @@ class GoogleCloudStorage:
         return await self._ask(key, look_up)
 
     async def list(self, prefix: str, after: str | None, limit: int) -> Page:
+        """All of Google's storage classes can be read directly, so no object counts as archived."""
+        start, token = after or "", None
+        if start.startswith(_CONTINUED):
+            _, start, token = start.split(_CONTINUED, 2)
+
         def read_page(_: Any) -> Page:
             blobs = self._bucket.list_blobs(
                 prefix=self._prefix + prefix,
-                start_offset=None if after is None else self._prefix + after,  # inclusive
-                max_results=limit + 2,
+                start_offset=self._prefix + start + " " if start else None,  # inclusive; no key contains a space
+                page_token=token,
+                page_size=limit,
                 **_ONCE,
             )
-            listed = [ListedObject(b.name.removeprefix(self._prefix), b.size or 0, _time_ms(b)) for b in blobs]
-            listed = [entry for entry in listed if entry.key != after]
-            return Page(tuple(listed[:limit]), listed[limit - 1].key if len(listed) > limit else None)
+            objects = tuple(
+                ListedObject(
+                    blob.name.removeprefix(self._prefix), blob.size or 0, _time_ms(blob), blob.storage_class or ""
+                )
+                for blob in next(blobs.pages)
+            )
+            next_token = blobs.next_page_token
+            return Page(objects, _CONTINUED.join(["", start, next_token]) if next_token else None)
 
         try:
             return await self._ask(prefix or "*", read_page)
@@ -194,6 +220,68 @@ class GoogleCloudStorage:
 
     async def uploads(self, prefix: str) -> Sequence[Upload]:
         return ()
+
+    async def describe(self) -> StoreDescription:
+        def read_settings(_: Any) -> StoreDescription:
+            bucket = self._bucket.client.get_bucket(self._bucket_name, **_ONCE)
+            return StoreDescription(
+                versioning=bool(bucket.versioning_enabled),
+                soft_delete=bool(bucket.soft_delete_policy.retention_duration_seconds),
+                object_lock=bool(
+                    bucket.retention_period or bucket.default_event_based_hold or bucket.object_retention_mode
+                ),
+                bare_etags=False,
+            )
+
+        try:
+            return await self._ask("*", read_settings)
+        except AccessDenied:
+            reason = f"the credentials lack the permission storage.buckets.get on {self.url}"
+            return StoreDescription(unknown_reason=reason, bare_etags=False)
+        except NotFound:
+            raise self._no_bucket() from None
+
+    async def old_versions(self, prefix: str, after: str | None) -> VersionPage:
+        """Lists the noncurrent versions and then the soft-deleted ones, because one request cannot return both."""
+        kind, _, token = (after or _NONCURRENT).partition(_CONTINUED)
+        is_soft_deleted = kind == _SOFT_DELETED
+
+        def list_page(_: Any) -> VersionPage:
+            selection = {"soft_deleted": True} if is_soft_deleted else {"versions": True}
+            blobs = self._bucket.list_blobs(
+                prefix=self._prefix + prefix, page_token=token or None, **selection, **_ONCE
+            )
+            versions = tuple(
+                OldVersion(blob.name.removeprefix(self._prefix), str(blob.generation), blob.size or 0, is_soft_deleted)
+                for blob in next(blobs.pages)
+                if (blob.soft_delete_time if is_soft_deleted else blob.time_deleted) is not None
+            )
+            if blobs.next_page_token:
+                return VersionPage(versions, kind + _CONTINUED + blobs.next_page_token)
+            return VersionPage(versions, None if is_soft_deleted else _SOFT_DELETED)
+
+        try:
+            return await self._ask(prefix, list_page)
+        except Unsupported as error:
+            if is_soft_deleted and "soft delete policy" in error.what.lower():  # the bucket has none
+                return VersionPage((), None)
+            raise
+
+    async def get_version(self, version: OldVersion, start: int, size: int) -> bytes:
+        def read(blob: Any) -> bytes:
+            old = self._bucket.blob(blob.name, generation=int(version.id))
+            data: bytes = old.download_as_bytes(
+                start=start, end=start + size - 1, raw_download=True, single_shot_download=True, checksum=None, **_ONCE
+            )
+            return data
+
+        return await self._ask(version.key, read)
+
+    async def delete_version(self, version: OldVersion) -> None:
+        with suppress(NotFound):
+            await self._ask(
+                version.key, lambda blob: self._bucket.delete_blob(blob.name, generation=int(version.id), **_ONCE)
+            )
 
     async def close(self) -> None:
         self._threads.shutdown(wait=False, cancel_futures=True)

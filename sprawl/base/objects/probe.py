@@ -33,7 +33,8 @@ MARKER: Final = "cluster.json"
 TRIALS: Final = "probe/"
 _FORMAT: Final = 1
 _REMEMBERED: Final = 32
-_RACES: Final = 3
+_RACED_NAMES: Final = ("a-b", "a/b", "b")
+"""A store that lists directory by directory returns the first two in the opposite order."""
 _WRITERS: Final = 4
 """Simultaneous puts of one key. SeaweedFS 4.09 lets several of them win in 98 of 100 trials."""
 R = TypeVar("R")
@@ -107,19 +108,28 @@ async def probe(
 
 
 async def check_conditions(store: ObjectStore, trial: str) -> None:
-    """Puts some keys several times at once, with conditions that only one put of each can meet.
+    """Tests conditional writes and the order of listings, and records the results in the store's description.
 
-    Some stores compare first and write later. One by one, their puts seem to exclude each other. Then two nodes could
-    own one journal number, or one version of a table. Also checks the order of lists. `trial` is as for `probe`. Raises
-    `Unsupported`, `StoreError`."""
+    The writes run concurrently, because some stores check the condition and write in two steps. On such a store, two
+    brokers could own one journal number or one version of a table. `trial` is as for `probe`. Raises `Unsupported`,
+    `StoreError`."""
     prefix = f"{TRIALS}{trial}/"
-    keys = [f"{prefix}{number}" for number in range(_RACES)]
+    keys = [prefix + name for name in _RACED_NAMES]
     problem: StoreError | None = None
+    conditional_writes: bool | None = None
+    order: str | None = None
     try:
         await _all(_race(store, key) for key in reversed(keys))
-        await _check_order(store, prefix, keys)
-    except StoreError as found:
-        problem = found
+        conditional_writes = True
+        order = await _listing_order(store, prefix, keys)
+        await store.describe()
+    except StoreError as error:
+        problem = error
+        if isinstance(error, Unsupported) and conditional_writes is None:
+            conditional_writes = False
+    store.record_probe(conditional_writes=conditional_writes, listing_order=order)
+    if order == "none":
+        problem = Unsupported(f"{store.url} lists its objects in no order", OTHER_STORE)
     with contextlib.suppress(StoreError):  # the tier removes old trials that stay
         await store.delete_many(keys)
     if problem is not None:
@@ -166,12 +176,15 @@ async def _all(work: Iterable[Awaitable[R]]) -> list[R]:
     return found
 
 
-async def _check_order(store: ObjectStore, prefix: str, keys: Sequence[str]) -> None:
-    """A list may be outdated, and lack some keys."""
-    listed = [each.key for each in (await store.list(prefix)).objects]
-    behind = [each.key for each in (await store.list(prefix, after=keys[_RACES // 2])).objects]
-    if listed != sorted(listed) or any(each <= keys[_RACES // 2] for each in behind):
-        raise Unsupported(f"{store.url} lists its objects in no order", OTHER_STORE)
+async def _listing_order(store: ObjectStore, prefix: str, keys: Sequence[str]) -> str | None:
+    """Returns the value for `StoreDescription.listing_order`, or None if an outdated listing lacks some keys."""
+    listed = [entry.key for entry in (await store.list(prefix)).objects]
+    after_last = (await store.list(prefix, after=max(keys))).objects
+    orders = {"bytes": sorted(listed), "directories": sorted(listed, key=lambda key: key.split("/"))}
+    order = next((name for name, expected in orders.items() if listed == expected), "none")
+    if after_last or order == "none":
+        return "none"
+    return order if len(listed) == len(keys) else None
 
 
 async def refuse_same_place(first: ObjectStore, second: ObjectStore, trial: str) -> None:

@@ -1,10 +1,9 @@
-"""The backend for S3 and compatible stores: makes one attempt at one request.
+"""The backend for S3 and compatible stores. Each method makes one attempt, and raises the errors of `s3_errors`.
 
-Implements `Backend`, and raises the errors of `s3_errors`. Endpoint, region and credentials come from the environment
-and files that every AWS tool uses, or from one profile alone (`s3_client.py`). Each put has its checksum as a header,
-so that the store refuses bytes that were damaged on the way; each get asks for the checksum. Compatible stores lack
-some features: if one refuses a feature that is not essential, the request is made again without it. Import this module
-only to use S3, because aiobotocore takes a quarter of a second.
+The endpoint, region and credentials come from the standard AWS variables and files, or from one profile
+(`s3_client.py`). Puts send a checksum header and gets request it, so that corruption in transit is detected. If a
+compatible store rejects an optional feature, the request is repeated without it. Import this module only to use S3,
+because importing aiobotocore takes a quarter of a second.
 """
 
 from __future__ import annotations
@@ -12,12 +11,23 @@ from __future__ import annotations
 import base64
 import contextlib
 import io
-from collections.abc import AsyncIterator, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from typing import Any, Final
 
 from botocore.exceptions import ClientError
 
-from sprawl.base.objects.contract import ALWAYS, Condition, ListedObject, ObjectInfo, Page, Upload, UploadedPart
+from sprawl.base.contract.stores import StoreDescription
+from sprawl.base.objects.contract import (
+    ALWAYS,
+    Condition,
+    ListedObject,
+    ObjectInfo,
+    OldVersion,
+    Page,
+    Upload,
+    UploadedPart,
+    VersionPage,
+)
 from sprawl.base.objects.errors import (
     AccessDenied,
     NotFound,
@@ -39,7 +49,9 @@ _MINIO: Final = "MinIO"
 """Lists the uploads of one whole key, or, without a prefix, all since its own start. Other prefixes find nothing."""
 _BEHIND_THE_END: Final = frozenset({"InvalidRange", "416"})
 _CONTINUED: Final = "?"
-"""Begins the token that follows a page without objects. No key begins with it."""
+"""Distinguishes a continuation token from a key, which cannot begin with it."""
+_ARCHIVE_CLASSES: Final = frozenset({"GLACIER", "DEEP_ARCHIVE"})
+_NO_OBJECT_LOCK: Final = "ObjectLockConfigurationNotFoundError"
 
 
 class S3:
@@ -59,6 +71,10 @@ class S3:
         self._may_be_minio = True
         self._has_whole_checksums = True
         """The store keeps the CRC-32C of a whole object that was uploaded in parts, as far as is known."""
+        self._bare_etags: bool | None = None
+        """None until a put with `If-Match` has succeeded."""
+        self._writes_versions = False
+        """True if the last put returned a version ID, which shows versioning without any further permission."""
         with self._translated("", "anything"):
             self._client = S3Client(profile, runtime)
 
@@ -69,26 +85,58 @@ class S3:
         return f"s3://{self._bucket}/{self._prefix}".rstrip("/") + profile + endpoint
 
     async def put(self, key: str, data: Buffer, crc32c: int, condition: Condition, mark: str) -> ObjectInfo:
-        await self._must_exist_to_match(key, condition)
-        async with self._asking(key, PUT) as s3:
-            answer = await s3.put_object(
+        answer = await self._write(
+            key,
+            condition,
+            lambda s3, headers: s3.put_object(
                 Bucket=self._bucket,
                 Key=self._prefix + key,
                 Body=_Body(data),
                 ContentLength=len(data),
                 ChecksumCRC32C=_encoded(crc32c),
                 Metadata={_MARK: mark, _CHECKSUM: _encoded(crc32c)},
-                **_headers(condition),
-            )
+                **headers,
+            ),
+        )
+        self._writes_versions = answer.get("VersionId", "null") != "null"
         return ObjectInfo(key, len(data), _etag(answer), self._runtime.clock.wall_ms(), crc32c, mark)
 
-    async def _must_exist_to_match(self, key: str, condition: Condition) -> None:
-        """MinIO of early 2025 ignores `If-Match` for a missing object, and would bring a deleted one back."""
-        if condition.if_match is not None and self._may_be_minio:
+    async def _write(
+        self, key: str, condition: Condition, request: Callable[[Any, dict[str, str]], Awaitable[dict[str, Any]]]
+    ) -> dict[str, Any]:
+        """Sends a write with its condition, and detects the ETag form that the store accepts.
+
+        Ceph rejects the quoted ETag that it returned. The bare form is tried only if the object still has that ETag,
+        so a store that ignores an unquoted `If-Match` cannot turn a real conflict into an overwrite."""
+
+        async def send(**headers: str) -> dict[str, Any]:
+            async with self._asking(key, PUT) as s3:
+                return await request(s3, headers)
+
+        etag = condition.if_match
+        if etag is None:
+            return await (send(IfNoneMatch="*") if condition.if_absent else send())
+        # MinIO of early 2025 ignores `If-Match` for a missing object, and would recreate a deleted one.
+        if self._may_be_minio and await self._current_etag(key) is None:
+            raise PreconditionFailed(f"{key} in {self.url} was deleted", "Retry with its present version")
+        if not self._bare_etags:
             try:
-                await self.head(key)
-            except NotFound:
-                raise PreconditionFailed(f"{key} in {self.url} is gone", "Retry with its present version") from None
+                answer = await send(IfMatch=etag)
+            except PreconditionFailed:
+                if self._bare_etags is False or await self._current_etag(key) != etag:
+                    raise
+            else:
+                self._bare_etags = False
+                return answer
+        answer = await send(IfMatch=etag.strip('"'))
+        self._bare_etags = True
+        return answer
+
+    async def _current_etag(self, key: str) -> str | None:
+        try:
+            return (await self.head(key)).etag
+        except NotFound:
+            return None
 
     async def get(self, key: str, start: int, size: int | None, etag: str | None) -> tuple[bytes, ObjectInfo]:
         wanted: dict[str, Any] = {"Bucket": self._bucket, "Key": self._prefix + key, "ChecksumMode": "ENABLED"}
@@ -128,13 +176,18 @@ class S3:
             wanted["StartAfter"] = self._prefix + after
         async with self._asking(prefix, "s3:ListBucket") as s3:
             answer = await s3.list_objects_v2(**wanted)
-        found = tuple(
-            ListedObject(one["Key"].removeprefix(self._prefix), int(one["Size"]), _milliseconds(one["LastModified"]))
-            for one in answer.get("Contents", ())
+        objects = tuple(
+            ListedObject(
+                key=row["Key"].removeprefix(self._prefix),
+                size=int(row["Size"]),
+                modified_ms=_milliseconds(row["LastModified"]),
+                storage_class=row.get("StorageClass", ""),
+                is_archived=row.get("StorageClass") in _ARCHIVE_CLASSES,
+            )
+            for row in answer.get("Contents", ())
+            if row["Key"] != wanted.get("StartAfter")  # SeaweedFS 4.18 includes it if the bucket has versioning
         )
-        if not answer.get("IsTruncated"):
-            return Page(found, None)
-        return Page(found, found[-1].key if found else _CONTINUED + answer["NextContinuationToken"])
+        return Page(objects, _CONTINUED + answer["NextContinuationToken"] if answer.get("IsTruncated") else None)
 
     async def delete(self, key: str) -> None:
         with contextlib.suppress(NotFound):
@@ -191,9 +244,10 @@ class S3:
     ) -> ObjectInfo:
         """Sends the checksum of each part, not `crc32c`, because some stores expect a checksum of the checksums
         there."""
-        await self._must_exist_to_match(upload.key, condition)
-        async with self._asking(upload.key, PUT) as s3:
-            answer = await s3.complete_multipart_upload(
+        answer = await self._write(
+            upload.key,
+            condition,
+            lambda s3, headers: s3.complete_multipart_upload(
                 Bucket=self._bucket,
                 Key=self._prefix + upload.key,
                 UploadId=upload.id,
@@ -203,8 +257,9 @@ class S3:
                         for part in parts
                     ]
                 },
-                **_headers(condition),
-            )
+                **headers,
+            ),
+        )
         size = sum(part.size for part in parts)
         whole = answer.get("ChecksumCRC32C")
         return ObjectInfo(upload.key, size, _etag(answer), self._runtime.clock.wall_ms(), _decoded(whole), mark)
@@ -235,6 +290,74 @@ class S3:
             if not answer.get("IsTruncated"):
                 return found, _server(answer)
             marker = {"KeyMarker": answer["NextKeyMarker"], "UploadIdMarker": answer["NextUploadIdMarker"]}
+
+    async def describe(self) -> StoreDescription:
+        versioning: bool | None = self._writes_versions or None
+        object_lock: bool | None = None
+        reasons = []
+        try:
+            async with self._asking("", "s3:GetBucketVersioning") as s3:
+                status = (await s3.get_bucket_versioning(Bucket=self._bucket)).get("Status")
+            versioning = status in ("Enabled", "Suspended")
+        except (AccessDenied, Unsupported, NotFound) as error:
+            if versioning is None:
+                reasons.append(error.what)
+        try:
+            object_lock = versioning is not False and await self._has_object_lock()  # it requires versioning
+        except (AccessDenied, Unsupported, NotFound) as error:
+            reasons.append(error.what)
+        return StoreDescription(
+            versioning=versioning,
+            soft_delete=False,
+            object_lock=object_lock,
+            unknown_reason="; ".join(reasons),
+            bare_etags=self._bare_etags,
+        )
+
+    async def _has_object_lock(self) -> bool:
+        async with self._asking("", "s3:GetBucketObjectLockConfiguration") as s3:
+            try:
+                answer = await s3.get_object_lock_configuration(Bucket=self._bucket)
+            except ClientError as error:
+                if error.response.get("Error", {}).get("Code") != _NO_OBJECT_LOCK:
+                    raise
+                return False
+        return bool(answer.get("ObjectLockConfiguration", {}).get("ObjectLockEnabled") == "Enabled")
+
+    async def old_versions(self, prefix: str, after: str | None) -> VersionPage:
+        key_marker, _, version_marker = (after or "").rpartition(" ")
+        markers = {"KeyMarker": key_marker, "VersionIdMarker": version_marker}
+        async with self._asking(prefix, "s3:ListBucketVersions") as s3:
+            answer = await s3.list_object_versions(
+                Bucket=self._bucket,
+                Prefix=self._prefix + prefix,
+                **{name: marker for name, marker in markers.items() if marker},
+            )
+        versions = tuple(
+            OldVersion(row["Key"].removeprefix(self._prefix), row["VersionId"], int(row["Size"]))
+            for row in answer.get("Versions", ())
+            if not row["IsLatest"]
+        )
+        if not answer.get("IsTruncated"):
+            return VersionPage(versions, None)
+        return VersionPage(versions, f"{answer['NextKeyMarker']} {answer.get('NextVersionIdMarker', '')}")
+
+    async def get_version(self, version: OldVersion, start: int, size: int) -> bytes:
+        async with self._asking(version.key, "s3:GetObjectVersion") as s3:
+            answer = await s3.get_object(
+                Bucket=self._bucket,
+                Key=self._prefix + version.key,
+                VersionId=version.id,
+                Range=f"bytes={start}-{start + size - 1}",
+            )
+            async with answer["Body"] as body:
+                data: bytes = await body.read()
+        return data
+
+    async def delete_version(self, version: OldVersion) -> None:
+        with contextlib.suppress(NotFound):
+            async with self._asking(version.key, "s3:DeleteObjectVersion") as s3:
+                await s3.delete_object(Bucket=self._bucket, Key=self._prefix + version.key, VersionId=version.id)
 
     async def place(self) -> tuple[str, str]:
         async with self._asking("", "s3:ListBucket") as s3:
@@ -291,12 +414,6 @@ class _Body(io.BytesIO):
     def getbuffer(self) -> memoryview:
         """Only its length is used. `BytesIO.getbuffer` would copy everything, because it returns writable memory."""
         return memoryview(self.getvalue())
-
-
-def _headers(condition: Condition) -> dict[str, str]:
-    if condition.if_absent:
-        return {"IfNoneMatch": "*"}
-    return {} if condition.if_match is None else {"IfMatch": condition.if_match}
 
 
 def _server(answer: dict[str, Any]) -> str:

@@ -38,6 +38,7 @@ from sprawl.base.objects.errors import (
     MEND,
     OTHER_STORE,
     AccessDenied,
+    Archived,
     ClockSkew,
     Corrupt,
     NoSuchBucket,
@@ -244,7 +245,7 @@ _ANSWERS: Final[tuple[tuple[Callable[[_S3Refusal], bool], Callable[[_S3Refusal],
     ),
     (
         lambda it: it.code == _ARCHIVED,
-        lambda it: Unsupported(
+        lambda it: Archived(
             f"{it.asked.key} in {it.url} is in an archive such as Glacier, and cannot be read ({it.said})",
             "Restore it (aws s3api restore-object), and exclude this prefix from the bucket's lifecycle rule",
         ),

@@ -12,11 +12,13 @@ import logging
 from asyncio.tasks import sleep
 from collections.abc import AsyncIterable, Awaitable, Callable, Sequence
 from contextlib import suppress
+from dataclasses import replace
 from functools import partial
 from typing import Final, TypeVar
 
 from crc32c import crc32c as checksum
 
+from sprawl.base.contract.stores import StoreDescription
 from sprawl.base.objects.contract import (
     MIB,
     Backend,
@@ -24,10 +26,13 @@ from sprawl.base.objects.contract import (
     Content,
     HasPlace,
     ObjectInfo,
+    OldVersion,
     Page,
     Policy,
     RequestCounts,
+    StoreObservations,
     Upload,
+    VersionPage,
     check_key,
     check_prefix,
 )
@@ -68,9 +73,11 @@ class ObjectStore:
         runtime: Runtime,
         policy: Policy | None = None,
         requests: RequestCounts | None = None,
+        observations: StoreObservations | None = None,
     ) -> None:
         self.policy = policy or Policy()
         self.requests = requests or RequestCounts()
+        self._observations = observations or StoreObservations()
         self.retries = 0
         self._backend = backend
         self._runtime = runtime
@@ -88,7 +95,26 @@ class ObjectStore:
 
     def lane(self, policy: Policy) -> ObjectStore:
         """Returns a store with limits of its own, so that its requests wait for no others. Close only the first."""
-        return ObjectStore(self._backend, self._runtime, policy, self.requests)
+        return ObjectStore(self._backend, self._runtime, policy, self.requests, self._observations)
+
+    @property
+    def description(self) -> StoreDescription:
+        """The result of the probe and of the latest `describe`. Before these, all properties are unknown."""
+        return self._observations.description
+
+    async def describe(self) -> StoreDescription:
+        """Reads the bucket's settings again, because an operator can change them at any time. Writes nothing."""
+        settings = await self._try("reading the bucket's settings", self._backend.describe, reads=True)
+        probed = self.description
+        self._observations.description = replace(
+            settings, conditional_writes=probed.conditional_writes, listing_order=probed.listing_order
+        )
+        return self.description
+
+    def record_probe(self, *, conditional_writes: bool | None, listing_order: str | None) -> None:
+        self._observations.description = replace(
+            self.description, conditional_writes=conditional_writes, listing_order=listing_order
+        )
 
     async def put(
         self,
@@ -248,6 +274,27 @@ class ObjectStore:
                 await self._try(f"deleting {len(some)} objects", partial(self._backend.delete_many, some))
             except Unsupported:  # each deletion has its own retries, and other work keeps half of the requests
                 await side_by_side(some, self.delete, (self.policy.requests_at_once + 1) // 2)
+
+    async def old_versions(self, prefix: str, after: str | None = None) -> VersionPage:
+        check_prefix(prefix)
+        return await self._try(f"listing old versions of {prefix}", lambda: self._backend.old_versions(prefix, after))
+
+    async def get_version(self, version: OldVersion, start: int, size: int) -> Content:
+        """Returns a range of an old version. The store has no checksum for a range, so the caller must check it."""
+        size = min(size, version.size - start)
+        if size <= 0:
+            return b""
+
+        async def attempt() -> Content:
+            data = await self._backend.get_version(version, start, size)
+            if len(data) != size:
+                raise StoreUnavailable(f"received {len(data)} bytes of {version.key} instead of {size}")
+            return data
+
+        return await self._try(f"reading an old version of {version.key}", attempt, reads=True)
+
+    async def delete_version(self, version: OldVersion) -> None:
+        await self._try(f"deleting an old version of {version.key}", lambda: self._backend.delete_version(version))
 
     async def uploads(self, prefix: str = "") -> Sequence[Upload]:
         check_prefix(prefix)

@@ -11,8 +11,8 @@ from typing import Final
 
 from crc32c import crc32c as checksum
 
-from sprawl.base.objects.contract import Content, ListedObject
-from sprawl.base.objects.errors import wrong_checksum
+from sprawl.base.objects.contract import Content, ListedObject, OldVersion
+from sprawl.base.objects.errors import AccessDenied, Unsupported, wrong_checksum
 from sprawl.base.objects.store import ObjectStore
 
 PIECE_BYTES: Final = 8 * 1024 * 1024
@@ -27,6 +27,30 @@ async def list_all(store: ObjectStore, prefix: str, after: str | None = None) ->
         if page.after is None:
             return
         after = page.after
+
+
+async def list_old_versions(store: ObjectStore, prefix: str) -> AsyncIterator[OldVersion]:
+    """Yields the noncurrent and soft-deleted versions below a prefix. Raises `StoreError` if they are unknown.
+
+    Lists them even if versioning is off, because Google and Azure keep the versions from the time when it was on."""
+    after = None
+    while True:
+        try:
+            page = await store.old_versions(prefix, after)
+        except (AccessDenied, Unsupported):
+            if after is None and (await store.describe()).retains_deleted is False:
+                return
+            raise
+        for version in page.versions:
+            yield version
+        if page.after is None:
+            return
+        after = page.after
+
+
+async def stream_version(store: ObjectStore, version: OldVersion, piece_bytes: int) -> AsyncIterator[Content]:
+    for start in range(0, version.size, piece_bytes):
+        yield await store.get_version(version, start, piece_bytes)
 
 
 async def stream(

@@ -37,7 +37,12 @@ async def former_tables(
 async def table_names(store: TableStore) -> AsyncIterator[str]:
     """Lists one object of each table. Raises `StoreError`."""
     after = None
-    while objects := (await store.list(_ROOT, after=after, limit=1)).objects:
-        name, slash, _ = objects[0].key.removeprefix(_ROOT).partition("/")
-        yield name
-        after = f"{_ROOT}{name}0" if slash else objects[0].key  # "0" follows "/"
+    while True:
+        page = await store.list(_ROOT, after=after, limit=1)
+        if page.objects:
+            name, slash, _ = page.objects[0].key.removeprefix(_ROOT).partition("/")
+            yield name
+            # "~" sorts after every character of a key, so this skips the table in either listing order.
+            after = f"{_ROOT}{name}/~" if slash else page.objects[0].key
+        elif (after := page.after) is None:
+            return

@@ -15,7 +15,7 @@ from crc32c import crc32c
 
 from sprawl.base.objects.errors import Corrupt, InvalidKey, NotFound, PreconditionFailed
 from sprawl.base.objects.store import ObjectStore
-from sprawl.base.objects.streaming import stream
+from sprawl.base.objects.streaming import list_old_versions, stream, stream_version
 
 Scenario = Callable[[ObjectStore], Awaitable[None]]
 PART: Final = 5 * 1024 * 1024
@@ -55,6 +55,37 @@ async def judge(store: ObjectStore) -> None:
         print(each.__name__)  # pytest shows the last one if it fails
         await each(store)
         await store.delete_many(await keys(store))
+
+
+async def judge_versions(store: ObjectStore) -> None:
+    """Checks a store whose bucket has versioning."""
+    await store.put("v/replaced", b"first")
+    await store.put("v/replaced", b"second")
+    await store.put("v/deleted", b"erased value")
+    await store.put("w/elsewhere", b"other")
+    await store.delete_many(["v/deleted", "w/elsewhere"])
+    description = await store.describe()
+    assert (description.versioning, description.retains_deleted) == (True, True)
+    assert await keys(store, "v/") == ["v/replaced"]
+
+    versions = [version async for version in list_old_versions(store, "v/")]
+    contents = {old.key: b"".join([piece async for piece in stream_version(store, old, 5)]) for old in versions}
+    assert (len(versions), contents) == (2, {"v/replaced": b"first", "v/deleted": b"erased value"})
+
+    for version in versions * 2:
+        await store.delete_version(version)
+    assert [version async for version in list_old_versions(store, "v/")] == []
+    assert await store.get("v/replaced") == b"second"
+    assert await keys(store, "v/") == ["v/replaced"]
+
+
+@scenario
+async def without_versioning_a_deleted_object_leaves_no_old_version(store: ObjectStore) -> None:
+    await store.put("v/kept", b"kept")
+    await store.put("v/deleted", b"deleted")
+    await store.delete("v/deleted")
+    assert (await store.describe()).retains_deleted is False
+    assert [version async for version in list_old_versions(store, "v/")] == []
 
 
 @scenario
@@ -209,21 +240,25 @@ async def a_stream_that_breaks_leaves_nothing(store: ObjectStore) -> None:
 
 
 @scenario
-async def a_listing_has_all_in_the_order_of_bytes_page_by_page(store: ObjectStore) -> None:
+async def a_listing_has_all_in_order_page_by_page(store: ObjectStore) -> None:
     names = ["a/b/c", "a/b-d", "a/b.d", "a/b/c2", "a0", "a-", "B", "z/1/2/3", "a/c", "a/b0"]
     for name in names:
         await store.put(name, name.encode())
-    assert await keys(store) == sorted(names)
+    by_directory = store.description.listing_order == "directories"
+    names.sort(key=lambda name: name.split("/") if by_directory else [name])
+    assert await keys(store) == names
     for limit in (1, 2, 3):
-        assert await keys(store, limit=limit) == sorted(names)
-        assert await keys(store, "a/", limit) == sorted(name for name in names if name.startswith("a/"))
-    assert await keys(store, "a/b") == sorted(name for name in names if name.startswith("a/b"))
+        assert await keys(store, limit=limit) == names
+        assert await keys(store, "a/", limit) == [name for name in names if name.startswith("a/")]
+    assert await keys(store, "a/b") == [name for name in names if name.startswith("a/b")]
     assert await keys(store, "a/b/") == ["a/b/c", "a/b/c2"]
     assert await keys(store, "a/b/c") == ["a/b/c", "a/b/c2"]
     assert await keys(store, "nothing/") == []
     page = await store.list("z")
     assert [(one.key, one.size) for one in page.objects] == [("z/1/2/3", 7)]
-    assert [one.key for one in (await store.list("a", after="a/b/c")).objects] == ["a/b/c2", "a/b0", "a/c", "a0"]
+    assert [one.key for one in (await store.list("a/", after="a/b0")).objects] == ["a/c"]
+    following = [name for name in names[names.index("a/b/c") + 1 :] if name.startswith("a")]
+    assert [one.key for one in (await store.list("a", after="a/b/c")).objects] == following
 
 
 @scenario

@@ -47,6 +47,8 @@ class Dialect:
     conditional_completions: Does = Does.OBEY
     deletes_many: Does = Does.OBEY
     deletes_need_md5: bool = False
+    bare_etags: bool = False
+    """A write with a quoted ETag in If-Match fails, even if the ETag is current."""
     lists_uploads_by_prefix: bool = True
     """Otherwise by the whole key only, and all since the server's start where no prefix is given."""
 
@@ -57,7 +59,8 @@ R2 = Dialect("R2", whole_checksums=Does.REFUSE)
 MINIO_2024 = Dialect("MinIO", whole_checksums=Does.IGNORE, deletes_need_md5=True, lists_uploads_by_prefix=False)
 """Before RELEASE.2025-02: cmd/erasure-multipart.go, cmd/bucket-handlers.go."""
 CEPH_SQUID = Dialect(
-    "Ceph", checksums=Does.IGNORE, whole_checksums=Does.IGNORE, conditional_completions=Does.IGNORE
+    "Ceph", checksums=Does.IGNORE, whole_checksums=Does.IGNORE, conditional_completions=Does.IGNORE,
+    bare_etags=True,
 )  # fmt: skip
 """Conditions on CompleteMultipartUpload came with ceph/ceph#64830."""
 WITHOUT_MANY_DELETES = Dialect("a store without DeleteObjects", deletes_many=Does.REFUSE)
@@ -150,6 +153,10 @@ class StandIn:
                 name, answer = "DeleteObject", self._delete
             case "GET" if "uploads" in query:
                 name, answer = "ListMultipartUploads", self._list_uploads
+            case "GET" if "versioning" in query:
+                name, answer = "GetBucketVersioning", self._unversioned
+            case "GET" if "versions" in query:
+                raise _Refused(501, "NotImplemented", "ListObjectVersions")
             case "GET" if not key:
                 name, answer = "ListObjectsV2", self._list
             case _:
@@ -159,6 +166,9 @@ class StandIn:
 
     async def _nothing(self, request: web.Request, key: str) -> web.Response:
         return web.Response()
+
+    async def _unversioned(self, request: web.Request, key: str) -> web.Response:
+        return _xml("<VersioningConfiguration/>")
 
     # -- objects --------------------------------------------------------------------------------------------
 
@@ -190,8 +200,11 @@ class StandIn:
             raise _Refused(412, "PreconditionFailed")
         if match is not None and there is None:
             raise _Refused(404, "NoSuchKey")
-        if match is not None and there is not None and match != there.etag:
+        if match is not None and there is not None and match != self._accepted(there.etag):
             raise _Refused(412, "PreconditionFailed")
+
+    def _accepted(self, etag: str) -> str:
+        return etag.strip('"') if self.dialect.bare_etags else etag
 
     def _found(self, key: str) -> _Object:
         if key not in self.objects:

@@ -111,13 +111,13 @@ def test_another_account_of_azure_does_not_get_the_key_of_the_first(
     cloud_environment(monkeypatch, "http://127.0.0.1:9", tmp_path)
     identity, client = mock.AsyncMock(), mock.Mock()
     monkeypatch.setattr(azure_blobs, "DefaultAzureCredential", lambda: identity)
-    monkeypatch.setattr(azure_blobs, "ContainerClient", client)
+    monkeypatch.setattr(azure_blobs, "BlobServiceClient", client)
 
     async def scenario(runtime: Runtime) -> None:
         new_client(BucketAt("kafka", "", scheme="az", account="second"), runtime)._connected()
 
     real.run(scenario)
-    assert client.call_args.args == ("https://second.blob.core.windows.net", "kafka", identity)
+    assert client.call_args.args == ("https://second.blob.core.windows.net", identity)
 
 
 def test_urls_name_the_cloud_and_tables_have_the_location_that_readers_know(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -189,10 +189,11 @@ async def list_within(store: ObjectStore, key: TopicIdPartition, page: TierSegme
     after: str | None = offset_prefix(*key, page.base_offset)
     limit = min(2 * page.paged + _LISTED_BESIDE, _LISTED_MOST)
     objects: dict[str, ListedObject] = {}
-    while after is not None and after < end:
+    while after is not None:
         listing = await store.list(end.rpartition("/")[0] + "/", after=after, limit=limit)
         objects |= {listed.key: listed for listed in listing.objects if listed.key < end}
-        after = listing.after
+        is_past_end = bool(listing.objects) and listing.objects[-1].key >= end
+        after = None if is_past_end else listing.after
     return objects
 
 
@@ -219,4 +220,5 @@ async def list_outside(
         yield outside
         if listing.after is None:
             return
-        after = max(listing.after, skipped_until)
+        ends_within_page = bool(listing.objects) and listing.objects[-1].key < skipped_until
+        after = skipped_until if ends_within_page else listing.after
