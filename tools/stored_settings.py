@@ -27,7 +27,7 @@ _RULES: Final = {
         "writes settings past the gate: use admit or Notes",
     ),
     "object_deleters": (
-        re.compile(r"\.delete_(many|version)\b|(store|backend|first|second)\.delete\b"),
+        re.compile(r"\.delete_many\b|(store|backend|first|second)\.delete(_version)?\b"),
         "deletes objects without the bucket's confirmation: use delete_objects",
     ),
 }

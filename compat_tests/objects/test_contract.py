@@ -9,11 +9,12 @@ from dataclasses import replace
 import pytest
 
 from sprawl.base.contract.stores import StoreDescription
+from sprawl.base.objects.errors import Unsupported
 from sprawl.base.objects.opening import open_store
 from sprawl.base.objects.probe import check_conditions
 from sprawl.base.objects.store import ObjectStore, Policy
 from sprawl.base.runtime import Runtime
-from tests.base.objects.contract import PART, judge, judge_versions
+from tests.base.objects.contract import PART, a_multipart_upload_if_absent_replaces_nothing, judge, judge_versions
 from tests.base.runtime.conftest import RealPlace
 from tools.minio import make_bucket
 
@@ -47,8 +48,13 @@ def test_the_probe_describes_the_store_and_the_contract_holds(real: RealPlace, s
         async with new_store(bucket) as store:
             await check_conditions(store, "trial")
             assert store.description == DESCRIPTIONS[s3_server]
-            await judge(store)
+            # Ceph 16 ignores this condition. Only segments are uploaded in parts, and their names are never reused.
+            await judge(store, without=a_multipart_upload_if_absent_replaces_nothing if s3_server == "ceph" else None)
         async with new_store(f"{bucket}-versioned", versioning=True) as store:
+            if s3_server == "seaweedfs":
+                with pytest.raises(Unsupported, match="never had versioning"):
+                    await check_conditions(store, "trial")
+                return
             await check_conditions(store, "trial")
             assert store.description == replace(DESCRIPTIONS[s3_server], versioning=True)
             await judge_versions(store)

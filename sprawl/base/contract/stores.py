@@ -25,6 +25,11 @@ class StoreDescription:
         return True if any(settings) else None if None in settings else False
 
     @property
+    def may_omit_objects(self) -> bool:
+        """True for SeaweedFS with versioning, whose listings end early after a run of delete markers."""
+        return self.listing_order == "directories" and bool(self.versioning)
+
+    @property
     def summary(self) -> str:
         """Lists the bucket's settings, as in "versioning on, soft delete off, object lock unknown"."""
         settings = {"versioning": self.versioning, "soft delete": self.soft_delete, "object lock": self.object_lock}

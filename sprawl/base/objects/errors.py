@@ -14,6 +14,9 @@ OTHER_STORE: Final = (
     "a directory. Backblaze B2 and Google Cloud Storage's S3 interface do not support them"
 )
 """Next step for a store that the tier cannot use."""
+UNRELIABLE_LISTINGS: Final = (
+    "Use a bucket with ordered, complete listings. On SeaweedFS, that is a bucket that has never had versioning"
+)
 UNARCHIVE: Final = (
     "Move the objects back to a readable storage class, and exclude this prefix from the bucket's lifecycle rule"
 )

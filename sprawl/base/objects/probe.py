@@ -19,6 +19,7 @@ from sprawl.base.objects.contract import Content, ObjectInfo
 from sprawl.base.objects.errors import (
     MALFORMED_JSON,
     OTHER_STORE,
+    UNRELIABLE_LISTINGS,
     Corrupt,
     ForeignBucket,
     NotFound,
@@ -129,7 +130,7 @@ async def check_conditions(store: ObjectStore, trial: str) -> None:
             conditional_writes = False
     store.record_probe(conditional_writes=conditional_writes, listing_order=order)
     if order == "none":
-        problem = Unsupported(f"{store.url} lists its objects in no order", OTHER_STORE)
+        problem = Unsupported(f"{store.url} lists its objects in no order", UNRELIABLE_LISTINGS)
     with contextlib.suppress(StoreError):  # the tier removes old trials that stay
         await store.delete_many(keys)
     if problem is not None:

@@ -47,6 +47,10 @@ _CHECKSUM: Final = "sprawl-crc32c"
 _ALGORITHM: Final = "CRC32C"
 _MINIO: Final = "MinIO"
 """Lists the uploads of one whole key, or, without a prefix, all since its own start. Other prefixes find nothing."""
+_SEAWEEDFS: Final = "SeaweedFS"
+_SEAWEEDFS_MARGIN: Final = 1000
+"""Extra keys that each listing requests and discards. SeaweedFS counts empty directories against `MaxKeys`, and
+silently skips the rest of a directory when they use up what remains of it."""
 _BEHIND_THE_END: Final = frozenset({"InvalidRange", "416"})
 _CONTINUED: Final = "?"
 """Distinguishes a continuation token from a key, which cannot begin with it."""
@@ -73,6 +77,7 @@ class S3:
         """The store keeps the CRC-32C of a whole object that was uploaded in parts, as far as is known."""
         self._bare_etags: bool | None = None
         """None until a put with `If-Match` has succeeded."""
+        self._listing_margin = 0
         self._writes_versions = False
         """True if the last put returned a version ID, which shows versioning without any further permission."""
         with self._translated("", "anything"):
@@ -169,13 +174,18 @@ class S3:
         return self._info(key, int(answer["ContentLength"]), answer)
 
     async def list(self, prefix: str, after: str | None, limit: int) -> Page:
-        wanted: dict[str, Any] = {"Bucket": self._bucket, "Prefix": self._prefix + prefix, "MaxKeys": limit}
+        wanted: dict[str, Any] = {"Bucket": self._bucket, "Prefix": self._prefix + prefix}
         if after is not None and after.startswith(_CONTINUED):
             wanted["ContinuationToken"] = after.removeprefix(_CONTINUED)
         elif after is not None:
             wanted["StartAfter"] = self._prefix + after
-        async with self._asking(prefix, "s3:ListBucket") as s3:
-            answer = await s3.list_objects_v2(**wanted)
+        while True:
+            margin = self._listing_margin
+            async with self._asking(prefix, "s3:ListBucket") as s3:
+                answer = await s3.list_objects_v2(**wanted, MaxKeys=limit + margin)
+            if margin or not _server(answer).startswith(_SEAWEEDFS):
+                break
+            self._listing_margin = _SEAWEEDFS_MARGIN
         objects = tuple(
             ListedObject(
                 key=row["Key"].removeprefix(self._prefix),
@@ -185,8 +195,9 @@ class S3:
                 is_archived=row.get("StorageClass") in _ARCHIVE_CLASSES,
             )
             for row in answer.get("Contents", ())
-            if row["Key"] != wanted.get("StartAfter")  # SeaweedFS 4.18 includes it if the bucket has versioning
         )
+        if len(objects) > limit:
+            return Page(objects[:limit], objects[limit - 1].key)
         return Page(objects, _CONTINUED + answer["NextContinuationToken"] if answer.get("IsTruncated") else None)
 
     async def delete(self, key: str) -> None:

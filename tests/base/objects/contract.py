@@ -49,9 +49,9 @@ def pattern(size: int, salt: int = 0) -> bytes:
     return random.Random(salt).randbytes(size)
 
 
-async def judge(store: ObjectStore) -> None:
+async def judge(store: ObjectStore, *, without: Scenario | None = None) -> None:
     """All scenarios, one after the other, for stores that take long to open."""
-    for each in SCENARIOS:
+    for each in (scenario for scenario in SCENARIOS if scenario is not without):
         print(each.__name__)  # pytest shows the last one if it fails
         await each(store)
         await store.delete_many(await keys(store))
@@ -193,9 +193,15 @@ async def a_stream_of_many_parts_is_one_object(store: ObjectStore) -> None:
     assert await store.get("large") == data
     assert await store.get("large", PART - 10, 20) == data[PART - 10 : PART + 10]
     assert (await store.head("large")).crc32c in (crc32c(data), None)
+    assert list(await store.uploads()) == []
+
+
+@scenario
+async def a_multipart_upload_if_absent_replaces_nothing(store: ObjectStore) -> None:
+    await store.put("large", b"first")
     with pytest.raises(PreconditionFailed):
         await store.put_stream("large", pieces(pattern(PART + 1, 7)), if_absent=True)
-    assert await store.get("large", 0, 100) == data[:100]
+    assert await store.get("large") == b"first"
     assert list(await store.uploads()) == []
 
 
@@ -259,6 +265,15 @@ async def a_listing_has_all_in_order_page_by_page(store: ObjectStore) -> None:
     assert [one.key for one in (await store.list("a/", after="a/b0")).objects] == ["a/c"]
     following = [name for name in names[names.index("a/b/c") + 1 :] if name.startswith("a")]
     assert [one.key for one in (await store.list("a", after="a/b/c")).objects] == following
+
+
+@scenario
+async def deleted_objects_hide_no_others_from_a_listing(store: ObjectStore) -> None:
+    deleted = [f"e/{number}/object" for number in range(5)]
+    for name in (*deleted, "e/9/kept"):
+        await store.put(name, b"x")
+    await store.delete_many(deleted)
+    assert await keys(store, "e/", limit=1) == ["e/9/kept"]
 
 
 @scenario
