@@ -16,16 +16,19 @@ from sprawl.broker.handlers.cluster import QuorumHandlers
 from sprawl.broker.handlers.forwarder import EnvelopeHandlers, Forwarder
 from sprawl.broker.handlers.login import LoginHandlers
 from sprawl.broker.handlers.proven_answers import proven
+from sprawl.features.delays.feature import DelaysFeature
+from sprawl.features.erasure.feature import ErasureFeature
+from sprawl.features.links.feature import LinksFeature
+from sprawl.features.sql.feature import SqlFeature
+from sprawl.features.tables.feature import TablesFeature
 from sprawl.features.tables.unwritten_records import UnwrittenRecords
+from sprawl.features.validation.feature import ValidationFeature
+from sprawl.intelligence.feature import BalancerFeature
 from sprawl.node.feature import NodeFeature, NodeParts
-from sprawl.node.wiring.balancer_feature import BalancerFeature
-from sprawl.node.wiring.delays_feature import DelaysFeature
 from sprawl.node.wiring.deleted_topics_feature import DeletedTopicsFeature
 from sprawl.node.wiring.diagnosis_feature import DiagnosisFeature
 from sprawl.node.wiring.disks_feature import DisksFeature
-from sprawl.node.wiring.erasure_feature import ErasureFeature
 from sprawl.node.wiring.groups_feature import GroupsFeature
-from sprawl.node.wiring.links_feature import LinksFeature
 from sprawl.node.wiring.logins_feature import LoginsFeature
 from sprawl.node.wiring.metadata_feature import MetadataFeature
 from sprawl.node.wiring.monitoring_feature import MonitoringFeature
@@ -36,13 +39,10 @@ from sprawl.node.wiring.registry_feature import RegistryFeature
 from sprawl.node.wiring.rights_feature import RightsFeature
 from sprawl.node.wiring.secret_feature import SecretFeature
 from sprawl.node.wiring.shares_feature import SharesFeature
-from sprawl.node.wiring.sql_feature import SqlFeature
 from sprawl.node.wiring.stamps_feature import StampsFeature
 from sprawl.node.wiring.stops_feature import StopsFeature
-from sprawl.node.wiring.tables_feature import TablesFeature
 from sprawl.node.wiring.tiers_feature import TiersFeature
 from sprawl.node.wiring.transactions_feature import TransactionsFeature
-from sprawl.node.wiring.validation_feature import ValidationFeature
 from sprawl_protocol.api import ApiKey
 
 if TYPE_CHECKING:

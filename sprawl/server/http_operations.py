@@ -6,27 +6,29 @@ from collections.abc import Iterator
 from dataclasses import replace
 from typing import TYPE_CHECKING, Final
 
+from sprawl.admin.http.asking import ClusterClient
+from sprawl.admin.http.declarations import HttpOperation
 from sprawl.base.runtime import Runtime
 from sprawl.base.wire.dispatch import Handler
+from sprawl.features.delays.routes import DelayRoutes
+from sprawl.features.links.routes import LinkRoutes
+from sprawl.features.sql.routes import SqlRoutes
+from sprawl.features.validation.routes import SchemaRefusalRoutes
+from sprawl.intelligence.balancer_routes import BalancerRoutes, ForecastRoutes
+from sprawl.intelligence.hotspot_routes import HotspotRoutes
 from sprawl.node.listeners import Listeners
 from sprawl.node.services import Services
 from sprawl.server.api.acls import AclRoutes, QuotaRoutes
-from sprawl.server.api.asking import ClusterClient
-from sprawl.server.api.balancing import BalancerRoutes, ForecastRoutes
 from sprawl.server.api.clusters import ClusterRoutes
 from sprawl.server.api.configs import ConfigRoutes
 from sprawl.server.api.connectors import ConnectorRoutes
-from sprawl.server.api.declarations import HttpOperation
-from sprawl.server.api.delays import DelayRoutes
 from sprawl.server.api.deleted_topics import DeletedTopicRoutes
 from sprawl.server.api.diagnosis import AlertRoutes, DiagnosisRoutes
 from sprawl.server.api.group_pauses import PauseRoutes
 from sprawl.server.api.groups import GroupRoutes
 from sprawl.server.api.histories import HistoryRoutes
-from sprawl.server.api.hotspots import HotspotRoutes
 from sprawl.server.api.http_logins import HttpLogins
 from sprawl.server.api.keys import KeyRoutes
-from sprawl.server.api.links import LinkRoutes
 from sprawl.server.api.loads import BackupRoutes, DiskRoutes, LoadRoutes
 from sprawl.server.api.login_routes import LoginRoutes
 from sprawl.server.api.nodes import NodeRoutes
@@ -34,8 +36,6 @@ from sprawl.server.api.queues import QueueRoutes
 from sprawl.server.api.record_search import SearchRoutes
 from sprawl.server.api.records import RecordRoutes
 from sprawl.server.api.rights import RightsRoutes
-from sprawl.server.api.schema_refusals import SchemaRefusalRoutes
-from sprawl.server.api.sql import SqlRoutes
 from sprawl.server.api.topic_activity import TopicActivityRoutes
 from sprawl.server.api.topics import TopicContentRoutes, TopicRoutes
 from sprawl_protocol.api import ApiKey

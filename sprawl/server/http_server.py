@@ -27,6 +27,7 @@ from sprawl.base.wire.dispatch import Handler
 from sprawl.broker.client_metrics.service import ClientTelemetry
 from sprawl.broker.registry.service import RegistryService
 from sprawl.extras import install_advice
+from sprawl.features.tables.catalog_http import TablesHttp
 from sprawl.node.alerts.catalog import NodeConditions
 from sprawl.node.collectors.client_metrics import ClientMetrics, count_left_out
 from sprawl.node.collectors.watch import Watch
@@ -41,14 +42,13 @@ from sprawl.server.api.proxies import Proxies
 from sprawl.server.api.service import ApiService
 from sprawl.server.registry_http import AnyRegistry, RegistryHttp
 from sprawl.server.scrape_targets import targets_page
-from sprawl.server.tables_http import TablesHttp
 from sprawl_protocol.api import ApiKey
 
 if TYPE_CHECKING:
+    from sprawl.admin.http.declarations import HttpOperation
     from sprawl.base.reporting.webhook import Webhook
     from sprawl.base.security.listener_tls import ListenerTls
     from sprawl.node.collectors.otel import OtelExport
-    from sprawl.server.api.declarations import HttpOperation
 
 log = logging.getLogger("sprawl.server.http_server")
 

@@ -17,8 +17,8 @@ from urllib.parse import unquote
 
 import msgspec
 
+from sprawl.admin.http.problems import Problem
 from sprawl.base.reporting.http import HttpPage, HttpRequest
-from sprawl.server.api.problems import Problem
 from sprawl.testing.cluster import Cluster
 from sprawl.testing.control import ClusterError, RefusedError
 from sprawl.testing.faults import Fault

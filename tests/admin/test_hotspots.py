@@ -11,12 +11,12 @@ from click.testing import CliRunner
 from msgspec import convert
 
 from sprawl.admin import cli
-from sprawl.admin.commands import hotspots
 from sprawl.admin.operations.cluster.gossip import joined_findings
 from sprawl.admin.tui.views.hotspots import HotspotsView
 from sprawl.admin.tui.views.pulse import hotspot_notes
 from sprawl.base.contract.gossip import GossipFinding
 from sprawl.base.contract.hotspots import ClusterHotspots
+from sprawl.intelligence import hotspot_commands as hotspots
 from sprawl.testing import Cluster
 from tools.console.pretended_cluster import PretendedCluster
 

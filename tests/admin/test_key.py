@@ -13,8 +13,8 @@ from confluent_kafka.schema_registry import Schema, SchemaRegistryClient
 from sprawl.admin import cli
 from sprawl.admin.operations.errors import NOT_FOUND, PARTIAL
 from sprawl.base.contract.sql import SqlColumn, SqlResult
+from sprawl.features.sql.routes import sql_topic
 from sprawl.features.sql.topic_report import QueriedTopic
-from sprawl.server.api.sql import sql_topic
 from sprawl.testing import Cluster
 from sprawl_protocol.keys import usual_partitions
 from tests.admin.test_records import ask
@@ -109,7 +109,7 @@ def test_a_key_without_one_of_its_partitions_ends_with_8(routing: str) -> None:
 def test_a_query_without_a_partition_warns_first_and_ends_with_8(monkeypatch: pytest.MonkeyPatch) -> None:
     report = QueriedTopic("orders", records=2, missing_partitions=[1])
     answer = SqlResult([SqlColumn("n", "BIGINT")], False, [sql_topic(report)], [report.note()], 1, [[2]])
-    monkeypatch.setattr("sprawl.admin.commands.sql.ask", lambda *_, **__: answer)
+    monkeypatch.setattr("sprawl.features.sql.commands.ask", lambda *_, **__: answer)
     done = CliRunner().invoke(cli.app, ["sql", "FROM orders", "--http", "127.0.0.1:23999", "-o", "csv"])
     warning = "Warning: orders: only 2 records; partitions 1 are missing, because their leaders do not answer."
     assert (done.exit_code, done.output) == (PARTIAL, f"{warning}\nn\n2\n")

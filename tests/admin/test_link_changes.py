@@ -8,8 +8,8 @@ import pytest
 from click.testing import CliRunner
 
 from sprawl.admin import cli
-from sprawl.admin.commands import link
 from sprawl.base.contract.links import TopicOutcome
+from sprawl.features.links import commands as link
 
 
 @pytest.mark.parametrize("action", ["promote", "return"])

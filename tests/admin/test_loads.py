@@ -10,8 +10,9 @@ from click.testing import CliRunner
 from msgspec import convert
 
 from sprawl.admin import cli
-from sprawl.admin.commands import balancer, partition
+from sprawl.admin.commands import partition
 from sprawl.base.contract.balancer import BalancerState, ClusterForecast
+from sprawl.intelligence import balancer_commands as balancer
 
 HOT = {
     "topic": "orders",

@@ -18,9 +18,9 @@ import pytest
 
 import sprawl
 from sprawl.admin import cli
-from sprawl.admin.operations.link_advice import link_command
 from sprawl.base.contract.cures import Cure, CureKind, SkippedOffsets
 from sprawl.base.contract.links import LinkAction, LinkAdvice
+from sprawl.features.links.advice import link_command
 from sprawl.server import commands
 
 PROGRAMS: dict[str, Any] = {

@@ -21,8 +21,8 @@ from sprawl.intelligence.load.meter import Carried, Span
 from sprawl.intelligence.load.picture import ClusterLoad
 from sprawl.intelligence.load.present import Present, looking_ahead
 from sprawl.intelligence.load.report import pack, parse
+from sprawl.intelligence.metrics import ExpectedLoadMetrics
 from sprawl.intelligence.scaling.advice import ScalingRules, Sizing, demand_of
-from sprawl.node.collectors.forecast import ExpectedLoadMetrics
 from sprawl_protocol.records import Record, build_batch
 from tests.cluster.controller.placed import TOPIC, at, placed
 from tests.intelligence.test_balancer import events

@@ -12,9 +12,9 @@ import pytest
 
 from sprawl.base.security.access import AllowAll
 from sprawl.broker.registry.service import RegistryService
+from sprawl.features.tables.feature import TablesFeature
 from sprawl.intelligence.balancer.service import BalancerService
 from sprawl.intelligence.load_monitor import LoadMonitor
-from sprawl.node.wiring.tables_feature import TablesFeature
 
 
 class ImportedError(Exception):

@@ -20,7 +20,6 @@ from msgspec import structs, to_builtins
 
 from sprawl import __version__
 from sprawl.admin.operations.cluster.loads import load_row
-from sprawl.admin.operations.links import summary, with_progress
 from sprawl.base.contract.balancer import BalancerState
 from sprawl.base.contract.diagnosis import Level
 from sprawl.base.contract.hotspots import (
@@ -49,6 +48,7 @@ from sprawl.base.reporting.node_load import costliest
 from sprawl.base.reporting.producer_traffic import ProducerCounts
 from sprawl.base.runtime.real import RealRuntime
 from sprawl.base.runtime.real.network import RealNetwork
+from sprawl.features.links.operations import summary, with_progress
 from sprawl.intelligence.hotspots import hotspot_texts
 from sprawl.server.console.pages import console_pages
 

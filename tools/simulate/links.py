@@ -12,7 +12,7 @@ import msgspec
 
 from sprawl.base.objects.opening import OpenStore, open_store
 from sprawl.base.wire.client import ClientError, KafkaClient, NotConnectedError
-from sprawl.node.wiring.links_feature import FIRST_LINK
+from sprawl.features.links.feature import FIRST_LINK
 from sprawl_protocol.errors import ApiError, ErrorCode
 from sprawl_protocol.messages import (
     DeleteRecordsPartition,

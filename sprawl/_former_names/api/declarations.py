@@ -2,6 +2,6 @@
 
 import sys
 
-from sprawl.server.api import declarations
+from sprawl.admin.http import declarations
 
 sys.modules[__name__] = declarations

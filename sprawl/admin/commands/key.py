@@ -118,7 +118,7 @@ def topic_erase(
 
     Example: `sprawl-admin topic erase customers --key c77 --yes`
     """
-    from sprawl.admin.operations.records.key_erasure import ErasureStep, erase_key  # `topic --help` imports this module
+    from sprawl.features.erasure.operations import ErasureStep, erase_key  # `topic --help` imports this module
 
     if check and yes:
         fail("Choose one of --check and --yes.", USAGE)

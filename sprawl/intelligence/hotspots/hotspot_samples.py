@@ -1,6 +1,6 @@
 """Samples the clients and keys of hot partitions on their leader, only while a user asks for hotspots.
 
-Only nodes may ask. The node that answers the user applies rights and masks (`server/api/hotspots.py`).
+Only nodes may ask. The node that answers the user applies rights and masks (`intelligence/hotspot_routes.py`).
 """
 
 from __future__ import annotations

@@ -30,9 +30,10 @@ from sprawl.base.runtime.turns import finish_in_turns
 from sprawl.base.wire.dispatch import Handler
 from sprawl.broker.groups.health.facts import PartitionLag
 from sprawl.cluster.gossip.members import GossipMember, State
+from sprawl.intelligence.metrics import ExpectedLoadMetrics, measure_balance, measure_forecast
+from sprawl.intelligence.traffic_drops import TrafficDropWatch
 from sprawl.node.collectors.cluster import ClusterMetrics
 from sprawl.node.collectors.disk_use import limited_logs
-from sprawl.node.collectors.forecast import ExpectedLoadMetrics, measure_balance, measure_forecast
 from sprawl.node.collectors.group_health import GroupHealth
 from sprawl.node.collectors.groups import GroupLagMetrics, TransactionMetrics, measure_shares
 from sprawl.node.collectors.load import NodeLoadMetrics
@@ -45,7 +46,6 @@ from sprawl.node.collectors.partitions import (
     measure_upkeep,
 )
 from sprawl.node.collectors.traffic import QuotaMetrics, Traffic
-from sprawl.node.collectors.traffic_drops import TrafficDropWatch
 from sprawl.node.collectors.unread_records import UnreadRecords
 from sprawl_protocol.api import ApiKey
 

@@ -6,6 +6,7 @@ from typing import Final
 
 from msgspec import UNSET, to_builtins
 
+from sprawl.admin.http.declarations import ApiCall, HttpRoutes, route
 from sprawl.admin.operations.access.acls import EVERYTHING, Grant, Rule, What, create_acls, delete_acls, entries
 from sprawl.admin.operations.access.users import alter_quota, delete_users, list_quotas, list_users, set_password
 from sprawl.base.contract.access import Acl, GrantedTopics, ListedUser, PasswordChange, PrincipalGrant
@@ -15,7 +16,6 @@ from sprawl.base.runtime.turns import in_turns
 from sprawl.base.security.access import Operation, ResourceType, word
 from sprawl.base.security.acl import AclEntry, Pattern, Permission
 from sprawl.base.security.scram import LEAST_ITERATIONS
-from sprawl.server.api.declarations import ApiCall, HttpRoutes, route
 
 _TYPES: Final = {word(kind): kind for kind in ResourceType if kind is not ResourceType.ANY}
 _PATTERNS: Final = {word(pattern): pattern for pattern in (Pattern.LITERAL, Pattern.PREFIXED)}

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from sprawl.admin.http.declarations import ApiCall, HttpRoutes, PathNumber, route
+from sprawl.admin.http.problems import Problem
 from sprawl.admin.operations.cluster.brokers import unregister
 from sprawl.admin.operations.cluster.features import list_features, set_levels
 from sprawl.admin.operations.listings import broker_state, registered_brokers
@@ -16,8 +18,6 @@ from sprawl.base.contract.brokers import (
 )
 from sprawl.base.contract.secret_rotation import SecretRotation
 from sprawl.cluster.metadata.machines import machine_of
-from sprawl.server.api.declarations import ApiCall, HttpRoutes, PathNumber, route
-from sprawl.server.api.problems import Problem
 
 
 class ClusterRoutes(HttpRoutes):

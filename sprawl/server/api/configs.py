@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from typing import Annotated
 
+from sprawl.admin.http.declarations import ApiCall, HttpRoutes, PathNumber, route
 from sprawl.admin.operations.configs import alter_settings, settings_of
 from sprawl.base.contract.configs import SETTING_SOURCES, SettingDetails
 from sprawl.base.contract.fields import Spec
-from sprawl.server.api.declarations import ApiCall, HttpRoutes, PathNumber, route
 
 Changes = Annotated[
     dict[str, str | None], "New values by name; null restores the default. Other settings stay.", Spec(1)

@@ -12,6 +12,8 @@ from collections.abc import Mapping
 from typing import Any, Final
 from urllib.parse import quote
 
+from sprawl.admin.http.declarations import ApiCall, HttpRoutes, route
+from sprawl.admin.http.problems import Problem
 from sprawl.base.contract.connectors import ConnectorAction, ConnectorStatus, ConnectorTask
 from sprawl.base.contract.fields import LongText
 from sprawl.base.runtime.turns import in_turns
@@ -19,8 +21,6 @@ from sprawl.base.schemas.errors import RegistryError, SchemaError
 from sprawl.base.schemas.registry import RegistryUrl, ask_first
 from sprawl.base.schemas.settings import RegistrySettings, registry_settings
 from sprawl.base.security.access import Operation
-from sprawl.server.api.declarations import ApiCall, HttpRoutes, route
-from sprawl.server.api.problems import Problem
 
 _SECRET: Final = re.compile(
     r"password|passwd|passphrase|secret|token|credential|jaas|private|user\.info|\bkey\b.*pem"

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from msgspec import UNSET
 
+from sprawl.admin.http.declarations import ApiCall, HttpRoutes, route
 from sprawl.base.contract.calls import NoQuery
 from sprawl.base.contract.deleted_topics import (
     LIST_DELETED,
@@ -15,7 +16,6 @@ from sprawl.base.contract.deleted_topics import (
     UndeleteQuery,
 )
 from sprawl.base.contract.topics import OneTopic
-from sprawl.server.api.declarations import ApiCall, HttpRoutes, route
 
 
 class DeletedTopicRoutes(HttpRoutes):

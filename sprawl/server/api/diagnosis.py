@@ -8,6 +8,9 @@ from __future__ import annotations
 from functools import partial
 from typing import Annotated, Final, Literal
 
+from sprawl.admin.http.asking import ClusterClient, RecentFacts
+from sprawl.admin.http.declarations import ApiCall, Caller, EncodedAnswer, HttpRoutes, LongRunning, json_text, route
+from sprawl.admin.http.problems import Problem
 from sprawl.admin.operations.cluster.alerts import alert_history, merged, silence_alert
 from sprawl.admin.operations.cluster.events import EventRecord, read_events
 from sprawl.admin.operations.doctor.checks import NOT_QUICK, diagnose
@@ -29,9 +32,6 @@ from sprawl.broker.quotas.long_requests import WorkKind
 from sprawl.cluster.controller.wanted_replicas import former_replicas_of
 from sprawl.cluster.metadata.growth_minimum import GROWTH_MINIMUM, copies_needed
 from sprawl.cluster.metadata.image import EVENTS_TOPIC, FORMER_REPLICAS
-from sprawl.server.api.asking import ClusterClient, RecentFacts
-from sprawl.server.api.declarations import ApiCall, Caller, EncodedAnswer, HttpRoutes, LongRunning, json_text, route
-from sprawl.server.api.problems import Problem
 
 _Checks = Annotated[
     Literal["all", "quick"],

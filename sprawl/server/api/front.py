@@ -12,8 +12,8 @@ from collections.abc import Collection, Mapping
 from typing import Final, Protocol, runtime_checkable
 from urllib.parse import unquote
 
+from sprawl.admin.http.problems import Problem
 from sprawl.base.reporting.http import HttpPage, HttpRequest
-from sprawl.server.api.problems import Problem
 from sprawl.server.api.proxies import Proxies
 from sprawl_protocol.text import is_unicode
 

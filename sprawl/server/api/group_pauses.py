@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from sprawl.admin.http.asking import ClusterClient, G
+from sprawl.admin.http.declarations import ApiCall, Caller, HttpRoutes, route
 from sprawl.admin.operations.errors import ClusterRefusedError, NoAnswerError
 from sprawl.base.contract.calls import NodeCall
 from sprawl.base.contract.groups import OneGroup
@@ -20,8 +22,6 @@ from sprawl.base.contract.pauses import (
 )
 from sprawl.base.wire.client import ClientError
 from sprawl.cluster.metadata.capabilities import Capability, brokers_without, require
-from sprawl.server.api.asking import ClusterClient, G
-from sprawl.server.api.declarations import ApiCall, Caller, HttpRoutes, route
 from sprawl_protocol.errors import ApiError
 
 

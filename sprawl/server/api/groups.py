@@ -7,6 +7,8 @@ from typing import Annotated
 
 from msgspec import UNSET
 
+from sprawl.admin.http.declarations import ApiCall, HttpRoutes, LongRunning, route
+from sprawl.admin.http.problems import Problem
 from sprawl.admin.operations.groups.cures import cure_group
 from sprawl.admin.operations.groups.groups import SHARE, GroupMembers, delete_groups, existing_group, group_progress
 from sprawl.admin.operations.groups.pausing import GroupControl
@@ -43,9 +45,7 @@ from sprawl.base.runtime.turns import in_turns
 from sprawl.base.security.access import may_see_topic
 from sprawl.base.wire.client import ClientError
 from sprawl.broker.quotas.long_requests import WorkKind
-from sprawl.server.api.declarations import ApiCall, HttpRoutes, LongRunning, route
 from sprawl.server.api.group_pauses import NodePauseOrders
-from sprawl.server.api.problems import Problem
 from sprawl_protocol.errors import ApiError, ErrorCode
 
 

@@ -19,6 +19,7 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Final
 
+from sprawl.admin.http.problems import Problem
 from sprawl.base.config.access import PLAIN, SCRAM, ListenerLogins
 from sprawl.base.config.listeners import is_loopback
 from sprawl.base.reporting.http import HttpRequest
@@ -29,7 +30,6 @@ from sprawl.base.security.logins import LoginDelays, LoginRefused, PlainExchange
 from sprawl.base.security.scram import ScramCredential, ScramMechanism, credential_of, salted_password, unknown_user
 from sprawl.cluster.metadata.security_image import SecurityImage
 from sprawl.server.api.admission import ConsoleAdmission
-from sprawl.server.api.problems import Problem
 from sprawl.server.api.proxies import proxy_ends_tls
 
 PrincipalOf = Callable[[bytes | None], Principal]

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from typing import Annotated, Final, Literal
 
-from sprawl.admin.operations.records.key_erasure import ErasureStep, erase_key
+from sprawl.admin.http.declarations import ApiCall, EncodedAnswer, HttpRoutes, LongRunning, route
+from sprawl.admin.http.problems import Problem
 from sprawl.admin.operations.records.key_search import KeySearch
 from sprawl.admin.operations.records.record_reading import refusal_for
 from sprawl.base.contract.fields import Spec
@@ -14,8 +15,7 @@ from sprawl.base.schemas.exact_json import bytes_of_json
 from sprawl.broker.quotas.long_requests import WorkKind
 from sprawl.broker.reading.left_out import LeftOut
 from sprawl.broker.reading.reader import RecordReader
-from sprawl.server.api.declarations import ApiCall, EncodedAnswer, HttpRoutes, LongRunning, route
-from sprawl.server.api.problems import Problem
+from sprawl.features.erasure.operations import ErasureStep, erase_key
 from sprawl.server.api.record_search import answer_with
 from sprawl.server.api.records import PAGE_BYTES
 

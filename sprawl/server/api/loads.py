@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from msgspec import structs
 
+from sprawl.admin.http.declarations import ApiCall, HttpRoutes, route
 from sprawl.admin.operations.cluster.gossip import joined_findings
 from sprawl.base.contract.calls import NoQuery
 from sprawl.base.contract.gossip import GOSSIP_FINDINGS, GossipFinding
 from sprawl.base.contract.loads import DISK, ClusterBackup, DiskFigures, DiskRow, LoadRow
 from sprawl.cluster.controller.slow_disks import stepped_aside
-from sprawl.server.api.declarations import ApiCall, HttpRoutes, route
 
 
 class LoadRoutes(HttpRoutes):

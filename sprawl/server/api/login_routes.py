@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Annotated
 
+from sprawl.admin.http.declarations import ApiCall, HttpRoutes, route
+from sprawl.admin.http.problems import Problem
 from sprawl.base.config.identity import Identity
 from sprawl.base.contract.access import CallerSession, LoginMethods, PasswordLogin, ProviderAnswer
 from sprawl.base.contract.fields import Spec
-from sprawl.server.api.declarations import ApiCall, HttpRoutes, route
 from sprawl.server.api.http_logins import HttpLogins
-from sprawl.server.api.problems import Problem
 
 if TYPE_CHECKING:
     from sprawl.server.api.openid_login import OpenIdLogin

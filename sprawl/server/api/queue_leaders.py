@@ -10,6 +10,8 @@ from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import Final, NamedTuple
 
+from sprawl.admin.http.asking import ClusterClient
+from sprawl.admin.http.declarations import Caller
 from sprawl.base.contract.client_facts import HTTP_CLIENT_ID
 from sprawl.base.contract.queues import (
     ACKNOWLEDGE_RECEIPTS,
@@ -29,8 +31,6 @@ from sprawl.broker.share.receipts import MEMBER_BYTES, Receipt, member_id_of
 from sprawl.broker.share.record_states import AcknowledgeType
 from sprawl.broker.share.share_sessions import SESSIONLESS
 from sprawl.cluster.metadata.image import TopicIdPartition, TopicImage
-from sprawl.server.api.asking import ClusterClient
-from sprawl.server.api.declarations import Caller
 from sprawl_protocol.errors import ApiError, ErrorCode, ProtocolError
 from sprawl_protocol.messages import ShareFetchRequest, ShareFetchResponse
 from sprawl_protocol.messages.share_groups import (

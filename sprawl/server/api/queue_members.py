@@ -13,13 +13,13 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from typing import Final
 
+from sprawl.admin.http.asking import ClusterClient
+from sprawl.admin.http.declarations import Caller
 from sprawl.admin.operations.errors import ClusterRefusedError, must_succeed
 from sprawl.base.security.access import Principal
 from sprawl.broker.groups.share.assignor import HTTP_MEMBER_PREFIX
 from sprawl.broker.share.share_partitions import SESSIONLESS_SECONDS
 from sprawl.cluster.metadata.capabilities import Capability, brokers_without
-from sprawl.server.api.asking import ClusterClient
-from sprawl.server.api.declarations import Caller
 from sprawl.server.api.group_pauses import NodePauseOrders
 from sprawl_protocol.messages import (
     FindCoordinatorRequest,

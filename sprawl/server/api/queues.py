@@ -16,6 +16,10 @@ from typing import Final, TypeVar
 
 from msgspec import UNSET, structs
 
+from sprawl.admin.http.asking import ClusterClient
+from sprawl.admin.http.declarations import ApiCall, Caller, EncodedAnswer, HttpRoutes, LongRunning, route
+from sprawl.admin.http.decoded_records import DecodedTexts, found_record, left_out_record
+from sprawl.admin.http.problems import Problem, problem_of
 from sprawl.base.contract.fields import Omittable
 from sprawl.base.contract.problems import RefusedReceipt
 from sprawl.base.contract.queues import (
@@ -39,10 +43,6 @@ from sprawl.broker.share.receipts import ReceiptSigner
 from sprawl.broker.share.record_states import AcknowledgeType
 from sprawl.cluster.controller.security_changes import QuotaKey
 from sprawl.cluster.metadata.image import TopicImage
-from sprawl.server.api.asking import ClusterClient
-from sprawl.server.api.declarations import ApiCall, Caller, EncodedAnswer, HttpRoutes, LongRunning, route
-from sprawl.server.api.decoded_records import DecodedTexts, found_record, left_out_record
-from sprawl.server.api.problems import Problem, problem_of
 from sprawl.server.api.queue_leaders import LockedRecord, LockedRecords, QueueLeaders
 from sprawl.server.api.queue_members import QueueMember, QueueMembers
 from sprawl.server.api.records import PAGE_BYTES

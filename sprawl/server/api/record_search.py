@@ -25,6 +25,9 @@ from typing import Final, TypeVar
 
 from msgspec import UNSET
 
+from sprawl.admin.http.declarations import ApiCall, EncodedAnswer, HttpRoutes, LongRunning, route
+from sprawl.admin.http.decoded_records import DecodedTexts, found_record, left_out_record
+from sprawl.admin.http.problems import Problem
 from sprawl.admin.operations.errors import NoAnswerError, must_succeed
 from sprawl.admin.operations.offsets import EARLIEST, LATEST, Partition
 from sprawl.admin.operations.records.record_reading import search_cursor
@@ -48,9 +51,6 @@ from sprawl.broker.reading.left_out import LeftOut
 from sprawl.broker.reading.quota import QuotaUsedUp
 from sprawl.broker.reading.reader import RecordReader
 from sprawl.broker.reading.record_matching import RecordMatcher
-from sprawl.server.api.declarations import ApiCall, EncodedAnswer, HttpRoutes, LongRunning, route
-from sprawl.server.api.decoded_records import DecodedTexts, found_record, left_out_record
-from sprawl.server.api.problems import Problem
 from sprawl.server.api.records import PAGE_BYTES, QUOTA_SECONDS
 from sprawl_protocol.batches import headers
 from sprawl_protocol.errors import ErrorCode, ProtocolError

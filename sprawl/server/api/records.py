@@ -15,6 +15,9 @@ from typing import Annotated, Final
 
 from msgspec import to_builtins
 
+from sprawl.admin.http.declarations import ApiCall, EncodedAnswer, HttpRoutes, LongRunning, PathNumber, route
+from sprawl.admin.http.decoded_records import shown_record
+from sprawl.admin.http.problems import Problem, problem_of
 from sprawl.admin.operations.cluster_queries import ClusterQueries
 from sprawl.admin.operations.offsets import EARLIEST, LATEST
 from sprawl.admin.operations.records.dead_letters import LetterSource, plan_redrive, redrive
@@ -44,9 +47,6 @@ from sprawl.broker.reading.batches import StoredBatches
 from sprawl.broker.reading.budget import size_of
 from sprawl.broker.reading.left_out import LeftOut
 from sprawl.broker.reading.reader import RecordReader
-from sprawl.server.api.declarations import ApiCall, EncodedAnswer, HttpRoutes, LongRunning, PathNumber, route
-from sprawl.server.api.decoded_records import shown_record
-from sprawl.server.api.problems import Problem, problem_of
 from sprawl_protocol.compression import Codec
 from sprawl_protocol.errors import ApiError, ErrorCode, ProtocolError
 from sprawl_protocol.messages import PartitionData

@@ -14,6 +14,9 @@ from functools import partial
 from typing import Any, Final
 from urllib.parse import parse_qsl, unquote
 
+from sprawl.admin.http.declarations import SILENT_BROKERS, ApiCall, Caller, EncodedAnswer, HttpOperation, json_text
+from sprawl.admin.http.json_types import read_json, read_parameter
+from sprawl.admin.http.problems import Problem, problem_of, problem_of_refusal
 from sprawl.admin.operations.errors import ClusterRefusedError
 from sprawl.admin.operations.retries import patiently, refusal_of
 from sprawl.base.reporting.http import HttpPage, HttpRequest
@@ -21,11 +24,8 @@ from sprawl.base.runtime.turns import TURN, InThread, in_turns, without_thread
 from sprawl.base.schemas.exact_json import exact_number
 from sprawl.base.security.access import ANONYMOUS, Principal
 from sprawl.base.wire.client import ClientError
-from sprawl.server.api.declarations import SILENT_BROKERS, ApiCall, Caller, EncodedAnswer, HttpOperation, json_text
 from sprawl.server.api.document import document
 from sprawl.server.api.front import SAFE
-from sprawl.server.api.json_types import read_json, read_parameter
-from sprawl.server.api.problems import Problem, problem_of, problem_of_refusal
 from sprawl_protocol.errors import ApiError
 from sprawl_protocol.text import InvalidFieldError
 

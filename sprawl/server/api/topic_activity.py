@@ -11,6 +11,9 @@ from typing import Annotated, Any, Final, Literal
 
 from msgspec import structs
 
+from sprawl.admin.http.asking import ClusterClient, RecentFacts
+from sprawl.admin.http.declarations import ApiCall, Caller, HttpRoutes, LongRunning, route
+from sprawl.admin.http.visible_topics import TopicHealth
 from sprawl.base.contract.fields import Spec
 from sprawl.base.contract.topic_activity import (
     TOPIC_ACTIVITY,
@@ -24,10 +27,7 @@ from sprawl.base.contract.topic_activity import (
 from sprawl.base.contract.topics import ActiveTopic, OneTopic
 from sprawl.base.runtime.turns import in_turns
 from sprawl.broker.quotas.long_requests import WorkKind
-from sprawl.server.api.asking import ClusterClient, RecentFacts
-from sprawl.server.api.declarations import ApiCall, Caller, HttpRoutes, LongRunning, route
 from sprawl.server.api.topics import Only, Search, add_traits, summary_of
-from sprawl.server.api.visible_topics import TopicHealth
 
 
 @dataclass(frozen=True, slots=True)

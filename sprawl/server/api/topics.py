@@ -8,6 +8,10 @@ from typing import Annotated, Final
 
 from msgspec import UNSET, structs
 
+from sprawl.admin.http.asking import ClusterClient
+from sprawl.admin.http.declarations import ApiCall, Caller, HttpRoutes, LongRunning, PathNumber, route
+from sprawl.admin.http.problems import Problem
+from sprawl.admin.http.visible_topics import TopicHealth
 from sprawl.admin.operations.groups.unread import TopicReaders
 from sprawl.admin.operations.layout import Placed
 from sprawl.admin.operations.topics.partitions import set_replicas
@@ -42,10 +46,6 @@ from sprawl.base.schemas.topic_subjects import TopicPart
 from sprawl.broker.quotas.long_requests import WorkKind
 from sprawl.cluster.metadata.image import TopicImage
 from sprawl.cluster.metadata.own_settings import topic_settings
-from sprawl.server.api.asking import ClusterClient
-from sprawl.server.api.declarations import ApiCall, Caller, HttpRoutes, LongRunning, PathNumber, route
-from sprawl.server.api.problems import Problem
-from sprawl.server.api.visible_topics import TopicHealth
 
 _MARKS: Final[Mapping[TopicMark, Callable[[TopicConfig], object]]] = {
     "compacted": lambda config: config.compacts,

@@ -6,13 +6,6 @@ from typing import Any
 
 import msgspec
 
-from sprawl.admin.operations.links import (
-    obstacles_of,
-    verification_report,
-    with_findings,
-    with_losses,
-    with_progress,
-)
 from sprawl.base.contract.link_calls import DESCRIBE_LINK, PROGRESS
 from sprawl.base.contract.link_findings import (
     FindingKind,
@@ -25,6 +18,13 @@ from sprawl.base.contract.link_findings import (
     unchecked,
 )
 from sprawl.base.contract.links import TopicOutcome
+from sprawl.features.links.operations import (
+    obstacles_of,
+    verification_report,
+    with_findings,
+    with_losses,
+    with_progress,
+)
 from sprawl.features.links.verify.groups import refusal_finding
 from sprawl_protocol.errors import ErrorCode
 

@@ -8,9 +8,9 @@ import json
 from click.testing import CliRunner
 
 from sprawl.admin import cli
+from sprawl.admin.http.declarations import Caller
 from sprawl.base.contract.schemas import RestRequest
 from sprawl.base.security.access import Principal
-from sprawl.server.api.declarations import Caller
 from sprawl_protocol.compression import Codec
 from sprawl_protocol.messages import PartitionProduceData, ProduceRequest, ProduceResponse, TopicProduceData
 from sprawl_protocol.records import Record, build_batch

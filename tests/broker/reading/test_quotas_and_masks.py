@@ -6,6 +6,7 @@ import json
 
 import pytest
 
+from sprawl.admin.http.decoded_records import DecodedTexts, settings_of
 from sprawl.admin.operations.records.record_schemas import RecordSchemas
 from sprawl.base.contract.topic_activity import NodeSchemaRefusal
 from sprawl.base.schemas.record_filter import RecordFilter
@@ -13,7 +14,6 @@ from sprawl.broker.reading.reader import RecordReader
 from sprawl.broker.reading.record_matching import RecordMatcher
 from sprawl.broker.reading.topic_mask import TopicMask
 from sprawl.features.validation.refusals import without_content
-from sprawl.server.api.decoded_records import DecodedTexts, settings_of
 from sprawl_protocol.compression import Codec
 from sprawl_protocol.records import Record
 from tests.base.schemas.simulated_registry import ADDRESS, SimulatedRegistry, play

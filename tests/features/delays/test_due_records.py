@@ -14,7 +14,7 @@ from sprawl.base.contract.deliveries import DueHour, DuePartition
 from sprawl.base.wire.client import ClientError
 from sprawl.broker.reading.batches import StoredBatches
 from sprawl.features.delays.copy_producer import CopyProducer
-from sprawl.server.api.delays import summed
+from sprawl.features.delays.routes import summed
 from sprawl_protocol.compression import Codec
 from sprawl_protocol.errors import ApiError, ErrorCode, RecordsRefused
 from sprawl_protocol.messages import (

@@ -2,8 +2,8 @@
 
 import pytest
 
-from sprawl.admin.operations.records.key_erasure import _delays_ms
 from sprawl.base.config.topics import TopicConfig
+from sprawl.features.erasure.operations import _delays_ms
 
 TIERED = {"remote.storage.enable": "true"}
 

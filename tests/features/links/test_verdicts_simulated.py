@@ -8,10 +8,10 @@ from typing import Any
 import msgspec
 import pytest
 
-from sprawl.admin.operations.links import obstacles_of
 from sprawl.base.contract.link_findings import LinkVerification, MoveStep
 from sprawl.base.security.access import Operation, ResourceType
 from sprawl.cluster.metadata.image import ConfigKind
+from sprawl.features.links.operations import obstacles_of
 from sprawl_protocol import messages
 from sprawl_protocol.errors import ApiError
 from sprawl_protocol.records import Record, build_batch

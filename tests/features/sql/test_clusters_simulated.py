@@ -8,11 +8,11 @@ from typing import Any
 
 import pytest
 
+from sprawl.admin.http.declarations import Caller
 from sprawl.base.security.access import ANONYMOUS
 from sprawl.cluster.calls.node_calls import CallUser
+from sprawl.features.sql.routes import CallersTopics
 from sprawl.node.services import Services
-from sprawl.server.api.declarations import Caller
-from sprawl.server.api.sql import CallersTopics
 from tests.features.tables.test_node_tables_simulated import produce
 from tools.simulate.clients import TOPIC, ClientLinks, create
 from tools.simulate.cluster import SimulatedCluster

@@ -14,12 +14,12 @@ from uuid import UUID
 
 import pytest
 
+from sprawl.admin.http.declarations import Caller
 from sprawl.base.contract.schemas import RestRequest
 from sprawl.base.security.access import ANONYMOUS
 from sprawl.base.wire.dispatch import RequestContext, answer_of
 from sprawl.broker.registry.service import OwnRegistry
 from sprawl.cluster.metadata.features import SUPPORTED
-from sprawl.server.api.declarations import Caller
 from sprawl.testing import Cluster
 from sprawl_protocol.api import ApiKey
 from sprawl_protocol.compression import Codec

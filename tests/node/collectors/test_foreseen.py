@@ -10,7 +10,7 @@ from sprawl.base.reporting.metrics import Registry
 from sprawl.cluster.metadata.image import MetadataImage, TopicImage
 from sprawl.intelligence.balancer.moves import Goal
 from sprawl.intelligence.balancer.projection import Expected, Outlook
-from sprawl.node.collectors.forecast import HOTTEST, ExpectedLoadMetrics
+from sprawl.intelligence.metrics import HOTTEST, ExpectedLoadMetrics
 
 ORDERS, GONE = UUID(int=1), UUID(int=2)
 IMAGE = MetadataImage("c" * 22, topics_by_id={ORDERS: TopicImage("orders", ORDERS, (), internal=False)})

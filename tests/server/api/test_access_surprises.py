@@ -7,13 +7,13 @@ import json
 from pathlib import Path
 from typing import Any
 
+from sprawl.admin.http.asking import ClusterClient
+from sprawl.admin.http.declarations import Caller
 from sprawl.admin.operations.access.acl_reasons import explain
 from sprawl.base.contract.schemas import RestRequest
 from sprawl.base.security.access import ANONYMOUS, Operation, Principal, topic
 from sprawl.base.security.acl import AccessQuestion
 from sprawl.base.wire.dispatch import RequestContext, answer_of
-from sprawl.server.api.asking import ClusterClient
-from sprawl.server.api.declarations import Caller
 from sprawl_protocol.errors import ErrorCode
 from sprawl_protocol.message import Request
 from sprawl_protocol.messages import CreateDelegationTokenRequest, FetchPartition, FetchRequest, FetchTopic

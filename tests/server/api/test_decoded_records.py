@@ -10,6 +10,8 @@ from pathlib import Path
 import pytest
 from msgspec import UNSET
 
+from sprawl.admin.http.declarations import Caller
+from sprawl.admin.http.decoded_records import DecodedTexts, settings_of
 from sprawl.admin.operations.records.record_schemas import RecordSchemas
 from sprawl.base.config.definitions import ConfigError
 from sprawl.base.contract.records import DecodedPart, DecodedParts
@@ -18,8 +20,6 @@ from sprawl.base.runtime import Runtime
 from sprawl.base.schemas.record_filter import RecordFilter
 from sprawl.base.security.access import Principal
 from sprawl.broker.reading.record_matching import RecordMatcher
-from sprawl.server.api.declarations import Caller
-from sprawl.server.api.decoded_records import DecodedTexts, settings_of
 from sprawl_protocol.records import Record
 from tests.base.schemas.simulated_registry import ADDRESS, SimulatedRegistry, play
 from tests.server.api.asked import RESTRICTED, asked

@@ -11,6 +11,7 @@ from pathlib import Path
 import pytest
 
 from sprawl import __version__
+from sprawl.admin.http import asking
 from sprawl.admin.operations.groups.seeking import seek
 from sprawl.admin.session import Session, Target
 from sprawl.base.config.broker import BrokerConfig
@@ -20,7 +21,6 @@ from sprawl.base.reporting.node_load import LoopUse
 from sprawl.base.runtime.real import RealRuntime
 from sprawl.base.wire.client import ClientError
 from sprawl.node.node import BrokerNode
-from sprawl.server.api import asking
 from sprawl.server.api.front import HttpFront
 from sprawl.server.api.service import ApiService
 from sprawl.server.data_directory import prepare

@@ -9,6 +9,7 @@ from types import SimpleNamespace
 
 import pytest
 
+from sprawl.admin.http.problems import Problem
 from sprawl.base.config.access import ListenerLogins
 from sprawl.base.config.broker import BrokerConfig
 from sprawl.base.reporting.http import HttpRequest
@@ -20,7 +21,6 @@ from sprawl.base.security.scram import ScramMechanism, credential_of, salted_pas
 from sprawl.cluster.metadata.security_image import SecurityImage
 from sprawl.server.api.admission import ConsoleAdmission
 from sprawl.server.api.http_logins import IDLE_MS, LIFETIME_MS, HttpLogins, HttpSession, HttpSessions
-from sprawl.server.api.problems import Problem
 
 SECRET = b"of the cluster"
 MECHANISM = ScramMechanism.SCRAM_SHA_256

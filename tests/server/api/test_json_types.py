@@ -8,6 +8,8 @@ from typing import Annotated
 
 import pytest
 
+from sprawl.admin.http.json_types import json_type, read_json
+from sprawl.admin.http.problems import Problem
 from sprawl.base.contract.fields import LongText, Spec
 from sprawl.base.contract.records import (
     Base64Bytes,
@@ -20,8 +22,6 @@ from sprawl.base.contract.records import (
     ShownHeader,
 )
 from sprawl.base.contract.topics import NewTopic, PartitionCount
-from sprawl.server.api.json_types import json_type, read_json
-from sprawl.server.api.problems import Problem
 from sprawl_protocol.text import InvalidFieldError
 
 

@@ -10,6 +10,7 @@ from unittest.mock import AsyncMock
 import pytest
 from msgspec import convert, structs
 
+from sprawl.admin.http.asking import CallerQueries
 from sprawl.admin.operations.cluster.loads import load_row
 from sprawl.admin.operations.doctor.checks import diagnose
 from sprawl.admin.tui.views.loads import ClientLoadView, LoadView
@@ -20,7 +21,6 @@ from sprawl.base.contract.diagnosis import (
 )
 from sprawl.base.contract.loads import LOAD, TRAFFIC, LoadRow, NodeLoad
 from sprawl.base.reporting.node_load import LoopUse, is_overloaded
-from sprawl.server.api.asking import CallerQueries
 from tests.admin.operations.test_incidents import facts
 from tests.server.api.asked import asked
 

@@ -14,14 +14,14 @@ from typing import Any
 
 import pytest
 
-from sprawl.admin.operations.records.key_erasure import _search_files
+from sprawl.admin.http.declarations import ApiCall, HttpOperation, LongRunning
 from sprawl.base.contract.stored_keys import MAX_SEARCHED_KEYS, KeyInFiles, StoredKeyQuery, StoredValues
 from sprawl.base.reporting.http import MAX_ANSWERS, HttpRequest, StatusServer
 from sprawl.base.runtime.real.runtime import RealRuntime
 from sprawl.base.security.access import ANONYMOUS, Principal
 from sprawl.broker.quotas.long_requests import LongRequestBudget
 from sprawl.broker.reading import batches
-from sprawl.server.api.declarations import ApiCall, HttpOperation, LongRunning
+from sprawl.features.erasure.operations import _search_files
 from sprawl.server.api.front import HttpFront
 from sprawl.server.api.service import ApiService
 from tests.server.api.asked import asked
@@ -141,7 +141,7 @@ async def test_records_are_read_on_the_threads_for_long_requests(
 async def test_planted_search_on_the_producers_threads_is_caught(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    where = "sprawl.node.wiring.erasure_feature:ErasureFeature._take_step"
+    where = "sprawl.features.erasure.feature:ErasureFeature._take_step"
     bug = Mutant("producers' threads", where, "partial(budget.in_thread, user)", "node.runtime.in_thread")
     with planted(bug), pytest.raises(AssertionError, match="stored-key.* wrong threads"):
         await check_threads_of_reads(tmp_path, monkeypatch)

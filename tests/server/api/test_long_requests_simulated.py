@@ -217,6 +217,6 @@ def test_planted_bugs_are_caught(where: str, old: str, new: str, symptom: str, m
 
 @pytest.mark.long
 def test_planted_long_poll_on_a_shared_connection_is_caught(monkeypatch: pytest.MonkeyPatch) -> None:
-    bug = Mutant("shared lane", "sprawl.server.api.asking:ClusterClient.ask_node", "> _LONG_POLL_MS", "< 0")
+    bug = Mutant("shared lane", "sprawl.admin.http.asking:ClusterClient.ask_node", "> _LONG_POLL_MS", "< 0")
     with planted(bug), pytest.raises(AssertionError, match="keeps the long polls"):
         play(forwarded_long_polls_delay_no_producer, monkeypatch)

@@ -11,6 +11,7 @@ from uuid import UUID
 
 import pytest
 
+from sprawl.admin.http.problems import Problem
 from sprawl.base.config.broker import BrokerConfig
 from sprawl.base.config.definitions import ConfigError
 from sprawl.base.contract.access import ProviderAnswer
@@ -25,7 +26,6 @@ from sprawl.cluster.metadata.security_image import SecurityImage
 from sprawl.server.api.admission import ConsoleAdmission
 from sprawl.server.api.http_logins import HttpLogins
 from sprawl.server.api.openid_login import OpenIdLogin
-from sprawl.server.api.problems import Problem
 from tests.server.api.identity_provider import Issuer
 
 CALLBACK = "http://127.0.0.1:9644/v1/session/openid/callback"

@@ -5,10 +5,10 @@ from __future__ import annotations
 import asyncio
 from dataclasses import replace
 
+from sprawl.admin.http.asking import RecentFacts
+from sprawl.admin.http.declarations import Caller
 from sprawl.admin.operations.doctor.facts import Facts
 from sprawl.base.security.access import ANONYMOUS
-from sprawl.server.api.asking import RecentFacts
-from sprawl.server.api.declarations import Caller
 from tests.admin.test_doctor import WELL
 
 HERE = Caller(ANONYMOUS, "127.0.0.1")

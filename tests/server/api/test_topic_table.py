@@ -9,12 +9,12 @@ from uuid import UUID
 
 from msgspec import to_builtins
 
+from sprawl.admin.http.declarations import ApiCall
 from sprawl.base.config.broker import BrokerConfig
 from sprawl.base.config.topics import TopicConfig
 from sprawl.base.runtime.real import RealRuntime
 from sprawl.features.tables.iceberg.table_store import TableDirectory
 from sprawl.features.tables.iceberg.topic_table import TopicTable
-from sprawl.server.api.declarations import ApiCall
 from sprawl.server.api.topics import TopicContentRoutes
 from tests import unguarded
 from tests.features.tables.readers import duck

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from sprawl.base.reporting.metrics import Registry
-from sprawl.node.collectors.traffic_drops import TrafficDropWatch
+from sprawl.intelligence.traffic_drops import TrafficDropWatch
 from tests.server.api.asked import RESTRICTED, Asked, asked
 from tests.server.api.test_verdicts import deny
 

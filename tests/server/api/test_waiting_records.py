@@ -5,8 +5,8 @@ from __future__ import annotations
 from types import SimpleNamespace
 from typing import Any
 
+from sprawl.admin.http.decoded_records import RequestReaders
 from sprawl.base.contract.calls import NodeAnswers
-from sprawl.server.api.decoded_records import RequestReaders
 from sprawl.server.api.groups import GroupRoutes
 
 

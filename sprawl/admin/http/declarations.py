@@ -21,13 +21,13 @@ from typing import TYPE_CHECKING, Annotated, Any, Final, Generic, TypeVar, get_a
 
 from msgspec import to_builtins
 
+from sprawl.admin.http.json_types import JsonType, json_type
 from sprawl.base.contract.fields import INT32, Spec
 from sprawl.base.security.access import Principal
 from sprawl.broker.quotas.long_requests import DEADLINE_SECONDS, LongRequestBudget, WorkKind
-from sprawl.server.api.json_types import JsonType, json_type
 
 if TYPE_CHECKING:
-    from sprawl.server.api.asking import ClusterClient
+    from sprawl.admin.http.asking import ClusterClient
 
 T = TypeVar("T")
 PathNumber = Annotated[int, Spec(0, INT32)]

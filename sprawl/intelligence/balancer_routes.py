@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import Annotated
 
+from sprawl.admin.http.declarations import ApiCall, HttpRoutes, route
 from sprawl.base.contract.balancer import (
     APPROVE,
     BALANCER_STATE,
@@ -22,7 +23,6 @@ from sprawl.base.contract.balancer import (
 )
 from sprawl.base.contract.calls import NoQuery
 from sprawl.base.contract.fields import Spec
-from sprawl.server.api.declarations import ApiCall, HttpRoutes, route
 
 
 class BalancerRoutes(HttpRoutes):

@@ -88,8 +88,8 @@ def table_run(
     """
     if not can_write_tables():
         fail(f"{why_unavailable('table', 'tables')}.", USAGE)
-    from sprawl.admin.table_writing import write_table
     from sprawl.features.tables.conversion import TableMode
+    from sprawl.features.tables.standalone_writer import write_table
     from sprawl.features.tables.writer.table_writer import WriterSettings
 
     if mode not in list(TableMode):

@@ -7,6 +7,8 @@ from difflib import get_close_matches
 from importlib.util import find_spec
 from typing import Final
 
+from sprawl.admin.http.declarations import ApiCall, Caller, EncodedAnswer, HttpRoutes, LongRunning, route
+from sprawl.admin.http.problems import Problem
 from sprawl.base.config.topics import TopicConfig
 from sprawl.base.contract.sql import SqlColumn, SqlRequest, SqlResult, SqlTopic
 from sprawl.base.contract.topics import RestField
@@ -19,8 +21,6 @@ from sprawl.extras import why_unavailable
 from sprawl.features.sql.topic_names import topic_named
 from sprawl.features.sql.topic_report import QueriedTopic
 from sprawl.node.services import Services
-from sprawl.server.api.declarations import ApiCall, Caller, EncodedAnswer, HttpRoutes, LongRunning, route
-from sprawl.server.api.problems import Problem
 
 _QUOTA_SECONDS: Final = 10.0
 """Time after which a query waits no longer for its author's quota."""

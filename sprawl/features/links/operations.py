@@ -8,7 +8,6 @@ from shlex import quote
 
 from msgspec import UNSET
 
-from sprawl.admin.operations.link_advice import LinkSituation, concerned_topics, first_of, next_step, stopping
 from sprawl.base.contract.link_calls import (
     FollowedPartition,
     GroupSides,
@@ -38,6 +37,7 @@ from sprawl.base.contract.links import (
 )
 from sprawl.base.runtime.durations import duration_text
 from sprawl.cluster.metadata.mirrors import STOPS_OF_OLDER_NODES, MirrorState
+from sprawl.features.links.advice import LinkSituation, concerned_topics, first_of, next_step, stopping
 
 
 def with_progress(

@@ -22,8 +22,8 @@ from uuid import UUID
 
 from msgspec import UNSET, Struct, UnsetType, structs
 
+from sprawl.admin.http.problems import Problem
 from sprawl.base.contract.fields import INT64, Spec
-from sprawl.server.api.problems import Problem
 from sprawl_protocol.text import MAX_TEXT_BYTES, InvalidFieldError, check_text
 
 _KINDS: Final[Mapping[type, str]] = {

@@ -6,9 +6,9 @@ import asyncio
 from typing import TYPE_CHECKING
 
 from sprawl.base.runtime.late_imports import import_in_thread
+from sprawl.features.tables.feature import TablesFeature
 from sprawl.node.feature import NodeFeature, NodeParts
 from sprawl.node.wiring.registry_feature import RegistryFeature
-from sprawl.node.wiring.tables_feature import TablesFeature
 
 if TYPE_CHECKING:
     from sprawl.features.sql.service import SqlService

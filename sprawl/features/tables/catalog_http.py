@@ -10,6 +10,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Final
 from urllib.parse import parse_qsl
 
+from sprawl.admin.http.problems import Problem
 from sprawl.base.config.tables import can_write_tables
 from sprawl.base.objects.errors import StoreError
 from sprawl.base.reporting.http import HttpPage, HttpRequest
@@ -19,7 +20,6 @@ from sprawl.broker.routing.old_rights import OLD_RIGHTS
 from sprawl.cluster.metadata.image import ConfigKind
 from sprawl.cluster.metadata.own_settings import topic_settings
 from sprawl.extras import why_unavailable
-from sprawl.server.api.problems import Problem
 
 if TYPE_CHECKING:
     from sprawl.node.services import Services

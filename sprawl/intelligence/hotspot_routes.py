@@ -10,6 +10,7 @@ from collections import defaultdict
 from collections.abc import Sequence
 from typing import Final
 
+from sprawl.admin.http.declarations import ApiCall, HttpRoutes, route
 from sprawl.base.contract.calls import NoQuery
 from sprawl.base.contract.hotspots import (
     HOT_SAMPLES,
@@ -32,7 +33,6 @@ from sprawl.base.security.access import Operation, topic
 from sprawl.base.wire.client import ClientError
 from sprawl.broker.reading.key_sample import key_text
 from sprawl.intelligence.hotspots.hotspot_texts import advice
-from sprawl.server.api.declarations import ApiCall, HttpRoutes, route
 from sprawl_protocol.errors import ApiError
 from sprawl_protocol.records import Record
 

@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
+from sprawl.admin.http.declarations import ApiCall, HttpRoutes, route
 from sprawl.base.contract.topic_activity import SCHEMA_REFUSALS, TopicRefusals
 from sprawl.base.contract.topics import OneTopic
 from sprawl.features.validation.refusals import without_content
-from sprawl.server.api.declarations import ApiCall, HttpRoutes, route
 
 
 class SchemaRefusalRoutes(HttpRoutes):

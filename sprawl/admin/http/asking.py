@@ -14,6 +14,10 @@ from collections.abc import Awaitable, Callable, Mapping, Sequence
 from typing import Final, Generic, TypeVar
 from uuid import UUID
 
+from sprawl.admin.http.declarations import Caller
+from sprawl.admin.http.decoded_records import RequestReaders
+from sprawl.admin.http.problems import Problem
+from sprawl.admin.http.visible_topics import VisibleTopics
 from sprawl.admin.operations.cluster.alerts import merged
 from sprawl.admin.operations.cluster.backup import NO_BACKUP, backup_row, bytes_by_topic
 from sprawl.admin.operations.cluster.loads import load_row
@@ -47,10 +51,6 @@ from sprawl.broker.handlers.served_by import ActiveController
 from sprawl.cluster.metadata.cluster_state import STATE_TOPICS
 from sprawl.node.alerts.brokers import unwatched_alert
 from sprawl.node.services import APIS, Services
-from sprawl.server.api.declarations import Caller
-from sprawl.server.api.decoded_records import RequestReaders
-from sprawl.server.api.problems import Problem
-from sprawl.server.api.visible_topics import VisibleTopics
 from sprawl_protocol.api import ApiKey
 from sprawl_protocol.errors import ApiError, ErrorCode
 from sprawl_protocol.invalid_fields import naming_invalid_field

@@ -16,11 +16,11 @@ from sprawl.base.wire.client import ClientError
 from sprawl.broker.quotas.long_requests import DeadlineExceeded, WorkKind
 from sprawl.cluster.metadata.image import TopicImage
 from sprawl.features.erasure.cluster_search import ClusterKeySearch
+from sprawl.features.tables.feature import TablesFeature
 from sprawl.node.feature import NodeFeature, NodeParts
 from sprawl.node.wiring.metadata_feature import MetadataFeature
 from sprawl.node.wiring.records_feature import RecordsFeature
 from sprawl.node.wiring.registry_feature import RegistryFeature
-from sprawl.node.wiring.tables_feature import TablesFeature
 from sprawl.node.wiring.tiers_feature import TiersFeature
 from sprawl_protocol.errors import ApiError, ErrorCode
 

@@ -4,15 +4,7 @@ from __future__ import annotations
 
 from typing import Annotated, TypeVar
 
-from sprawl.admin.operations.links import (
-    obstacles_of,
-    refusal_of,
-    summary,
-    verification_report,
-    with_findings,
-    with_losses,
-    with_progress,
-)
+from sprawl.admin.http.declarations import ApiCall, HttpRoutes, LongRunning, route
 from sprawl.base.contract import link_calls
 from sprawl.base.contract.calls import A, NodeCall, NoQuery, Q
 from sprawl.base.contract.link_calls import (
@@ -41,7 +33,15 @@ from sprawl.base.contract.links import (
     VerificationReport,
 )
 from sprawl.base.wire.client import ClientError
-from sprawl.server.api.declarations import ApiCall, HttpRoutes, LongRunning, route
+from sprawl.features.links.operations import (
+    obstacles_of,
+    refusal_of,
+    summary,
+    verification_report,
+    with_findings,
+    with_losses,
+    with_progress,
+)
 from sprawl_protocol.errors import ApiError, ErrorCode
 
 Order = TypeVar("Order", bound=LinkQuery)

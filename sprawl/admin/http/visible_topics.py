@@ -9,12 +9,12 @@ from collections import Counter
 from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from dataclasses import dataclass
 
+from sprawl.admin.http.declarations import Caller
+from sprawl.admin.http.problems import problem_of
 from sprawl.base.contract.topics import TopicSelection
 from sprawl.base.runtime.turns import in_turns
 from sprawl.base.security.access import Authorizer, Operation, ResourceType, Scope, topic
 from sprawl.cluster.metadata.image import MetadataImage, TopicImage
-from sprawl.server.api.declarations import Caller
-from sprawl.server.api.problems import problem_of
 from sprawl_protocol.errors import ApiError, ErrorCode
 
 

@@ -7,13 +7,13 @@ from collections import Counter
 from collections.abc import Mapping
 from typing import Annotated, Final
 
+from sprawl.admin.http.declarations import ApiCall, HttpRoutes, LongRunning, route
+from sprawl.admin.http.problems import Problem
 from sprawl.base.config.delays import DELIVER_TO
 from sprawl.base.contract.deliveries import DUE, DueHour, DuePartition, DueProblem, DueQuery, DueRecords
 from sprawl.base.contract.fields import Spec
 from sprawl.broker.quotas.long_requests import WorkKind
 from sprawl.cluster.metadata.own_settings import topic_settings
-from sprawl.server.api.declarations import ApiCall, HttpRoutes, LongRunning, route
-from sprawl.server.api.problems import Problem
 
 _SECONDS: Final = 9.0
 """Three such waits fit into the time that commands give a request."""

@@ -8,6 +8,7 @@ from typing import Final
 
 from msgspec import UNSET, structs
 
+from sprawl.admin.http.declarations import Caller
 from sprawl.admin.operations.records.record_schemas import RecordSchemas
 from sprawl.base.config.definitions import ConfigError
 from sprawl.base.contract.client_facts import HTTP_CLIENT_ID
@@ -38,7 +39,6 @@ from sprawl.broker.reading.reader import RecordContents, RecordReader
 from sprawl.broker.reading.topic_mask import TopicMask, mask_for
 from sprawl.broker.registry.service import OwnRegistry
 from sprawl.node.services import Services
-from sprawl.server.api.declarations import Caller
 from sprawl_protocol.records import Record
 
 _SECONDS: Final = 10.0
