@@ -122,13 +122,6 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "the certificate of a client of {{ $labels.instance }} expires soon: sprawl-admin alert list names the client"
-      - alert: SprawlTrafficDropped
-        expr: >-
-          sprawl_topic_traffic_dropped{level="warning"} > 0
-        for: 0s
-        labels: {severity: warning}
-        annotations:
-          summary: "topic {{ $labels.topic }} gets far fewer records than usual: check its producers"
       - alert: SprawlDiskFull
         expr: >-
           sprawl_disk_full > 0
@@ -192,34 +185,6 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "group {{ $labels.consumergroup }} has lost records of {{ $labels.topic }} ({{ $labels.verdict }}): sprawl-admin group describe shows the next step"
-      - alert: SprawlLinkLagging
-        expr: >-
-          sprawl_link_lag_seconds > 60
-        for: 1m
-        labels: {severity: warning}
-        annotations:
-          summary: "records of the link {{ $labels.link }} have been missing for {{ $value }} s, on {{ $labels.instance }} or on its way back: see sprawl-admin link describe"
-      - alert: SprawlLinkStopped
-        expr: >-
-          sprawl_link_stopped > 0
-        for: 0s
-        labels: {severity: warning}
-        annotations:
-          summary: "{{ $labels.topic }} no longer follows its source, or is stale: see sprawl-admin link describe"
-      - alert: SprawlLinkLeftBehind
-        expr: >-
-          sprawl_link_left_behind > 0
-        for: 0s
-        labels: {severity: warning}
-        annotations:
-          summary: "new records of {{ $labels.topic }}-{{ $labels.partition }} no longer reach the former source: see sprawl-admin link describe"
-      - alert: SprawlLinkDiffers
-        expr: >-
-          sprawl_link_findings > 0
-        for: 0s
-        labels: {severity: warning}
-        annotations:
-          summary: "the link {{ $labels.link }} leaves out something of its source: see sprawl-admin link verify"
       - alert: SprawlNodeOverloaded
         expr: >-
           (sprawl_node_full_ratio >= 1 or (sprawl_loop_busy_ratio >= 0.9 unless sprawl_node_full_ratio)) and on (instance) changes(sprawl_starting[1m]) == 0
@@ -234,20 +199,6 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "the event loop of {{ $labels.instance }} runs late, so clients wait: add nodes, or elect the preferred leaders"
-      - alert: SprawlPartitionHot
-        expr: >-
-          max by (topic, partition) (sprawl_partition_foreseen_core_ratio) > 0.7
-        for: 5m
-        labels: {severity: warning}
-        annotations:
-          summary: "partition {{ $labels.partition }} of {{ $labels.topic }} needs most of its leader's core: give the topic more partitions"
-      - alert: SprawlSizeAdvised
-        expr: >-
-          max(sprawl_recommended_nodes) > max(kafka_controller_kafkacontroller_activebrokercount)
-        for: 1m
-        labels: {severity: warning}
-        annotations:
-          summary: "the cluster needs {{ $value }} nodes: the event scale-advice has the reason"
       - alert: SprawlPartitionsLeaderless
         expr: >-
           sum(kafka_controller_kafkacontroller_offlinepartitionscount) > 0
@@ -304,13 +255,6 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "share group {{ $labels.consumergroup }} has {{ $value }} records of {{ $labels.topic }}-{{ $labels.partition }} that wait for their keys: run sprawl-admin share deliveries {{ $labels.consumergroup }} --waiting"
-      - alert: SprawlDeliveryLate
-        expr: >-
-          sprawl_delayed_late_seconds >= 10
-        for: 1m
-        labels: {severity: warning}
-        annotations:
-          summary: "records of the delay topic {{ $labels.topic }} are {{ $value }} s late: run sprawl-admin topic due {{ $labels.topic }}"
       - alert: SprawlTierLagging
         expr: >-
           sum by (instance) (kafka_server_brokertopicmetrics_remotecopylagbytes) > 0 and sum by (instance) (delta(kafka_server_brokertopicmetrics_remotecopylagbytes[15m])) >= 0
@@ -367,13 +311,6 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "producers of diskless topics on {{ $labels.instance }} have waited for the object store for {{ $value }} s: see its log"
-      - alert: SprawlTableLate
-        expr: >-
-          sprawl_table_lag_seconds > 10 * sprawl_table_target_seconds
-        for: 1m
-        labels: {severity: warning}
-        annotations:
-          summary: "records of {{ $labels.topic }} have been waiting for {{ $value }} s to be in its table: see the log of {{ $labels.instance }}"
       - alert: SprawlFormerObjectsKept
         expr: >-
           sprawl_alerts_firing{alertname="SprawlFormerObjectsKept"} > 0
@@ -381,6 +318,34 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "see sprawl-admin alert list"
+      - alert: SprawlPartitionHot
+        expr: >-
+          max by (topic, partition) (sprawl_partition_foreseen_core_ratio) > 0.7
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "partition {{ $labels.partition }} of {{ $labels.topic }} needs most of its leader's core: give the topic more partitions"
+      - alert: SprawlSizeAdvised
+        expr: >-
+          max(sprawl_recommended_nodes) > max(kafka_controller_kafkacontroller_activebrokercount)
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "the cluster needs {{ $value }} nodes: the event scale-advice has the reason"
+      - alert: SprawlTrafficDropped
+        expr: >-
+          sprawl_topic_traffic_dropped{level="warning"} > 0
+        for: 0s
+        labels: {severity: warning}
+        annotations:
+          summary: "topic {{ $labels.topic }} gets far fewer records than usual: check its producers"
+      - alert: SprawlTableLate
+        expr: >-
+          sprawl_table_lag_seconds > 10 * sprawl_table_target_seconds
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "records of {{ $labels.topic }} have been waiting for {{ $value }} s to be in its table: see the log of {{ $labels.instance }}"
       - alert: SprawlFormerTableKept
         expr: >-
           sprawl_alerts_firing{alertname="SprawlFormerTableKept"} > 0
@@ -388,3 +353,38 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "see sprawl-admin alert list"
+      - alert: SprawlDeliveryLate
+        expr: >-
+          sprawl_delayed_late_seconds >= 10
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "records of the delay topic {{ $labels.topic }} are {{ $value }} s late: run sprawl-admin topic due {{ $labels.topic }}"
+      - alert: SprawlLinkLagging
+        expr: >-
+          sprawl_link_lag_seconds > 60
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "records of the link {{ $labels.link }} have been missing for {{ $value }} s, on {{ $labels.instance }} or on its way back: see sprawl-admin link describe"
+      - alert: SprawlLinkStopped
+        expr: >-
+          sprawl_link_stopped > 0
+        for: 0s
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.topic }} no longer follows its source, or is stale: see sprawl-admin link describe"
+      - alert: SprawlLinkLeftBehind
+        expr: >-
+          sprawl_link_left_behind > 0
+        for: 0s
+        labels: {severity: warning}
+        annotations:
+          summary: "new records of {{ $labels.topic }}-{{ $labels.partition }} no longer reach the former source: see sprawl-admin link describe"
+      - alert: SprawlLinkDiffers
+        expr: >-
+          sprawl_link_findings > 0
+        for: 0s
+        labels: {severity: warning}
+        annotations:
+          summary: "the link {{ $labels.link }} leaves out something of its source: see sprawl-admin link verify"

@@ -1,7 +1,6 @@
-"""The command tree of `sprawl-admin`: noun, verb, `-o table|json`, exit codes of `sprawl.admin.errors`.
+"""Assembles the commands of `sprawl-admin` from `sprawl.admin.commands` and the optional features.
 
-Each noun has a module in `sprawl.admin.commands`, which is imported when it is needed (`command_line.py`). So have the
-screens, which are a command without a verb.
+A command's module is imported only when the command is used (`command_tree.py`).
 """
 
 from __future__ import annotations
@@ -10,41 +9,65 @@ from pathlib import Path
 from typing import Annotated, Final
 
 from sprawl import __version__
-from sprawl.admin.command_line import Noun
+from sprawl.admin.command_tree import SCREENS, Root
 from sprawl.admin.declarations import Option, parameters_of
-from sprawl.admin.which_cluster import SCREENS, Root, remember
+from sprawl.admin.which_cluster import remember
+from sprawl.base.contract.manifests import CommandEntry, HelpSection
+from sprawl.server.features import INSTALLED_FEATURES
 
-NOUNS: Final = {
-    "cluster": "The cluster as a whole.",
-    "alert": "Alerts of all nodes.",
-    "balancer": "Moves leaders and replicas before nodes are overloaded.",
-    "broker": "Brokers.",
-    "topic": "Topics and their records.",
-    "config": "Settings of topics, brokers and groups.",
-    "debug": "Find out what went wrong.",
-    "feature": "Features that need all brokers to be upgraded.",
-    "group": "Consumer groups.",
-    "share": "Share groups, whose members share the records of a partition.",
-    "link": "Topics that follow another Kafka cluster.",
-    "partition": "Replicas and leaders of partitions.",
-    "txn": "Transactions.",
-    "acl": "Permissions of users (access control lists).",
-    "user": "Users with passwords (SCRAM).",
-    "quota": "Limits for users, clients and addresses.",
-    "client-metrics": "Subscriptions to the metrics that clients push to brokers.",
-    "event": "Automatic actions of the cluster, with reasons.",
-    "profile": "Names and settings of clusters.",
-    "quorum": "The metadata quorum and its voters.",
-    "schema": "Schemas of records, in the cluster's registry or another one.",
-    "shims": "Kafka's command names, for existing scripts.",
-    "table": "Topics as Apache Iceberg tables, for SQL.",
-    "tier": "The cloud tier.",
-}
+
+def _core(name: str, section: HelpSection, summary: str, *, has_verbs: bool = True) -> CommandEntry:
+    return CommandEntry(name, f"sprawl.admin.commands.{name.replace('-', '_')}", section, summary, has_verbs)
+
+
+COMMANDS: Final = (
+    _core("topic", HelpSection.EVERYDAY, "Manage topics, and produce or consume records."),
+    _core("group", HelpSection.EVERYDAY, "Show consumer groups and their lag, and reset offsets."),
+    _core("cluster", HelpSection.EVERYDAY, "Check the cluster's health, or restore it from a backup."),
+    _core("config", HelpSection.EVERYDAY, "Show and change settings of topics, brokers and groups."),
+    _core(SCREENS, HelpSection.EVERYDAY, "Open the terminal UI. This is the default command.", has_verbs=False),
+    _core("alert", HelpSection.MONITORING, "List and silence alerts."),
+    _core("event", HelpSection.MONITORING, "List the cluster's automatic actions and their reasons."),
+    _core("txn", HelpSection.MONITORING, "Inspect transactions, and abort hanging ones."),
+    _core("client-metrics", HelpSection.MONITORING, "Subscribe to the metrics that clients push to brokers."),
+    _core("debug", HelpSection.MONITORING, "Collect diagnostics for a bug report."),
+    _core("broker", HelpSection.CLUSTER, "List, drain and unregister brokers."),
+    _core("partition", HelpSection.CLUSTER, "Inspect and reassign replicas, and elect leaders."),
+    _core("tier", HelpSection.CLUSTER, "Inspect and verify the cloud tier and the backup."),
+    _core("quorum", HelpSection.CLUSTER, "Show the metadata quorum and its voters."),
+    _core("feature", HelpSection.CLUSTER, "Show and raise feature levels after an upgrade."),
+    _core("apply", HelpSection.CLUSTER, "Apply topics, ACLs and quotas from YAML files.", has_verbs=False),
+    CommandEntry(
+        "export",
+        "sprawl.admin.commands.apply",
+        HelpSection.CLUSTER,
+        "Print the cluster's state as a file for `apply`.",
+        has_verbs=False,
+    ),
+    _core("schema", HelpSection.DATA, "Manage schemas in the built-in or an external registry."),
+    _core("share", HelpSection.DATA, "Manage share groups (Kafka queues)."),
+    _core("acl", HelpSection.SECURITY, "Manage permissions (ACLs)."),
+    _core("user", HelpSection.SECURITY, "Manage SCRAM users and their passwords."),
+    _core("quota", HelpSection.SECURITY, "Manage quotas of users, clients and IP addresses."),
+    _core("profile", HelpSection.SETUP, "Save the connection settings of clusters under a name."),
+    _core("shims", HelpSection.SETUP, "Install Kafka's command names for existing scripts."),
+    *(command for manifest in INSTALLED_FEATURES for command in manifest.commands),
+)
+_EPILOG: Final = """\b
+Examples:
+  sprawl-admin cluster doctor -b localhost:9092
+  sprawl-admin topic create orders --partitions 6
+  sprawl-admin group describe billing
+  sprawl-admin topic --help
+
+Exit codes: 0 success, 1 rejected, 2 invalid usage, 3 not found, 4 denied, 5 no response, 6 conflict, 7 problems found,
+8 partly done.
+"""
 
 
 def _select_cluster(
     profile: Annotated[
-        str | None, Option("--profile", help="A cluster by name: `profile list`.", show_default="SPRAWL_PROFILE")
+        str | None, Option("--profile", help="A saved cluster; see `profile list`.", show_default="SPRAWL_PROFILE")
     ] = None,
     command_config: Annotated[
         Path | None,
@@ -56,11 +79,11 @@ def _select_cluster(
 
 app = Root(
     "sprawl-admin",
-    SCREENS,
+    COMMANDS,
+    added_verbs=[verbs for manifest in INSTALLED_FEATURES for verbs in manifest.verbs.items()],
     version=f"sprawl-admin {__version__}",
-    help="Manage a cluster. Works with any Kafka cluster. Exit codes: 0 done, 1 rejected, 2 wrong usage, 3 not found, "
-    "4 denied, 5 no answer, 6 conflict, 7 problems found, 8 partly done.",
+    help="Manage a Sprawl cluster. Most commands also work with Apache Kafka.",
+    epilog=_EPILOG,
     callback=_select_cluster,
     params=parameters_of(_select_cluster),
-    commands=[Noun(noun, description) for noun, description in NOUNS.items()],
 )

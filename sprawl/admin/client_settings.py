@@ -15,7 +15,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
-from sprawl.admin.target import bootstrap_address
+from sprawl.admin.target import bootstrap_address, profiles_path
 from sprawl.base.config.librdkafka_settings import java_settings
 from sprawl.base.config.named_files import read_file
 from sprawl.base.config.properties import PropertiesError, parse_properties
@@ -119,6 +119,10 @@ class Profiles:
             known = ", ".join(sorted(self.by_name)) or "none"
             raise BadSettings(f"there is no profile {name}; there are: {known}")
         return self.by_name[name]
+
+
+def profiles_file() -> Path:
+    return Path(profiles_path())
 
 
 def load(path: Path) -> Profiles:

@@ -2,15 +2,12 @@
 
 Commands accept the flags of Kafka's tools (`kafka_flags.py`), and reject a repeated option that takes one value. The
 options that select the cluster and the output format are exempt, so that users can override those of an alias.
-
-To keep startup short, `ModuleGroup` imports a command's module only when the command is looked up.
 """
 
 from __future__ import annotations
 
 import re
 from collections.abc import Callable, Sequence
-from importlib import import_module
 from os import environ
 from typing import Any, Final
 
@@ -19,7 +16,7 @@ import click
 from sprawl.admin import shell_completion
 from sprawl.admin.declarations import CommandSet, DeclaredCommand, parameters_of
 from sprawl.admin.errors import INTERRUPTED, CommandExit, tolerate
-from sprawl.admin.kafka_flags import CommandShape, KafkaFlagError, other_command, own_verb, translated, verb_first
+from sprawl.admin.kafka_flags import CommandShape, KafkaFlagError, translated
 from sprawl.admin.operations.errors import CONFLICT, NOT_FOUND, USAGE
 from sprawl_protocol.text import is_unicode
 
@@ -28,7 +25,7 @@ _CREATE: Final = ("create", "add")
 _ANY_BYTES: Final = frozenset(("headers", "key", "separator", "value"))
 """Parameters with parts of records, which need not be UTF-8."""
 _HELP_SETTINGS: Final[dict[str, Any]] = {"max_content_width": 120, "help_option_names": ["--help", "-h"]}
-_MODULES: Final = "sprawl.admin.commands"
+_FIRST_SENTENCE: Final = re.compile(r".*?(?:\.(?=\s)|(?=\n\n)|$)", re.DOTALL)
 
 
 class Command(click.Command):
@@ -80,11 +77,18 @@ def _reject_repeated_options(ctx: click.Context, options: Sequence[click.Option]
             ctx.fail(f"{option.opts[0]} occurs {count} times, but accepts only one value")
 
 
+def _first_sentence(text: str) -> str:
+    """Returns a command's summary. Click would cut it off at the end of the line."""
+    sentence = _FIRST_SENTENCE.match(text)
+    return " ".join(sentence[0].split()) if sentence else ""
+
+
 class CommandGroup(click.Group):
     """Lists its commands in the order of their declaration, and builds only those that are looked up."""
 
     def __init__(self, name: str, command_set: CommandSet | None = None, **settings: Any) -> None:
         super().__init__(name, context_settings=_HELP_SETTINGS, **settings)
+        self.short_help = _first_sentence(self.help or "")
         self._declared: dict[str, DeclaredCommand] = dict(command_set.declared) if command_set else {}
 
     def get_help(self, ctx: click.Context) -> str:
@@ -103,7 +107,8 @@ class CommandGroup(click.Group):
         if cmd_name in self._declared and cmd_name not in self.commands:
             declared = self._declared[cmd_name]
             function = self._adapted(declared.function)
-            self.add_command(Command(cmd_name, _HELP_SETTINGS, function, parameters_of(function), declared.help))
+            parameters, summary = parameters_of(function), _first_sentence(declared.help or "")
+            self.add_command(Command(cmd_name, _HELP_SETTINGS, function, parameters, declared.help, short_help=summary))
         return super().get_command(ctx, cmd_name)
 
     def resolve_command(
@@ -116,47 +121,6 @@ class CommandGroup(click.Group):
 
     def _adapted(self, function: Callable[..., None]) -> Callable[..., None]:
         return function
-
-
-class ModuleGroup(CommandGroup):
-    """A group whose commands are declared in modules. A module lists further modules in `MORE`."""
-
-    def __init__(self, name: str, first_module: str, **settings: Any) -> None:
-        super().__init__(name, **settings)
-        self._pending_modules = [first_module]
-
-    def list_commands(self, ctx: click.Context) -> list[str]:
-        while self._pending_modules:
-            self._import_next()
-        return super().list_commands(ctx)
-
-    def get_command(self, ctx: click.Context, cmd_name: str) -> click.Command | None:
-        while self._pending_modules and cmd_name not in self._declared and cmd_name not in self.commands:
-            self._import_next()
-        return super().get_command(ctx, cmd_name)
-
-    def _import_next(self) -> None:
-        module = import_module(f"{_MODULES}.{self._pending_modules.pop(0)}")
-        self._pending_modules += getattr(module, "MORE", ())
-        self._declared |= module.app.declared
-
-    def _adapted(self, function: Callable[..., None]) -> Callable[..., None]:
-        from sprawl.admin.options import with_cluster  # imports the Kafka client, which `sprawl status` does not need
-
-        return with_cluster(function)
-
-
-class Noun(ModuleGroup):
-    """The commands for one kind of resource, such as `topic`. They start in the module of the same name."""
-
-    def __init__(self, name: str, help: str) -> None:
-        super().__init__(name, name.replace("-", "_"), help=help)
-
-    def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
-        noun = self.name or ""
-        if not ctx.resilient_parsing and (replacement := other_command(noun, args)):
-            ctx.fail(f"these flags of Kafka's tools have a command of their own: sprawl-admin {replacement}")
-        return super().parse_args(ctx, verb_first(own_verb(noun, args), lambda: self.list_commands(ctx)))
 
 
 class TopLevelGroup(CommandGroup):
@@ -188,8 +152,8 @@ def bytes_of(word: str) -> bytes:
 _RESET: Final = "\x1b[0m"
 _HEADING: Final = "\x1b[1;33m"
 _NAME: Final = "\x1b[1;36m"
-_HEADINGS: Final = re.compile(r"^(?:Usage|Positional arguments|Options|Commands):", re.MULTILINE)
-_LISTS: Final = re.compile(r"^(?:Positional arguments|Options|Commands):", re.MULTILINE)
+_HEADINGS: Final = re.compile(r"^(?:Usage:|[A-Z][\w ]*:$)", re.MULTILINE)
+_LISTS: Final = re.compile(r"^[A-Z][\w ]*:$", re.MULTILINE)
 _NAMES: Final = re.compile(r"(?<=^  )[^\s,]+(?:(?:,| /) -[^\s,]+)*", re.MULTILINE)
 _CODE: Final = re.compile(r"`([^`]+)`")
 

@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import asyncio
 import struct
-from base64 import b64encode
 from collections import defaultdict
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import AsyncExitStack, suppress
@@ -29,7 +28,6 @@ from sprawl.base.config import listeners
 from sprawl.base.contract.alerts import Alert
 from sprawl.base.contract.loads import ClusterBackup, LoadRow
 from sprawl.base.contract.secret_rotation import SecretRotation
-from sprawl.base.contract.stored_keys import KeyInFiles, StoredKeyQuery
 from sprawl.base.contract.traffic_drops import TrafficDrop
 from sprawl.base.contract.verdicts import Verdict
 from sprawl.base.runtime import Runtime
@@ -242,29 +240,20 @@ class Session:
         return await self.http("GET", "/v1/load", answer=list[LoadRow])
 
     async def backup(self) -> ClusterBackup | None:
-        return await self._get_if_served("/v1/backup", ClusterBackup)
+        return await self.get_if_served("/v1/backup", ClusterBackup)
 
     async def secret_rotation(self) -> SecretRotation | None:
-        return await self._get_if_served("/v1/secret", SecretRotation)
-
-    async def stored_key(self, query: StoredKeyQuery) -> KeyInFiles | None:
-        parameters = {
-            "keys": ",".join(b64encode(form).decode() for form in (query.key, *query.forms)),
-            "seconds": round(query.seconds),
-            "only_table": str(query.only_table).lower(),
-        }
-        path = f"/v1/topics/{query.topic}/stored-key?{urlencode(parameters)}"
-        return await self._get_if_served(path, KeyInFiles, query.seconds + self._timeout)
+        return await self.get_if_served("/v1/secret", SecretRotation)
 
     async def traffic_drops(self) -> list[TrafficDrop]:
-        return await self._get_if_served("/v1/traffic-drops", list[TrafficDrop]) or []
+        return await self.get_if_served("/v1/traffic-drops", list[TrafficDrop]) or []
 
     async def verdicts(self, group: str | None = None) -> list[Verdict] | None:
         seconds = None if group is None else min(self._timeout, _VERDICT_SECONDS)
         query = "" if group is None else f"?{urlencode({'group': group})}"
-        return await self._get_if_served(f"/v1/verdicts{query}", list[Verdict], seconds)
+        return await self.get_if_served(f"/v1/verdicts{query}", list[Verdict], seconds)
 
-    async def _get_if_served(self, path: str, answer: type[A], seconds: float | None = None) -> A | None:
+    async def get_if_served(self, path: str, answer: type[A], seconds: float | None = None) -> A | None:
         """Returns None if no broker serves HTTP, or all are of an earlier release. Raises `ClusterRefusedError`."""
         if await self._http_address(None) is None:
             return None

@@ -1,8 +1,8 @@
-"""Automatic changes of the cluster: healing, the balancer, advice on its size, and the forecasts that both use."""
+"""Connects the load monitor, hotspots, the balancer and scaling advice to a broker."""
 
 from __future__ import annotations
 
-from collections.abc import Coroutine, Mapping
+from collections.abc import Callable, Coroutine, Mapping
 from typing import Any
 
 from sprawl.base.contract.balancer import (
@@ -16,15 +16,11 @@ from sprawl.base.contract.balancer import (
     UNDO_MOVES,
 )
 from sprawl.base.contract.hotspots import HOT_SAMPLES, HOTSPOTS
-from sprawl.base.contract.topics import GROW_TOPICS
+from sprawl.base.contract.traffic_drops import TRAFFIC_DROPS
+from sprawl.base.reporting.metrics import Registry
 from sprawl.broker.groups.health.consumer_lag import ConsumerLag
-from sprawl.broker.healing.growth_orders import GrowthOrders
-from sprawl.broker.healing.healing import Healing
-from sprawl.broker.healing.healing_service import HealingService
 from sprawl.broker.internal_topics.common_topic import TopicDependencies
-from sprawl.broker.internal_topics.replication import own_replicas
 from sprawl.broker.partitions.manager import PartitionManager
-from sprawl.cluster.metadata.addresses import host_label
 from sprawl.intelligence.balancer.orders import Orders
 from sprawl.intelligence.balancer.service import BalancerService
 from sprawl.intelligence.hotspots.hotspot_queries import HotspotQueries
@@ -33,32 +29,26 @@ from sprawl.intelligence.load.hottest import ForecastQueries
 from sprawl.intelligence.load.meter import SPAN_SECONDS
 from sprawl.intelligence.load.recent import RecentLoad
 from sprawl.intelligence.load_monitor import LoadMonitor
+from sprawl.intelligence.metrics import expected_core_shares, measure_balance, measure_forecast, measure_hottest
 from sprawl.intelligence.scaling.service import ScalingService
-from sprawl.node.feature import NodeFeature, NodeParts
-from sprawl.node.wiring.groups_feature import GroupsFeature
-from sprawl.node.wiring.metadata_feature import MetadataFeature
-from sprawl.node.wiring.records_feature import RecordsFeature
+from sprawl.intelligence.traffic_drops import TrafficDropWatch
+from sprawl.node.feature import NodeParts
+from sprawl.node.services import OptionalFeature, Services
 
 
-class BalancerFeature(NodeFeature):
-    def __init__(
-        self,
-        node: NodeParts,
-        metadata: MetadataFeature,
-        records: RecordsFeature,
-        groups: GroupsFeature,
-    ) -> None:
-        self._config = node.config
+class IntelligenceFeature(OptionalFeature):
+    def __init__(self, node: Services) -> None:
+        metadata, records, groups = node.metadata, node.records, node.groups
+        self._node = node
         topics, controller, events = metadata.topic_dependencies, metadata.controller, metadata.events
         settings, runtime = node.settings, node.runtime
-        self._healing = HealingService(topics, controller, self._new_healing, events, runtime)
         monitor = self.load_monitor = _load_monitor(node, topics, records.partitions, groups.consumer_lag)
         """Present and expected load of all partitions, on the active controller; None if forecasts are disabled."""
         self.scaling = ScalingService(
             node.quorum, controller, events, settings, runtime, dict if monitor is None else monitor.past
         )
         recent_load = RecentLoad(monitor, metadata.calls, metadata.authorizer)
-        self.service = BalancerService(
+        self.balancer = BalancerService(
             topics,
             controller,
             settings,
@@ -69,8 +59,7 @@ class BalancerFeature(NodeFeature):
             metadata.calls,
             recent_load.outlook,
         )
-        orders = Orders(self.service, self.scaling, metadata.authorizer)
-        metadata.calls.serve(GROW_TOPICS, GrowthOrders(controller, metadata.authorizer, metadata.audit).grow)
+        orders = Orders(self.balancer, self.scaling, metadata.authorizer)
         metadata.calls.serve(BALANCER_STATE, orders.state)
         metadata.calls.serve(PLAN_MOVES, orders.plan)
         metadata.calls.serve(PAUSE, orders.pause)
@@ -82,23 +71,27 @@ class BalancerFeature(NodeFeature):
         hotspots = HotspotQueries(monitor, orders, node.image, node.present, runtime, metadata.authorizer)
         metadata.calls.serve(HOTSPOTS, hotspots.hotspots)
         metadata.calls.serve(HOT_SAMPLES, HotspotSampler(records.partitions.find, runtime, metadata.authorizer).samples)
+        self.traffic_drops = TrafficDropWatch(node)
+        metadata.calls.serve(TRAFFIC_DROPS, self.traffic_drops.visible_to)
 
-    def _new_healing(self) -> Healing:
-        config = self._config
-        return Healing(
-            host_label,
-            grace=config.sprawl_rebuild_grace_ms / 1000,
-            step=config.sprawl_weight_ramp_step_ms / 1000,
-            at_once=config.sprawl_rebuild_partitions_max,
-            weight=config.sprawl_weight,
-            own_replicas=lambda topic: own_replicas(config, topic),
-            min_in_sync=config.min_insync_replicas,
-        )
+    def hottest_partitions(self) -> Mapping[tuple[str, int], float]:
+        """Returns the share of its leader's capacity that each of the busiest partitions is expected to need."""
+        outlook = None if self.load_monitor is None else self.load_monitor.outlook()
+        return {} if outlook is None else expected_core_shares(outlook, self._node.image())
+
+    def register_metrics(self, registry: Registry) -> None:
+        self.traffic_drops.register_metrics(registry)
+        measure_balance(registry, self.balancer, self.scaling)
+        if self.load_monitor is not None:
+            measure_forecast(registry, self.load_monitor, self._node.image, self._node.runtime.clock.wall_ms)
+            measure_hottest(registry, self.hottest_partitions)
+
+    def monitoring_tasks(self) -> Mapping[str, Callable[[], Coroutine[Any, Any, None]]]:
+        return {"traffic of topics": self.traffic_drops.run}
 
     def tasks(self) -> Mapping[str, Coroutine[Any, Any, None]]:
         return {
-            "healing": self._healing.run(),
-            "balancer": self.service.run(),
+            "balancer": self.balancer.run(),
             "scaling": self.scaling.run(),
             **({} if self.load_monitor is None else {"loads": self.load_monitor.run()}),
         }

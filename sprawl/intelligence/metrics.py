@@ -65,35 +65,26 @@ def measure_balance(registry: Registry, balancer: BalancerService, scaling: Scal
     )
 
 
-class ExpectedLoadMetrics:
-    def __init__(
-        self, registry: Registry, outlook: Callable[[], Outlook | None], image: Callable[[], MetadataImage]
-    ) -> None:
-        self._outlook = outlook
-        self._image = image
-        registry.table(
-            "sprawl_partition_foreseen_core_ratio",
-            f"Part of its leader that the partition is expected to fill, for the hottest {HOTTEST}.",
-            ("topic", "partition"),
-            lambda: [((topic, str(partition)), share) for (topic, partition), share in self.hottest().items()],
-        )
+def measure_hottest(registry: Registry, core_shares: Callable[[], Mapping[tuple[str, int], float]]) -> None:
+    registry.table(
+        "sprawl_partition_foreseen_core_ratio",
+        f"Share of its leader's capacity that the partition is expected to need, for the hottest {HOTTEST}.",
+        ("topic", "partition"),
+        lambda: [((topic, str(partition)), share) for (topic, partition), share in core_shares().items()],
+    )
 
-    def hottest(self) -> Mapping[tuple[str, int], float]:
-        """Takes the median, because the upper value is only a guess far beyond the traffic that nodes have carried."""
-        outlook = self._outlook()
-        if outlook is None:
-            return {}
-        import numpy as np  # 16 MB, which a node without forecasts does not need
 
-        from sprawl.intelligence.balancer.moves import Goal
+def expected_core_shares(outlook: Outlook, image: MetadataImage) -> dict[tuple[str, int], float]:
+    """Uses the median forecast, because the upper bound extrapolates far beyond the traffic that was observed."""
+    import numpy as np  # 16 MB, which a broker without forecasts does not need
 
-        if Goal.CPU not in outlook.expected:
-            return {}
-        most = np.nan_to_num(np.maximum(outlook.expected[Goal.CPU].median.max(axis=0), outlook.load[Goal.CPU]))
-        topics = self._image().topics_by_id
-        found = [(outlook.partitions[at], float(most[at])) for at in np.argsort(-most)[:HOTTEST].tolist()]
-        return {
-            (topics[topic].name, partition): share
-            for (topic, partition), share in found
-            if share > 0 and topic in topics
-        }
+    from sprawl.intelligence.balancer.moves import Goal
+
+    if Goal.CPU not in outlook.expected:
+        return {}
+    peaks = np.nan_to_num(np.maximum(outlook.expected[Goal.CPU].median.max(axis=0), outlook.load[Goal.CPU]))
+    topics = image.topics_by_id
+    shares = [(outlook.partitions[at], float(peaks[at])) for at in np.argsort(-peaks)[:HOTTEST].tolist()]
+    return {
+        (topics[topic].name, partition): share for (topic, partition), share in shares if share > 0 and topic in topics
+    }

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import logging
 from asyncio.tasks import sleep
+from collections.abc import Sequence
 from functools import partial
 from heapq import nlargest
 from typing import TYPE_CHECKING, Final
@@ -15,11 +16,13 @@ from uuid import UUID
 import msgspec
 
 from sprawl.base.config.topics import TRAFFIC_DROP_LEVEL
+from sprawl.base.contract.calls import NoQuery
 from sprawl.base.contract.diagnosis import Level, Subject
 from sprawl.base.contract.traffic_drops import TrafficDrop
 from sprawl.base.reporting.metrics import Registry
 from sprawl.base.runtime.durations import duration_text
 from sprawl.base.runtime.turns import in_turns
+from sprawl.base.security.access import Requester, may_see_topic
 from sprawl.cluster.metadata.image import TopicImage
 from sprawl.intelligence.usual_traffic import TrafficPast, TrafficShortfall, UsualTraffic
 
@@ -36,17 +39,24 @@ _TOPICS_PER_TURN: Final = 50
 
 
 class TrafficDropWatch:
-    def __init__(self, registry: Registry, services: Services) -> None:
+    def __init__(self, services: Services) -> None:
         self._services = services
         self._runtime = services.runtime
         self._path = f"{services.config.data_dir}/usual-traffic.v1"
         self._topics: dict[UUID, UsualTraffic] = {}
+        self.current: Sequence[TrafficDrop] = ()
+
+    def register_metrics(self, registry: Registry) -> None:
         registry.table(
             "sprawl_topic_traffic_dropped",
             "1 for each topic that gets far fewer records than usual. (On the controller.)",
             ("topic", "level"),
-            lambda: [((drop.topic, str(drop.level)), 1) for drop in services.diagnosis.traffic_drops],
+            lambda: [((drop.topic, str(drop.level)), 1) for drop in self.current],
         )
+
+    async def visible_to(self, requester: Requester, _: NoQuery) -> list[TrafficDrop]:
+        authorizer = self._services.metadata.authorizer
+        return [drop async for drop in in_turns(self.current) if may_see_topic(authorizer, requester, drop.topic)]
 
     async def run(self) -> None:
         await self.load()
@@ -81,7 +91,7 @@ class TrafficDropWatch:
             if services.quorum.leading and (shortfall := traffic.shortfall()):
                 drops.append(_drop(image.topics_by_id[topic_id].name, levels[topic_id], shortfall))
         self._topics = topics
-        services.diagnosis.traffic_drops = drops
+        self.current = drops
         if topics and minute % _STORE_MINUTES == 0:
             await self._store()
 

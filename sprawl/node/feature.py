@@ -1,10 +1,10 @@
-"""What a node has before its features, and the interface through which it runs them."""
+"""The parts of a broker that exist before its features, and the interface through which the broker runs a feature."""
 
 from __future__ import annotations
 
-from collections.abc import Callable, Coroutine, Mapping
+from collections.abc import Callable, Coroutine, Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Any, ClassVar, Final
+from typing import TYPE_CHECKING, Any, ClassVar, Final, Protocol
 
 from sprawl.base.reporting.producer_traffic import ProducerTraffic
 from sprawl.broker.quotas.long_requests import LongRequestBudget
@@ -26,6 +26,7 @@ if TYPE_CHECKING:
     from sprawl.broker.handlers.forwarder import Forwarder
     from sprawl.cluster.controller.controller_client import ServeHere
     from sprawl.cluster.gossip.digest import Digest
+    from sprawl.cluster.gossip.members import GossipMember, State
     from sprawl.cluster.metadata.image import MetadataImage
     from sprawl.cluster.metadata.settings import ClusterSettings
     from sprawl.cluster.raft.quorum import MetadataQuorum
@@ -40,7 +41,23 @@ _COORDINATOR_SECONDS: Final = 10.0
 """Until a request to another node fails. Nodes answer sooner, even if replicas are slow."""
 
 
-@dataclass(eq=False)
+class GossipView(Protocol):
+    """What gossip reports about the cluster. It is empty until the broker joins the gossip, late in its startup."""
+
+    def versions(self) -> Mapping[int, str]:
+        """Returns the software version of this broker and of each known member."""
+        ...
+
+    def digests(self) -> Mapping[int, Digest]:
+        """Returns the load of each member."""
+        ...
+
+    def findings(self) -> list[GossipFinding]: ...
+
+    def members(self) -> Sequence[tuple[GossipMember, State]]: ...
+
+
+@dataclass(eq=False, kw_only=True)
 class NodeParts:
     """The parts of a node that exist before its features."""
 
@@ -56,10 +73,7 @@ class NodeParts:
     listeners: Listeners
     serve_here: ServeHere
     """Answers this node's requests to itself."""
-    versions: Callable[[], Mapping[int, str]]
-    """Returns the version of this node, and of each node that gossip knows."""
-    digests: Callable[[], Mapping[int, Digest]]
-    """Load of the nodes, from gossip."""
+    gossip: GossipView
     used_capacity: UsedCapacity
     open_store: OpenStore | None
     """Opens further object stores; None: by its URL."""
@@ -69,7 +83,6 @@ class NodeParts:
     node_journals: JournalNames | None = None
     """Returns the journal that has this node's own logs, if it has no volume."""
     producer_traffic: ProducerTraffic = field(default_factory=ProducerTraffic)
-    gossip_findings: Callable[[], list[GossipFinding]] = list
     long_requests: LongRequestBudget = field(init=False)
 
     def __post_init__(self) -> None:

@@ -1,21 +1,16 @@
-"""The composition root of a node: builds all services, connects them, and starts and stops them in order.
+"""The composition root of a broker: builds all services, connects them, and starts and stops them in order.
 
-`start()` opens the data directory, joins the cluster and opens the listeners. `stop()` finishes requests in progress
-and closes everything. `failed()` returns when the node must stop because of a failed fsync, or because its metadata log
-cannot be read or written.
-
-The order of a start: First the data directory and the node's identity. Then the listeners, at first for other nodes
-only. Then the cluster, which the node joins or founds, and its metadata. Then the registration, which ends the node's
-former session. Then its partitions, as the cluster now assigns them. Finally the node may lead, and clients are served.
+`BrokerNode._start` lists the phases of the startup. `stop` finishes in-flight requests and closes everything. `failed`
+returns when the broker must stop, for example after a failed fsync or because its metadata log is unusable.
 """
 
 from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Callable, Coroutine, Iterator
+from collections.abc import Callable, Coroutine, Iterator, Mapping, Sequence
 from contextlib import AsyncExitStack, suppress
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from functools import cached_property, partial
 from typing import TYPE_CHECKING, Any
 
@@ -32,6 +27,8 @@ from sprawl.base.config.identity import (
     secrets_in,
 )
 from sprawl.base.config.topics import Durability
+from sprawl.base.contract.gossip import GossipFinding
+from sprawl.base.contract.manifests import FeatureManifest
 from sprawl.base.contract.nodes import HANDOVER_SECONDS
 from sprawl.base.reporting.fullness import UsedCapacity
 from sprawl.base.reporting.metrics import Registry
@@ -52,7 +49,7 @@ from sprawl.broker.handlers.login import ClientLogins, LoginHandlers, ScramCrede
 from sprawl.broker.handlers.node_logins import NodeLogins
 from sprawl.cluster.controller.controller_client import ServeHere
 from sprawl.cluster.gossip.digest import Digest
-from sprawl.cluster.gossip.members import GossipMember
+from sprawl.cluster.gossip.members import GossipMember, State
 from sprawl.cluster.metadata.addresses import AddressBook, speaks_tls
 from sprawl.cluster.metadata.image import METADATA_TOPIC, METADATA_TOPIC_ID, MetadataImage
 from sprawl.cluster.metadata.records import MetadataRecord
@@ -106,11 +103,53 @@ _NO_STORE = "waiting for the object store (sprawl.tier.url), which has the metad
 BuiltCallback = Callable[[Services, dict[ApiKey, Handler], Listeners], None]
 
 
+@dataclass(frozen=True, slots=True)
+class _OpenDirectory:
+    """The locked data directory, with the broker's identity and the stores that back it."""
+
+    identity: Identity
+    me: PeerIdentity
+    state: DeferredState
+    secrets: ClusterSecrets
+    stamps: DirectoryStamps
+    stored: StoredNode | None
+    """The broker's state in the object store, if it has no volume."""
+
+
+@dataclass(frozen=True, slots=True)
+class _ClusterNetwork:
+    addresses: AddressBook
+    peers: PeerConnections
+    recovery_guard: RecoveryGuard
+    client_logins: ClientLogins
+
+
+class _JoinedGossip:
+    """Implements `GossipView`."""
+
+    def __init__(self, node: BrokerNode, node_id: int) -> None:
+        self._node = node
+        self._node_id = node_id
+
+    def versions(self) -> Mapping[int, str]:
+        return {self._node_id: __version__} if self._node.membership is None else self._node.membership.versions()
+
+    def digests(self) -> Mapping[int, Digest]:
+        return {} if self._node.membership is None else self._node.membership.digests()
+
+    def findings(self) -> list[GossipFinding]:
+        return [] if self._node.membership is None else list(self._node.membership.findings)
+
+    def members(self) -> Sequence[tuple[GossipMember, State]]:
+        return [] if self._node.membership is None else list(self._node.membership.members())
+
+
 class BrokerNode:
     def __init__(
         self,
         config: BrokerConfig,
         runtime: Runtime,
+        features: Sequence[FeatureManifest],
         *,
         metrics: Registry | None = None,
         counts: Callable[[], ProcessCounts] = ProcessCounts,
@@ -121,6 +160,7 @@ class BrokerNode:
         `open_store` opens the object store of the cloud tier; None: by its URL."""
         self._config = config
         self._runtime = runtime
+        self._features = features
         self.metrics = metrics or Registry(max_series=config.sprawl_metrics_series_max)
         self.ready = False
         self.successor = ""
@@ -142,6 +182,9 @@ class BrokerNode:
         )
         self._frames = ReusedMemory(config.sprawl_memory_bytes // 4)
         self._listeners = Listeners(config, runtime, self._dispatcher, lambda: self.certificates, self._frames)
+        self._encryption: NodeEncryption | None = None
+        if runtime.network.encrypts:
+            self._encryption = NodeEncryption(lambda: self._listeners.tls_for_nodes, self._speaks_tls)
         self._undo = AsyncExitStack()
         """Actions that `stop` runs, last ones first."""
         self._counts = counts
@@ -219,20 +262,28 @@ class BrokerNode:
             await cancel_all([starting])
 
     async def _start(self) -> None:
+        directory = await self._open_directory()
+        tier_store = await self._open_tier(directory.stamps) if self._config.remote_log_storage_system_enable else None
+        network = await self._listen(directory)
+        logs = await self._open_logs(directory)
+        quorum = await self._join_quorum(directory, network, logs)
+        services = self._build_services(directory, network, logs, quorum, tier_store)
+        search = PeerSearch(services, services.metadata, network.addresses)
+        await self._register(services, search, network.client_logins)
+        await self._start_features(services, directory.state)
+        await self._serve_clients(services, search, directory.state)
+        self.ready = True
+
+    async def _open_directory(self) -> _OpenDirectory:
+        """Locks the data directory and reads the identity. Rejects a clone whose original is still running."""
         config, runtime = self._config, self._runtime
         self._lock_directory()
         stored = await self._restored() if config.sprawl_diskless_node else None
-        identity, state = self._open_directory()
+        identity, state = self._open_state()
         if stored is not None:
             self._run(self._until_taken_over(stored, state), "the watch for a successor")
         me = PeerIdentity(identity.node_id, identity.directory_id, identity.cluster_id)
         secrets = self._read_secrets()
-        early = ApiVersionsHandlers(
-            lambda _: self._routes, lambda: MetadataImage(identity.cluster_id), identity.node_id
-        )
-        encryption: NodeEncryption | None = None
-        if runtime.network.encrypts:
-            encryption = NodeEncryption(lambda: self._listeners.tls_for_nodes, self._speaks_tls)
         stamps = DirectoryStamps(
             runtime,
             config.data_dir,
@@ -240,22 +291,40 @@ class BrokerNode:
             lambda evidence: self._stop_for_good(state, me, stale_directory(evidence)),
         )
         self._undo.push_async_callback(stamps.close)
-        if stamps.witnessed or _has_same_bucket(state, config):  # or else a clone shares nothing with its original
-            stranger = PeerConnections(runtime, STRANGER, secrets, lambda _: None, encryption)
+        if stamps.witnessed or _has_same_bucket(state, config):  # otherwise a clone shares nothing with its original
+            stranger = PeerConnections(runtime, STRANGER, secrets, lambda _: None, self._encryption)
             try:
                 await refuse_running_original(stamps, stranger)
             finally:
                 await stranger.close()
-        tier_store = await self._open_tier(stamps) if config.remote_log_storage_system_enable else None
-        given_up = RecoveryGuard(me, runtime.clock, lambda: self._quorum, partial(self._stop_for_good, state), stamps)
+        return _OpenDirectory(identity, me, state, secrets, stamps, stored)
+
+    async def _listen(self, directory: _OpenDirectory) -> _ClusterNetwork:
+        """Opens the listeners. Until `_serve_clients`, they only serve other brokers."""
+        config, runtime, me = self._config, self._runtime, directory.me
+        stop_for_good = partial(self._stop_for_good, directory.state)
+        guard = RecoveryGuard(me, runtime.clock, lambda: self._quorum, stop_for_good, directory.stamps)
+        client_logins = self._accept_logins(directory, guard)
+        self._undo.push_async_callback(self._listeners.close)
+        await self._listeners.open()
+        directory.stamps.running_at = self._listeners.address.host, self._listeners.address.port
+        seeds = [Address(seed.host, seed.port) for seed in config.seeds]
+        addresses = AddressBook(me.node_id, [seed for seed in seeds if seed != self._listeners.address])
+        peers = PeerConnections(runtime, me, directory.secrets, addresses.of, self._encryption, guard)
+        self._undo.push_async_callback(peers.close)
+        return _ClusterNetwork(addresses, peers, guard, client_logins)
+
+    def _accept_logins(self, directory: _OpenDirectory, guard: RecoveryGuard) -> ClientLogins:
+        """Adds the handlers that a connection needs before it is authenticated."""
+        config, runtime, identity = self._config, self._runtime, directory.identity
         node_logins = NodeLogins(
-            me,
-            secrets,
+            directory.me,
+            directory.secrets,
             runtime,
             config.endpoints[0].name,
-            encryption,
+            self._encryption,
             lambda host: None if self.membership is None else self.membership.push_pull(host),
-            given_up,
+            guard,
         )
         client_logins = ClientLogins(config.logins, runtime)
         self._undo.push_async_callback(client_logins.close)
@@ -266,15 +335,15 @@ class BrokerNode:
         logins = LoginHandlers(
             [node_logins, client_logins], runtime.clock, delays, lambda *labels: counts.of(*labels).add()
         )
-        self._routes.update({**logins.routes(), **early.routes()})
-        self._undo.push_async_callback(self._listeners.close)
-        await self._listeners.open()
-        stamps.running_at = self._listeners.address.host, self._listeners.address.port
-        seeds = [Address(seed.host, seed.port) for seed in config.seeds]
-        addresses = AddressBook(identity.node_id, [seed for seed in seeds if seed != self._listeners.address])
-        peers = PeerConnections(runtime, me, secrets, addresses.of, encryption, given_up)
-        self._undo.push_async_callback(peers.close)
+        versions = ApiVersionsHandlers(
+            lambda _: self._routes, lambda: MetadataImage(identity.cluster_id), identity.node_id
+        )
+        self._routes.update({**logins.routes(), **versions.routes()})
+        return client_logins
 
+    async def _open_logs(self, directory: _OpenDirectory) -> LogManager:
+        """Replays the write-ahead log. Raises `OSError` if the directory must not rejoin its cluster."""
+        config, runtime, state = self._config, self._runtime, directory.state
         runtime.clock.await_comparison(state.get(_CLOCK))
         self._undo.callback(_remember_clock, state, runtime)
         storage = StorageSettings(
@@ -291,7 +360,7 @@ class BrokerNode:
             storage,
             power_failed=power_failed(state, runtime),
             frames=self._frames,
-            keep_in_store=None if stored is None else stored.keep_log,
+            keep_in_store=None if directory.stored is None else directory.stored.keep_log,
         )
         await logs.start()
         self._undo.push_async_callback(logs.close)
@@ -302,80 +371,106 @@ class BrokerNode:
         if RECOVERING_KEY in state:
             raise OSError("`sprawl recover-quorum --yes` was interrupted on this machine: run it again")
         _remember_settings(state, config)
+        return logs
 
-        quorum = await self._start_quorum(identity, me, state, logs, peers, addresses, given_up.known)
-        await given_up.before_serving(peers)
-        self._run(given_up.run(peers), "the search for other recoveries")
-        self._run(note_contacts(quorum, runtime, config.data_dir), "the note of the last contact")
+    async def _join_quorum(
+        self, directory: _OpenDirectory, network: _ClusterNetwork, logs: LogManager
+    ) -> MetadataQuorum:
+        """Joins or founds the cluster, unless a recovery has replaced this broker."""
+        quorum = await self._start_quorum(directory, network, logs)
+        await network.recovery_guard.before_serving(network.peers)
+        self._run(network.recovery_guard.run(network.peers), "the search for other recoveries")
+        self._run(note_contacts(quorum, self._runtime, self._config.data_dir), "the note of the last contact")
+        return quorum
+
+    def _build_services(
+        self,
+        directory: _OpenDirectory,
+        network: _ClusterNetwork,
+        logs: LogManager,
+        quorum: MetadataQuorum,
+        tier_store: ObjectStore | None,
+    ) -> Services:
+        node_id = directory.identity.node_id
         services = self._services = Services(
-            identity,
-            config,
-            ClusterSettings(config, identity.node_id),
-            runtime,
-            logs,
-            quorum,
-            peers,
-            secrets,
-            self._listeners,
-            self._serve_here(me),
-            lambda: {identity.node_id: __version__} if self.membership is None else self.membership.versions(),
-            lambda: {} if self.membership is None else self.membership.digests(),
-            UsedCapacity(self._cpu_seconds, self._runtime.clock.monotonic),
-            self._open_store,
-            stamps,
-            tier_store,
-            None if stored is None else stored.journals,
-            gossip_findings=lambda: [] if self.membership is None else list(self.membership.findings),
+            identity=directory.identity,
+            config=self._config,
+            settings=ClusterSettings(self._config, node_id),
+            runtime=self._runtime,
+            logs=logs,
+            quorum=quorum,
+            peers=network.peers,
+            secrets=directory.secrets,
+            listeners=self._listeners,
+            serve_here=self._serve_here(directory.me),
+            gossip=_JoinedGossip(self, node_id),
+            used_capacity=UsedCapacity(self._cpu_seconds, self._runtime.clock.monotonic),
+            open_store=self._open_store,
+            stamps=directory.stamps,
+            tier_store=tier_store,
+            node_journals=None if directory.stored is None else directory.stored.journals,
+            manifests=self._features,
         )
         for feature in services.features:
             self._undo.push_async_callback(feature.stop)
         self._routes.update(services.routes(self._routes.keys))
         for callback in self._built_callbacks:
             callback(services, self._routes, self._listeners)
-        # Other nodes need the controller while this one opens its logs.
+        return services
+
+    async def _register(self, services: Services, search: PeerSearch, client_logins: ClientLogins) -> None:
+        """Catches up with the metadata, and registers with the controller, which ends the broker's previous session."""
+        # Other brokers need the controller while this one opens its partitions.
         self._run(services.metadata.controller.periodic_tasks.run(), "controller")
         self._run(services.secret.follow_file(), "the watch of the cluster's secret")
-        search = PeerSearch(services, services.metadata, addresses)
         self._run(search.run(), "the search for other nodes")
-        waiting = _NO_CONTROLLER if stored is None else _NO_STORE
-        self.start_step = waiting
-        await quorum.caught_up()
-        tokens = TokenPasswords(config.delegation_token_secret_key)
-        client_logins.open(ScramCredentials(services.image, tokens, secrets, runtime))
+        self.start_step = self._waiting_for_metadata
+        await services.quorum.caught_up()
+        tokens = TokenPasswords(self._config.delegation_token_secret_key)
+        client_logins.open(ScramCredentials(services.image, tokens, services.secrets, self._runtime))
         self.start_step = "registering with the controller; the log has the reason if it refuses"
         await services.tiers.check_may_join()
         await services.records.lifecycle.register()
 
+    @property
+    def _waiting_for_metadata(self) -> str:
+        return _NO_STORE if self._config.sprawl_diskless_node else _NO_CONTROLLER
+
+    async def _start_features(self, services: Services, state: DeferredState) -> None:
+        """Opens the partitions that the cluster now assigns to this broker, and starts all background tasks."""
         for feature in services.features:
             self.start_step = feature.start_step or self.start_step
             await feature.start()
-        if state.get(_BOOT_ID) != runtime.boot_id:  # each write waits for ten syncs
-            state[_BOOT_ID] = runtime.boot_id  # only now: an interrupted recovery must be repeated in the same way
+        if state.get(_BOOT_ID) != self._runtime.boot_id:  # each write costs ten fsyncs
+            state[_BOOT_ID] = self._runtime.boot_id  # only now, so that an interrupted recovery is repeated in full
             await state.until_stored()
-        self._undo.push_async_callback(self._drain, logs)
-
-        if config.uses_tls:
+        self._undo.push_async_callback(self._drain, services.logs)
+        if self._config.uses_tls:
             self.certificates.present = services.present
-            self.certificates.peers = partial(active_peers, quorum)
+            self.certificates.peers = partial(active_peers, services.quorum)
             self._run(self.certificates.run(), "certificates")
         for feature in services.features:
             for name, work in feature.tasks().items():
                 self._run(work, name)
-        membership = self.membership = self._membership(services, secrets, state)
+
+    async def _serve_clients(self, services: Services, search: PeerSearch, state: SmallState) -> None:
+        """Joins the gossip, waits until the controller unfences the broker, and then accepts client requests."""
+        membership = self.membership = self._membership(services, state)
         self._undo.push_async_callback(membership.stop)
         self._run(membership.run(), "membership")
         self._run(membership.compare_clocks(), "clocks")
         self._run(search.call_absent_brokers(), "calls to absent brokers")
-        self.start_step = waiting
+        self.start_step = self._waiting_for_metadata
         await services.records.lifecycle.until_active()
-        await services.records.partitions.served(quorum.image.offset)
+        await services.records.partitions.served(services.image().offset)
         self._undo.push_async_callback(self._leave, services, membership)
         self._dispatcher.open()
         if self._is_new:
-            expected = config.sprawl_expected_nodes
+            expected = self._config.sprawl_expected_nodes
             self.start_step = f"waiting for {expected} active nodes (sprawl.expected.nodes): start the others"
-            await quorum.until(lambda image: sum(each.active for each in image.brokers.values()) >= expected)
-        self.ready = True
+            await services.quorum.until(
+                lambda image: sum(broker.active for broker in image.brokers.values()) >= expected
+            )
 
     async def stop(self) -> None:
         """Finishes requests in progress, then closes everything, so that the next start has nothing to recover.
@@ -408,8 +503,6 @@ class BrokerNode:
     async def failed(self) -> None:
         """Returns when this node must stop."""
         log.critical("%s", await asyncio.shield(self._failure))
-
-    # -- services, in the order in which they are needed ----------------------------------------------------
 
     def _lock_directory(self) -> None:
         files, directory = self._runtime.files, self._config.data_dir
@@ -455,7 +548,7 @@ class BrokerNode:
             self.successor = str(reason)
             return self.successor
 
-    def _open_directory(self) -> tuple[Identity, SmallState]:
+    def _open_state(self) -> tuple[Identity, DeferredState]:
         state = open_kept_twice(self._runtime, self._config.data_dir)
         self._undo.callback(state.close)
         node_id = self._config.id if self._config.id_given else None
@@ -487,16 +580,10 @@ class BrokerNode:
         return ClusterSecrets(*secrets_in(files.read_bytes(path), path))
 
     async def _start_quorum(
-        self,
-        identity: Identity,
-        me: PeerIdentity,
-        state: SmallState,
-        logs: LogManager,
-        peers: PeerConnections,
-        addresses: AddressBook,
-        metadata_read: asyncio.Event,
+        self, directory: _OpenDirectory, network: _ClusterNetwork, logs: LogManager
     ) -> MetadataQuorum:
-        config, runtime = self._config, self._runtime
+        config, runtime, identity, state = self._config, self._runtime, directory.identity, directory.state
+        addresses, peers, metadata_read = network.addresses, network.peers, network.recovery_guard.known
 
         def may_use_reserve() -> bool:
             """On a full disk the replica still follows, to receive settings that free space. It leads only as the only
@@ -509,7 +596,7 @@ class BrokerNode:
         self._is_new = metadata_log.end_offset == 0 and not state_in(state).begun
         if addresses.seeds and self._is_new:
             metadata_read.set()
-            bootstrap = Bootstrap(me, addresses.seeds, peers)
+            bootstrap = Bootstrap(directory.me, addresses.seeds, peers)
             self._routes.update(bootstrap_routes(bootstrap))
             self.start_step = (
                 f"looking for a cluster at {', '.join(config.sprawl_seeds)}: start these nodes, or correct sprawl.seeds"
@@ -552,7 +639,7 @@ class BrokerNode:
 
         return serve
 
-    def _membership(self, services: Services, secrets: ClusterSecrets, state: SmallState) -> Membership:
+    def _membership(self, services: Services, state: SmallState) -> Membership:
         config, runtime, identity = self._config, self._runtime, services.identity
         meter, here = LoadMeter(), self._listeners.address
         me = GossipMember(
@@ -580,7 +667,7 @@ class BrokerNode:
             runtime,
             me,
             identity.cluster_id,
-            secrets,
+            services.secrets,
             (config.endpoints[0].host, self._listeners.port),
             [(seed.host, seed.port) for seed in config.seeds],
             services.quorum,

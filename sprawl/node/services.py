@@ -1,12 +1,15 @@
-"""Builds the features of a node, in order, and maps Kafka's APIs to their handlers."""
+"""Builds the features of a broker in order, and maps Kafka's APIs to their handlers."""
 
 from __future__ import annotations
 
-from collections.abc import Callable, Container, Iterable, Sequence
+from collections.abc import Callable, Container, Coroutine, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from functools import cache, partial
-from typing import TYPE_CHECKING, Final
+from pkgutil import resolve_name
+from typing import TYPE_CHECKING, Any, Final, TypeVar
 
+from sprawl.base.contract.manifests import FeatureManifest
+from sprawl.base.reporting.metrics import Registry
 from sprawl.base.wire.dispatch import Handler
 from sprawl.broker.any_node.tunnels import Tunnels
 from sprawl.broker.handlers.api import APIS as APIS  # complete here, because this module imports all handlers
@@ -16,19 +19,13 @@ from sprawl.broker.handlers.cluster import QuorumHandlers
 from sprawl.broker.handlers.forwarder import EnvelopeHandlers, Forwarder
 from sprawl.broker.handlers.login import LoginHandlers
 from sprawl.broker.handlers.proven_answers import proven
-from sprawl.features.delays.feature import DelaysFeature
-from sprawl.features.erasure.feature import ErasureFeature
-from sprawl.features.links.feature import LinksFeature
-from sprawl.features.sql.feature import SqlFeature
-from sprawl.features.tables.feature import TablesFeature
-from sprawl.features.tables.unwritten_records import UnwrittenRecords
-from sprawl.features.validation.feature import ValidationFeature
-from sprawl.intelligence.feature import BalancerFeature
 from sprawl.node.feature import NodeFeature, NodeParts
 from sprawl.node.wiring.deleted_topics_feature import DeletedTopicsFeature
 from sprawl.node.wiring.diagnosis_feature import DiagnosisFeature
 from sprawl.node.wiring.disks_feature import DisksFeature
+from sprawl.node.wiring.feature_hooks import FeatureHooks
 from sprawl.node.wiring.groups_feature import GroupsFeature
+from sprawl.node.wiring.healing_feature import HealingFeature
 from sprawl.node.wiring.logins_feature import LoginsFeature
 from sprawl.node.wiring.metadata_feature import MetadataFeature
 from sprawl.node.wiring.monitoring_feature import MonitoringFeature
@@ -51,51 +48,55 @@ if TYPE_CHECKING:
 UNAUTHENTICATED: Final = frozenset(key for key, declared in APIS.items() if declared.callers is Callers.UNAUTHENTICATED)
 
 
-@dataclass(eq=False)
-class Services(NodeParts):
-    """The features of a node, as the HTTP API and the monitoring share them.
+class OptionalFeature(NodeFeature):
+    """A feature that the core does not import. Its constructor uses the core's services, and may set `hooks`."""
 
-    Each feature takes the earlier ones whose services it uses, so that the type checker rejects a wrong order. Only a
-    function that is called later may use later ones: `lambda: self.records.router`.
+    def __init__(self, node: Services) -> None: ...
+
+    def register_metrics(self, registry: Registry) -> None:
+        """Called once before clients are served, if the broker is monitored."""
+
+    def monitoring_tasks(self) -> Mapping[str, Callable[[], Coroutine[Any, Any, None]]]:
+        """Returns tasks by name that run if the broker is monitored. Unlike `tasks`, they restart after a failure."""
+        return {}
+
+
+F = TypeVar("F", bound=OptionalFeature)
+
+
+@dataclass(eq=False, kw_only=True)
+class Services(NodeParts):
+    """The features of a broker, which the HTTP API and the monitoring share.
+
+    Each feature receives the earlier features that it uses, so that the type checker rejects a wrong order.
     """
+
+    manifests: Sequence[FeatureManifest]
 
     def __post_init__(self) -> None:
         super().__post_init__()
-        metadata = self.metadata = MetadataFeature(
-            self, lambda partitions: self.records.partitions.hand_over(partitions)
-        )
-        unwritten = UnwrittenRecords()
-        tiers = self.tiers = TiersFeature(
-            self,
-            metadata,
-            unwritten,
-            lambda: self.records.partitions,
-            lambda: self.records.router,
-            lambda: self.groups.service.records(),
-            lambda: self.records.lifecycle.surely_active,
-        )
-        records = self.records = RecordsFeature(self, metadata, tiers, unwritten)
+        hooks = self.hooks = FeatureHooks()
+        metadata = self.metadata = MetadataFeature(self, later=self)
+        tiers = self.tiers = TiersFeature(self, metadata, hooks.unwritten, later=self)
+        records = self.records = RecordsFeature(self, metadata, tiers, hooks.unwritten)
         witnesses = self.witnesses = StampsFeature(self, metadata)
         deleted_topics = self.deleted_topics = DeletedTopicsFeature(self, metadata, tiers, records)
         disks = self.disks = DisksFeature(self, metadata, records)
         network = self.network = NetworkFeature(self, metadata, records)
         stops = self.stops = StopsFeature(self, metadata, tiers, records)
         logins = self.logins = LoginsFeature(self, metadata)
-        secret = self.secret = SecretFeature(self, metadata)
+        secret = self.secret = SecretFeature(self, metadata, hooks)
         quotas = self.quotas = QuotasFeature(self, metadata, records)
         transactions = self.transactions = TransactionsFeature(self, metadata, records)
         shares = self.shares = SharesFeature(self, metadata, records)
         groups = self.groups = GroupsFeature(self, metadata, records, transactions, shares)
-        balancer = self.balancer = BalancerFeature(self, metadata, records, groups)
-        registry = self.registry = RegistryFeature(self, metadata, tiers, records)
-        validation = self.validation = ValidationFeature(self, metadata, registry)
-        tables = self.tables = TablesFeature(self, metadata, tiers, records, groups, registry, unwritten)
-        sql = self.sql = SqlFeature(self, registry, tables)
-        delays = self.delays = DelaysFeature(self, metadata, records, groups)
-        mirrors = self.mirrors = LinksFeature(self, metadata, records, groups, secret)
+        healing = HealingFeature(self, metadata)
+        self.registry = RegistryFeature(self, metadata, tiers, records)
         monitoring = self.monitoring = MonitoringFeature(self, metadata, tiers, records, transactions)
-        self.erasure = ErasureFeature(self, metadata, tiers, records, registry, tables)
         self.diagnosis = DiagnosisFeature(self, metadata)
+        self.optional: dict[FeatureManifest, OptionalFeature] = {}
+        for manifest in self.manifests:
+            self.optional[manifest] = resolve_name(manifest.wiring)(self)
         serving = metadata, secret, logins, quotas, tiers, records, transactions, shares, groups
         self.features: Sequence[NodeFeature] = (
             *serving,
@@ -105,24 +106,25 @@ class Services(NodeParts):
             network,
             RightsFeature(self, metadata, records),
             stops,
-            balancer,
-            validation,
-            tables,
-            sql,
-            delays,
-            mirrors,
+            healing,
+            *self.optional.values(),
         )
         """In the order in which they start. They stop in reverse."""
         self._handlers = (
             *metadata.handlers(quotas.client_quotas, records.partitions.served, shares.key_promises.check_may_grow),
             *logins.handlers(),
             *quotas.handlers(),
-            *records.handlers(transactions.guard, mirrors.pass_on, validation.check),
+            *records.handlers(transactions.guard, hooks),
             *transactions.handlers(groups.service),
             *shares.handlers(),
             *groups.handlers(),
             *monitoring.handlers(),
         )
+
+    def feature(self, kind: type[F]) -> F:
+        """Returns an installed optional feature."""
+        (feature,) = (feature for feature in self.optional.values() if isinstance(feature, kind))
+        return feature
 
     def routes(self, served: Callable[[], Iterable[ApiKey]]) -> dict[ApiKey, Handler]:
         """Maps each Kafka API to the handler of the feature that serves it.

@@ -4,18 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from dataclasses import replace
+from pkgutil import resolve_name
 from typing import TYPE_CHECKING, Final
 
 from sprawl.admin.http.asking import ClusterClient
-from sprawl.admin.http.declarations import HttpOperation
+from sprawl.admin.http.declarations import HttpOperation, HttpRoutes
 from sprawl.base.runtime import Runtime
 from sprawl.base.wire.dispatch import Handler
-from sprawl.features.delays.routes import DelayRoutes
-from sprawl.features.links.routes import LinkRoutes
-from sprawl.features.sql.routes import SqlRoutes
-from sprawl.features.validation.routes import SchemaRefusalRoutes
-from sprawl.intelligence.balancer_routes import BalancerRoutes, ForecastRoutes
-from sprawl.intelligence.hotspot_routes import HotspotRoutes
 from sprawl.node.listeners import Listeners
 from sprawl.node.services import Services
 from sprawl.server.api.acls import AclRoutes, QuotaRoutes
@@ -38,16 +33,14 @@ from sprawl.server.api.records import RecordRoutes
 from sprawl.server.api.rights import RightsRoutes
 from sprawl.server.api.topic_activity import TopicActivityRoutes
 from sprawl.server.api.topics import TopicContentRoutes, TopicRoutes
+from sprawl.server.features import INSTALLED_FEATURES
 from sprawl_protocol.api import ApiKey
 
 if TYPE_CHECKING:
     from sprawl.server.api.openid_login import OpenIdLogin
 
-ROUTES: Final = (
+ROUTES: Final[tuple[type[HttpRoutes], ...]] = (
     ClusterRoutes,
-    BalancerRoutes,
-    ForecastRoutes,
-    HotspotRoutes,
     TopicRoutes,
     DeletedTopicRoutes,
     TopicActivityRoutes,
@@ -56,9 +49,6 @@ ROUTES: Final = (
     RecordRoutes,
     SearchRoutes,
     KeyRoutes,
-    SqlRoutes,
-    SchemaRefusalRoutes,
-    DelayRoutes,
     GroupRoutes,
     PauseRoutes,
     QueueRoutes,
@@ -73,7 +63,7 @@ ROUTES: Final = (
     BackupRoutes,
     DiskRoutes,
     AlertRoutes,
-    LinkRoutes,
+    *(resolve_name(routes) for manifest in INSTALLED_FEATURES for routes in manifest.routes),
 )
 
 

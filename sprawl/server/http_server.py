@@ -9,6 +9,7 @@ import logging
 import ssl
 from collections.abc import Awaitable, Callable, Mapping
 from functools import partial
+from pkgutil import resolve_name
 from typing import TYPE_CHECKING, Final
 
 from sprawl import __version__
@@ -27,7 +28,6 @@ from sprawl.base.wire.dispatch import Handler
 from sprawl.broker.client_metrics.service import ClientTelemetry
 from sprawl.broker.registry.service import RegistryService
 from sprawl.extras import install_advice
-from sprawl.features.tables.catalog_http import TablesHttp
 from sprawl.node.alerts.catalog import NodeConditions
 from sprawl.node.collectors.client_metrics import ClientMetrics, count_left_out
 from sprawl.node.collectors.watch import Watch
@@ -40,6 +40,7 @@ from sprawl.server.api.front import LOOPBACK, HttpFront, HttpService, refuse_mis
 from sprawl.server.api.http_logins import HttpLogins
 from sprawl.server.api.proxies import Proxies
 from sprawl.server.api.service import ApiService
+from sprawl.server.features import INSTALLED_FEATURES
 from sprawl.server.registry_http import AnyRegistry, RegistryHttp
 from sprawl.server.scrape_targets import targets_page
 from sprawl_protocol.api import ApiKey
@@ -105,7 +106,11 @@ class HttpServer:
                 config.http,
                 RegistryHttp(self._registry, self._identify),
                 RegistryHttp(self._used_registry, self._identify, prefix="/v1/schema-registry"),
-                TablesHttp(lambda: self._started, self._identify, lambda request: self._logins.token(request)),
+                *(
+                    resolve_name(service)(lambda: self._started, self._identify, self._token)
+                    for manifest in INSTALLED_FEATURES
+                    for service in manifest.http_services
+                ),
                 self.service,
                 needs_login=config.http_needs_login,
             )
@@ -235,6 +240,9 @@ class HttpServer:
 
     async def _identify(self, request: HttpRequest) -> Principal:
         return await self._logins.identify(request)
+
+    async def _token(self, request: HttpRequest) -> str:
+        return await self._logins.token(request)
 
     def _built(self, services: Services, routes: dict[ApiKey, Handler], listeners: Listeners) -> None:
         config = self._config

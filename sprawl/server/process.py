@@ -40,6 +40,7 @@ from sprawl.base.runtime.tasks import unless_stopped
 from sprawl.base.wire.proxy_protocol import ProxyGate
 from sprawl.node.collectors.process import ProcessMetrics, capacity_seconds, seconds_since_start
 from sprawl.server.data_directory import check_single, check_startable, must_join
+from sprawl.server.features import INSTALLED_FEATURES
 from sprawl.server.node_status import GIVEN_UP_EXIT_CODE, notifier_of_supervisor
 from sprawl.server.options import OTHER_PORTS
 from sprawl.server.start_command import with_start_command
@@ -164,7 +165,9 @@ class _NodeProcess:
             _watch(lifeline, self._stop)
         metrics = Registry(max_series=config.sprawl_metrics_series_max)
         counts = self._process_metrics = ProcessMetrics(metrics)
-        self._node = BrokerNode(config, runtime, metrics=metrics, counts=counts.counts, cpu_seconds=capacity_seconds)
+        self._node = BrokerNode(
+            config, runtime, INSTALLED_FEATURES, metrics=metrics, counts=counts.counts, cpu_seconds=capacity_seconds
+        )
         self._started = self._stopping = self._failed = False
         self._waiting = ""
         """The reason why a start waits."""

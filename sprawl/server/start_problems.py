@@ -9,6 +9,7 @@ from collections.abc import Callable, Iterator
 from contextlib import closing
 from functools import partial
 from itertools import combinations
+from pkgutil import resolve_name
 
 from sprawl.base.config.broker import BROKER_DEFINITIONS, BrokerConfig
 from sprawl.base.config.definitions import ConfigError
@@ -20,9 +21,9 @@ from sprawl.base.runtime.real import RealRuntime
 from sprawl.base.schemas.errors import SchemaError
 from sprawl.base.schemas.settings import registry_settings
 from sprawl.base.wire.certificates import Certificates
-from sprawl.features.links.client_file import link_settings_of
 from sprawl.node.initial_users import read_users
 from sprawl.server.data_directory import read_secret
+from sprawl.server.features import INSTALLED_FEATURES
 
 _Check = Callable[[], object]
 """Raises `ConfigError`."""
@@ -51,19 +52,24 @@ def _certificate_checks(config: BrokerConfig, runtime: Runtime) -> Iterator[_Che
 
 
 def _value_checks(config: BrokerConfig, runtime: Runtime) -> Iterator[_Check]:
-    read = runtime.files.read_bytes
     readers: dict[str, Callable[[str], object]] = {
         "sprawl.initial.users.file": lambda path: read_users(path, runtime),
         "sprawl.cluster.secret.file": read_secret,
-        "sprawl.follow.config": lambda path: link_settings_of(read(path), read),
         "sprawl.table.url": parse_url,
         "sprawl.alerts.webhook.url": lambda url: Webhook(url, "", runtime),
         "sprawl.schema.registry.url": _check_server_urls,
         "sprawl.connect.url": _check_server_urls,
     }
+    for manifest in INSTALLED_FEATURES:
+        readers |= {key: partial(_check_file, check, runtime) for key, check in manifest.file_checks.items()}
     if config.remote_log_storage_system_enable:
         readers |= {"sprawl.tier.url": parse_url, "sprawl.tier.replica.url": parse_url}
     return (partial(_check_value, config, key, reader) for key, reader in readers.items() if config.value_of(key))
+
+
+def _check_file(check: str, runtime: Runtime, path: str) -> None:
+    """The check receives the file's content, and a function that reads the files that it refers to."""
+    resolve_name(check)(runtime.files.read_bytes(path), runtime.files.read_bytes)
 
 
 def _check_value(config: BrokerConfig, key: str, reader: Callable[[str], object]) -> None:

@@ -32,6 +32,7 @@ from sprawl.broker.registry.service import RegistryCaller
 from sprawl.node.node import BrokerNode
 from sprawl.node.services import Services
 from sprawl.server.data_directory import prepare
+from sprawl.server.features import INSTALLED_FEATURES
 from sprawl.testing.control import ClusterError, Control, NodeFailedError, NotReadyError
 from sprawl.testing.faults import Faults
 from sprawl.testing.killable import KillableRuntime
@@ -392,7 +393,7 @@ class _NodeRun:
             self._ready.set()
 
     async def _live(self) -> None:
-        node = BrokerNode(self._config, self._runtime)
+        node = BrokerNode(self._config, self._runtime, INSTALLED_FEATURES)
         node.on_built(self._note_services)
         node.intercept(self._faults.standing_before(self._config.node_id))
         http = None

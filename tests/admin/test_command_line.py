@@ -57,7 +57,7 @@ def test_a_command_imports_its_own_module_only() -> None:
     assert "sprawl.admin.session" in found
     assert not found & _NEVER
     commands = {name for name in found if name.startswith("sprawl.admin.commands.")}
-    assert commands == {f"sprawl.admin.commands.{name}" for name in ("profile", "topic")}
+    assert commands == {"sprawl.admin.commands.topic"}
 
 
 def test_a_noun_alone_prints_its_help() -> None:

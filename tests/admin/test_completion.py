@@ -9,7 +9,6 @@ import pytest
 from click.testing import CliRunner
 
 from sprawl.admin import cli, completion
-from sprawl.admin.commands import profile
 from sprawl.testing import Cluster
 
 CONTEXT = click.Context(cli.app)
@@ -17,7 +16,7 @@ CONTEXT = click.Context(cli.app)
 
 @pytest.fixture(autouse=True)
 def no_profiles(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(profile, "profiles_file", lambda: tmp_path / "profiles.toml")
+    monkeypatch.setattr("sprawl.admin.client_settings.profiles_path", lambda: str(tmp_path / "profiles.toml"))
 
 
 def test_names_of_the_running_cluster_are_completed(monkeypatch: pytest.MonkeyPatch) -> None:

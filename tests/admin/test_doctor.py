@@ -217,7 +217,7 @@ def test_wording_names_the_subject_and_the_next_step(facts: Facts, subject: str,
 
 
 def test_the_command_of_an_alert_is_a_field_of_its_finding() -> None:
-    alerts = holding("SprawlLinkLagging", {"services.mirrors.service.lags()": {"old": 90.0}})
+    alerts = holding("SprawlLinkLagging", {"service.lags()": {"old": 90.0}})
     (finding,) = found(replace(WELL, alerts=alerts))
     assert finding.command == "sprawl-admin link describe old"
 

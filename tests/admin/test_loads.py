@@ -10,9 +10,9 @@ from click.testing import CliRunner
 from msgspec import convert
 
 from sprawl.admin import cli
-from sprawl.admin.commands import partition
 from sprawl.base.contract.balancer import BalancerState, ClusterForecast
 from sprawl.intelligence import balancer_commands as balancer
+from sprawl.intelligence import partition_commands
 
 HOT = {
     "topic": "orders",
@@ -33,7 +33,7 @@ def test_partition_load_shows_busiest_partitions_and_unknown_lag_as_null(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     answer = {"at": 1, "why": None, "foreseen_by": "model", "minutes": [5, 15, 30], "errors": {}, "partitions": [HOT]}
-    monkeypatch.setattr(partition, "ask", lambda *_, **__: convert(answer, ClusterForecast))
+    monkeypatch.setattr(partition_commands, "ask", lambda *_, **__: convert(answer, ClusterForecast))
     result = CliRunner().invoke(cli.app, ["partition", "load", "-o", "json"])
     (row,) = json.loads(result.stdout)
     assert (row["id"], row["bytes_out"], row["lag"], row["soon"]) == ("orders-3", 600.0, None, 9000)
@@ -41,7 +41,7 @@ def test_partition_load_shows_busiest_partitions_and_unknown_lag_as_null(
 
 def test_a_cluster_that_knows_nothing_says_why(monkeypatch: pytest.MonkeyPatch) -> None:
     answer = {"at": None, "why": "too early", "foreseen_by": None, "minutes": [], "errors": {}, "partitions": []}
-    monkeypatch.setattr(partition, "ask", lambda *_, **__: convert(answer, ClusterForecast))
+    monkeypatch.setattr(partition_commands, "ask", lambda *_, **__: convert(answer, ClusterForecast))
     result = CliRunner().invoke(cli.app, ["partition", "load", "-o", "json"])
     assert (json.loads(result.stdout), result.stderr) == ([], "too early\n")
 

@@ -16,7 +16,6 @@ from click.testing import CliRunner, Result
 
 from sprawl.admin import cli
 from sprawl.admin.client_settings import BadSettings, Profiles, client_settings, load, read_settings, save
-from sprawl.admin.commands import profile
 from sprawl.admin.operations.errors import CONFLICT, NOT_FOUND, UNREACHABLE, USAGE
 from sprawl.admin.options import target
 from sprawl.base.config.librdkafka_settings import java_settings
@@ -30,7 +29,7 @@ SASL = {"security.protocol": "SASL_PLAINTEXT", "sasl.mechanism": "PLAIN", "sasl.
 @pytest.fixture(autouse=True)
 def profiles(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     path = tmp_path / "config" / "profiles.toml"
-    monkeypatch.setattr(profile, "profiles_file", lambda: path)
+    monkeypatch.setattr("sprawl.admin.client_settings.profiles_path", lambda: str(path))
     return path
 
 

@@ -9,8 +9,8 @@ from typing import Any
 
 import yaml  # type: ignore[import-untyped]
 
-from sprawl.node.alerts.catalog import RULES
 from tests.node.collectors.watched import watched
+from tools.docs.alerts import RULES
 
 DEPLOY = Path(__file__).parents[2] / "deploy"
 NAME = re.compile(r"\b((?:kafka|sprawl|process)_[a-z0-9_]+)\b")

@@ -19,8 +19,8 @@ from sprawl.base.contract.diagnosis import (
     DoctorCheck,
     Level,
 )
-from sprawl.node.alerts.catalog import RULES
 from tools.docs import DOCS, stale
+from tools.docs.alerts import RULES
 
 USUAL_TERMS = {
     "mTLS": "security.html",

@@ -10,6 +10,7 @@ import pytest
 from sprawl.base.config.broker import BrokerConfig
 from sprawl.base.wire.client import ClientError, KafkaClient
 from sprawl.node.node import BrokerNode
+from sprawl.server.features import INSTALLED_FEATURES
 from sprawl_protocol.messages import (
     CreatableTopic,
     CreateTopicsRequest,
@@ -104,7 +105,7 @@ def test_a_change_takes_effect_while_the_node_runs(
         ready = asyncio.Event()
 
         async def serve() -> None:
-            node = BrokerNode(BrokerConfig.of(CONFIG), broker.runtime)
+            node = BrokerNode(BrokerConfig.of(CONFIG), broker.runtime, INSTALLED_FEATURES)
             await node.start()
             ready.set()
             await node.failed()

@@ -11,6 +11,7 @@ import pytest
 from sprawl.base.config.broker import BrokerConfig
 from sprawl.base.wire.client import ConnectionLostError, KafkaClient, UnsupportedError
 from sprawl.node.node import BrokerNode
+from sprawl.server.features import INSTALLED_FEATURES
 from sprawl_protocol.api import ApiKey
 from sprawl_protocol.errors import ErrorCode
 from sprawl_protocol.messages import (
@@ -32,7 +33,7 @@ CONFIG = {
 
 
 async def started(runtime: SimulatedRuntime, listeners: str) -> BrokerNode:
-    node = BrokerNode(BrokerConfig.of({"listeners": listeners, **CONFIG}), runtime)
+    node = BrokerNode(BrokerConfig.of({"listeners": listeners, **CONFIG}), runtime, INSTALLED_FEATURES)
     await node.start()
     return node
 

@@ -17,6 +17,7 @@ from sprawl.base.wire.sasl import Credentials, SaslError, prove
 from sprawl.broker.handlers.login import ScramCredentials
 from sprawl.node.initial_users import parse_users
 from sprawl.node.node import BrokerNode
+from sprawl.server.features import INSTALLED_FEATURES
 from sprawl_protocol.messages import (
     AlterUserScramCredentialsRequest,
     AlterUserScramCredentialsResponse,
@@ -37,7 +38,7 @@ CONFIG = {
 
 
 async def started(runtime: SimulatedRuntime) -> BrokerNode:
-    node = BrokerNode(BrokerConfig.of(CONFIG), runtime)
+    node = BrokerNode(BrokerConfig.of(CONFIG), runtime, INSTALLED_FEATURES)
     await node.start()
     return node
 

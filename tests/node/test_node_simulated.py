@@ -14,6 +14,7 @@ import pytest
 from sprawl.base.config.broker import BrokerConfig
 from sprawl.base.wire.client import ClientError, KafkaClient
 from sprawl.node.node import BrokerNode
+from sprawl.server.features import INSTALLED_FEATURES
 from sprawl_protocol.errors import ErrorCode
 from sprawl_protocol.messages import (
     CreatableTopic,
@@ -57,7 +58,7 @@ class Load:
 
 
 async def serve(runtime: SimulatedRuntime) -> None:
-    node = BrokerNode(BrokerConfig.of(CONFIG), runtime)
+    node = BrokerNode(BrokerConfig.of(CONFIG), runtime, INSTALLED_FEATURES)
     await node.start()
     await node.failed()
 

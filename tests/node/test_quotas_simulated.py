@@ -8,6 +8,7 @@ import pytest
 from sprawl.base.config.broker import BrokerConfig
 from sprawl.base.wire.client import KafkaClient
 from sprawl.node.node import BrokerNode
+from sprawl.server.features import INSTALLED_FEATURES
 from sprawl_protocol.errors import ErrorCode
 from sprawl_protocol.messages import (
     AlterClientQuotasRequest,
@@ -164,7 +165,7 @@ def test_quotas(act):
         ready = asyncio.Event()
 
         async def serve():
-            node = BrokerNode(BrokerConfig.of(CONFIG), broker.runtime)
+            node = BrokerNode(BrokerConfig.of(CONFIG), broker.runtime, INSTALLED_FEATURES)
             await node.start()
             ready.set()
             await node.failed()

@@ -17,6 +17,7 @@ from sprawl.base.config.broker import BrokerConfig
 from sprawl.cluster.controller.brokers import RAMP
 from sprawl.cluster.metadata.image import ConfigKind, MetadataImage
 from sprawl.intelligence.balancer.projection import Outlook
+from sprawl.intelligence.feature import IntelligenceFeature
 from sprawl.intelligence.forecast.grid import Array
 from sprawl.intelligence.forecast.online import Online
 from sprawl.server.data_directory import prepare
@@ -57,7 +58,7 @@ class Morning:
         self.services = [each.built[0] for each in nodes]
         self._looked = asyncio.Event()
         for each in self.services:
-            each.balancer.service.looked = lambda *_: self._looked.set()
+            each.feature(IntelligenceFeature).balancer.looked = lambda *_: self._looked.set()
 
     async def begin(self) -> None:
         await self.services[0].quorum.until(self._complete)
@@ -118,13 +119,13 @@ class Morning:
     async def looks(self, outlook: Outlook) -> None:
         """Returns once the balancer has seen the outlook and made its moves."""
         for each in self.services:
-            each.balancer.service.outlook = lambda: outlook
+            each.feature(IntelligenceFeature).balancer.outlook = lambda: outlook
         for _ in range(2):  # the first look may have begun before
             self._looked.clear()
             await self._looked.wait()
         for each in self.services:
             if each.quorum.leading:
-                await each.balancer.service.history()  # which waits for the moves
+                await each.feature(IntelligenceFeature).balancer.history()  # which waits for the moves
 
 
 @pytest.mark.long

@@ -17,6 +17,7 @@ from sprawl.cluster.calls.node_calls import CallUser
 from sprawl.cluster.metadata.image import MetadataImage
 from sprawl.intelligence.balancer.moves import Goal
 from sprawl.intelligence.balancer.projection import Expected, Outlook
+from sprawl.intelligence.feature import IntelligenceFeature
 from sprawl_protocol.errors import ApiError, ErrorCode
 from sprawl_protocol.messages import (
     CreatableReplicaAssignment,
@@ -68,7 +69,7 @@ class Story:
         while member.node is None or member.node.services is None:
             await asyncio.sleep(0.01)
         services = member.node.services
-        services.balancer.service.outlook = lambda: foreseen(services.image(), *self.load)
+        services.feature(IntelligenceFeature).balancer.outlook = lambda: foreseen(services.image(), *self.load)
 
     async def leaders(self) -> list[int]:
         while len(found := (await self.operator.topic()).partitions) < PARTITIONS:
@@ -193,14 +194,14 @@ def overload_node_1(one: Story, latency_ms: Callable[[int], float]) -> None:
         async def no_recent_outlook() -> None: ...
 
         services.metadata.calls._methods["load"] = load
-        services.balancer.service._recent_outlook = no_recent_outlook
+        services.feature(IntelligenceFeature).balancer._recent_outlook = no_recent_outlook
 
 
 async def begin_reports(one: Story) -> None:
     """The balancer watches the nodes once they have had traffic, and so have a topic for their reports."""
     assert one.controller.node is not None
     assert one.controller.node.services is not None
-    monitor = one.controller.node.services.balancer.load_monitor
+    monitor = one.controller.node.services.feature(IntelligenceFeature).load_monitor
     assert monitor is not None
     while len(one.controller.node.services.image().brokers) < 3:
         await asyncio.sleep(0.1)

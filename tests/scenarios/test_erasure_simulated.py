@@ -8,6 +8,7 @@ import pytest
 from sprawl.base.contract.deleted_topics import PURGE_TOPIC
 from sprawl.base.wire.client import ClientError
 from sprawl.broker.tiers.read import cache
+from sprawl.features.delays.feature import DelaysFeature
 from sprawl_protocol.messages import (
     FetchPartition,
     FetchRequest,
@@ -143,7 +144,9 @@ def test_index_of_delayed_records_goes_with_the_last_delay_topic(restarts):
         store = f"{DIRECTORY}/delays.rocksdb"
         await world.until(lambda: member.machine.disk.names.exists(store))
         if restarts:
-            member.node.services.delays.service._remove_store = asyncio.Event().wait  # the node dies before
+            member.node.services.feature(
+                DelaysFeature
+            ).service._remove_store = asyncio.Event().wait  # the node dies before
         await world.delete_topic("later")
         if restarts:
             member.kill()

@@ -7,6 +7,7 @@ import asyncio
 from sprawl.base.config.broker import BrokerConfig
 from sprawl.base.wire.client import ClientError, KafkaClient
 from sprawl.node.node import BrokerNode
+from sprawl.server.features import INSTALLED_FEATURES
 from sprawl_protocol.errors import ErrorCode
 from sprawl_protocol.messages import (
     CreatableTopic,
@@ -53,7 +54,7 @@ CONFIG = {
 
 
 async def serve(runtime: SimulatedRuntime) -> None:
-    node = BrokerNode(BrokerConfig.of(CONFIG), runtime)
+    node = BrokerNode(BrokerConfig.of(CONFIG), runtime, INSTALLED_FEATURES)
     await node.start()
     await node.failed()
 

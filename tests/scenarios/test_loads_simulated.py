@@ -14,6 +14,7 @@ from sprawl.base.wire.client import ClientError
 from sprawl.cluster.metadata.image import LOAD_TOPIC
 from sprawl.intelligence.balancer.moves import Goal
 from sprawl.intelligence.balancer.projection import Outlook
+from sprawl.intelligence.feature import IntelligenceFeature
 from sprawl.intelligence.load.hottest import ForecastQueries
 from sprawl.intelligence.load.report import parse
 from sprawl_protocol.batches import headers
@@ -83,19 +84,19 @@ def outlook(cluster: SimulatedCluster) -> Outlook | None:
         member is None
         or member.node is None
         or member.node.services is None
-        or member.node.services.balancer.load_monitor is None
+        or member.node.services.feature(IntelligenceFeature).load_monitor is None
     ):
         return None
-    return member.node.services.balancer.load_monitor.outlook()
+    return member.node.services.feature(IntelligenceFeature).load_monitor.outlook()
 
 
 async def shown(cluster: SimulatedCluster) -> tuple[str, int, list[int]]:
     """Returns the busiest partition as the HTTP API shows it."""
     node = cluster.members[controller(cluster)].node
     assert node is not None and node.services is not None
-    told = await ForecastQueries(node.services.balancer.load_monitor, node.services.image, AllowAll()).forecast(
-        ANONYMOUS, RowLimit(1)
-    )
+    told = await ForecastQueries(
+        node.services.feature(IntelligenceFeature).load_monitor, node.services.image, AllowAll()
+    ).forecast(ANONYMOUS, RowLimit(1))
     (row,) = told.partitions
     assert (told.foreseen_by, told.minutes, row.cpu) == ("now", [5, 15, 30], None)
     return row.topic, row.partition, row.median
@@ -143,8 +144,10 @@ def test_the_controller_knows_what_all_carry_and_so_does_the_next() -> None:
         for number, member in cluster.members.items():
             if member.up and number != controller(cluster):
                 assert member.node is not None and member.node.services is not None
-                assert member.node.services.balancer.load_monitor is not None
-                assert member.node.services.balancer.load_monitor.outlook() is None, "only the controller looks ahead"
+                assert member.node.services.feature(IntelligenceFeature).load_monitor is not None
+                assert member.node.services.feature(IntelligenceFeature).load_monitor.outlook() is None, (
+                    "only the controller looks ahead"
+                )
         cluster.stop()
 
     with Simulation(5, strict=False) as world:
@@ -161,7 +164,7 @@ def test_a_node_alone_forecasts_by_the_model_once_its_traffic_lasts() -> None:
         await operator.make_topic(1)
         node = cluster.members[1].node
         assert node is not None and node.services is not None
-        monitor = node.services.balancer.load_monitor
+        monitor = node.services.feature(IntelligenceFeature).load_monitor
         assert monitor is not None
         await asyncio.sleep(400)
         assert monitor.forecasting is None, "an idle node starts no forecaster"

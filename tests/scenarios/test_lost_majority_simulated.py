@@ -21,6 +21,7 @@ from sprawl.cluster.controller.wanted_replicas import all_wanted
 from sprawl.cluster.metadata.image import MetadataImage
 from sprawl.cluster.metadata.recoveries import last_recovery_id
 from sprawl.cluster.raft.quorum import MetadataQuorum
+from sprawl.features.tables.feature import TablesFeature
 from sprawl.server.recover_quorum import describe, recover_nodes
 from sprawl.server.recovery.plan import RecoveryPlan
 from sprawl.server.recovery.stopped_nodes import RecoveryRefusedError
@@ -253,7 +254,7 @@ def test_controller_names_the_table_of_a_lost_topic_until_its_folder_is_deleted(
         await asyncio.sleep(3)
         await disaster.command(accept_loss=True)
         await disaster.restart(disaster.survivor)
-        tables = disaster.survivor.node.services.tables
+        tables = disaster.survivor.node.services.feature(TablesFeature)
         await eventually(lambda: tables.former)
         assert list(tables.former) == [f"{TOPIC}-late"]
         assert tables.former[f"{TOPIC}-late"].endswith(f"/tables/topics/{TOPIC}-late")

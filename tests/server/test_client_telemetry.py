@@ -14,6 +14,7 @@ from sprawl.base.reporting.node_load import LoopUse
 from sprawl.base.runtime.real import RealRuntime
 from sprawl.base.wire.client import KafkaClient
 from sprawl.node.node import BrokerNode
+from sprawl.server.features import INSTALLED_FEATURES
 from sprawl.server.http_server import HttpServer
 from sprawl_protocol.messages import (
     GetTelemetrySubscriptionsRequest,
@@ -49,7 +50,7 @@ async def test_a_node_with_opentelemetry_alone_takes_clients_metrics(
     environment = {"OTEL_EXPORTER_OTLP_ENDPOINT": f"http://127.0.0.1:{await receiving.start('127.0.0.1', 0)}"}
     monkeypatch.setenv("OTEL_EXPORTER_OTLP_ENDPOINT", environment["OTEL_EXPORTER_OTLP_ENDPOINT"])
     config = BrokerConfig.of({"listeners": "PLAINTEXT://127.0.0.1:0", "log.dirs": str(tmp_path / "data")})
-    node, client = BrokerNode(config, runtime), KafkaClient(runtime)
+    node, client = BrokerNode(config, runtime, INSTALLED_FEATURES), KafkaClient(runtime)
     monitoring = HttpServer(node, config, runtime, LoopUse, environment)
     try:
         await node.start()

@@ -9,6 +9,7 @@ from importlib.util import find_spec
 import pytest
 
 from sprawl import admin
+from sprawl.server.features import INSTALLED_FEATURES
 
 OF_FEW_NODES = {
     "aiobotocore",
@@ -37,8 +38,12 @@ def test_the_forbidden_modules_exist() -> None:
 
 @pytest.mark.long
 def test_a_node_imports_what_every_node_needs() -> None:
-    modules = imported("sprawl.node.node", "sprawl.server.process", "sprawl.server.http_server")
+    at_startup = [
+        name for feature in INSTALLED_FEATURES for name in (feature.wiring, feature.alerts, *feature.http_services)
+    ]
+    of_features = [name.partition(":")[0] for name in at_startup if name]
+    modules = imported("sprawl.node.node", "sprawl.server.process", "sprawl.server.http_server", *of_features)
     assert {"sprawl.node.services", "sprawl.node.collectors.watch"} <= modules
     assert not modules & (OF_FEW_NODES | OF_COMMANDS)
     parts_of_admin = {name.split(".")[2] for name in modules if name.startswith(f"{admin.__name__}.")}
-    assert parts_of_admin <= {"operations"}, "a broker imports no command and no screen"
+    assert parts_of_admin <= {"operations", "http"}, "a broker imports no command and no screen"

@@ -8,9 +8,11 @@ import re
 from typing import Final
 
 from sprawl.base.contract.diagnosis import Level
-from sprawl.node.alerts.catalog import RULES
+from sprawl.node.alerts.catalog import all_rules
 from sprawl.node.alerts.rule import AlertKind, AlertRule
+from sprawl.server.features import INSTALLED_FEATURES
 
+RULES: Final = all_rules(INSTALLED_FEATURES)
 _HEAD: Final = """# Alerts
 
 Each alert with its cause and the next step. [Monitoring](monitoring.md#alerts) says how to receive and silence alerts,

@@ -9,6 +9,7 @@ from sprawl.base.config.broker import BrokerConfig
 from sprawl.base.reporting.http import HttpPage, HttpRequest, StatusServer, status_pages
 from sprawl.base.reporting.node_load import LoopUse
 from sprawl.base.reporting.service_manager import HealthStatus
+from sprawl.server.features import INSTALLED_FEATURES
 from sprawl.server.http_server import HttpServer
 from tools.simulate.cluster import OpenNode, SimulatedCluster, SimulatedMember
 from tools.simulate.tier import SimulatedTier
@@ -102,7 +103,7 @@ class ClusterUnderTest:
 
     async def _start(self, member: SimulatedMember) -> None:
         config, runtime = BrokerConfig.of(member.config), member.machine.runtime
-        node = OpenNode(config, runtime, open_store=self._tier.open)
+        node = OpenNode(config, runtime, INSTALLED_FEATURES, open_store=self._tier.open)
         node.on_built(node.note_services)
         http = HttpServer(node, config, runtime, LoopUse, {})
 

@@ -14,6 +14,7 @@ from sprawl.base.wire.client import ClientError, KafkaClient
 from sprawl.cluster.metadata.image import MetadataImage
 from sprawl.node.node import BrokerNode
 from sprawl.node.services import Services
+from sprawl.server.features import INSTALLED_FEATURES
 from sprawl_protocol.errors import ApiError
 from tools.simulate.tier import SETTINGS as TIER_SETTINGS
 from tools.simulate.tier import SimulatedTier
@@ -134,7 +135,9 @@ class SimulatedMember:
             life.add_done_callback(lambda done: done.cancelled() or done.exception())
 
     async def _live(self, runtime: SimulatedRuntime) -> None:
-        node = self.node = OpenNode(BrokerConfig.of(self.config), runtime, open_store=self._open_store)
+        node = self.node = OpenNode(
+            BrokerConfig.of(self.config), runtime, INSTALLED_FEATURES, open_store=self._open_store
+        )
         node.on_built(node.note_services)
         node.on_image = self.on_image
         self.lives += 1

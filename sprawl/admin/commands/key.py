@@ -1,4 +1,4 @@
-"""`sprawl-admin topic get` and `topic erase`: the records of one key."""
+"""`sprawl-admin topic get`: prints the records of one key."""
 
 from __future__ import annotations
 
@@ -12,25 +12,19 @@ from sprawl.admin.command_line import bytes_of
 from sprawl.admin.commands.record import Separator, Topic, reader_of, schemas_for
 from sprawl.admin.declarations import CommandSet, Option
 from sprawl.admin.errors import CommandExit, fail, wrong_usage
-from sprawl.admin.operations.errors import NOT_FOUND, PARTIAL, UNHEALTHY, USAGE
+from sprawl.admin.operations.errors import NOT_FOUND, PARTIAL
 from sprawl.admin.operations.records.key_search import KeyRecords, KeySearch, KeySurvey
 from sprawl.admin.operations.records.record_lines import LineFormat, write_line
 from sprawl.admin.operations.records.record_reading import refusal_for
-from sprawl.admin.options import LOCAL, Bootstrap, Http, OutputOption, Timeout, Yes, for_people, show_rows, target
-from sprawl.admin.output import Cells, all_cells, visible
+from sprawl.admin.options import LOCAL, Bootstrap, Timeout, target
+from sprawl.admin.output import visible
 from sprawl.admin.schema_settings import RegistryOption, registry_for
 from sprawl.admin.session import Session, run
 from sprawl.admin.times import utc
-from sprawl.base.contract.records import KeyCopy, KeyErasure
 from sprawl.base.schemas.exact_json import bytes_of_json
 from sprawl.broker.reading.left_out import LeftOut
 
 app: Final = CommandSet()
-_CHECKED: Final = {
-    True: ("values of the key are still stored", UNHEALTHY),
-    None: ("no value of the key was found, but not all copies were searched", PARTIAL),
-    False: ("no value of the key can be read: all copies were searched", 0),
-}
 
 
 @app.command("get")
@@ -93,72 +87,13 @@ def topic_get(
     if gaps:
         raise CommandExit(PARTIAL)
     if not result.records:
-        fail(f"{topic} has no record with the key {visible(key)}.{'' if is_base64 else _hint(key)}", NOT_FOUND)
+        fail(f"{topic} has no record with the key {visible(key)}.{'' if is_base64 else encoding_hint(key)}", NOT_FOUND)
     if not lines:
         deleted = utc(result.records[0][1].timestamp)
         fail(f"the key {visible(key)} was deleted at {deleted}; --history shows its older records.", NOT_FOUND)
 
 
-@app.command("erase")
-def topic_erase(
-    topic: Topic,
-    key: Annotated[str, Option("--key", "-k", help="If keys have a schema, it may be JSON.", show_default=False)],
-    is_base64: Annotated[bool, Option("--base64", help="The key is given as its bytes in base64.")] = False,
-    check: Annotated[bool, Option("--check", help="Search all copies; end with 7 while one has a value.")] = False,
-    yes: Yes = False,
-    registry: RegistryOption = None,
-    bootstrap: Bootstrap = LOCAL,
-    http: Http = "",
-    output: OutputOption = None,
-    timeout: Timeout = 10.0,
-) -> None:
-    """Write a tombstone to each partition of a compacted topic that has a key. Without `--yes`, only show the plan.
-
-    Exit code 3: the topic has no such key. Exit code 8: some records or copies could not be searched.
-
-    Example: `sprawl-admin topic erase customers --key c77 --yes`
-    """
-    from sprawl.features.erasure.operations import ErasureStep, erase_key  # `topic --help` imports this module
-
-    if check and yes:
-        fail("Choose one of --check and --yes.", USAGE)
-    with wrong_usage(ValueError):
-        wanted = bytes_of_json({"base64": key}) if is_base64 else bytes_of(key)
-    settings = registry_for(registry, bootstrap)
-
-    async def work(session: Session) -> KeyErasure:
-        reader = reader_of(topic, await schemas_for(settings, session, timeout))
-        step = ErasureStep.CHECK if check else ErasureStep.WRITE if yes else ErasureStep.PLAN
-        return await erase_key(session, reader, wanted, step)
-
-    erasure = run(target(bootstrap, timeout, http), work)
-    if erasure.copies or not for_people(output):
-        show_rows(erasure.copies, output, columns=_copy_cells)
-    for warning in (*erasure.gaps, *erasure.notes):
-        click.echo(f"Warning: {warning}.", err=True)
-    if check:
-        verdict, code = _CHECKED[erasure.readable]
-        if not erasure.copies and not is_base64 and (hint := _hint(key)):
-            click.echo(f"Warning: {topic} has no tombstone of this key either.{hint}", err=True)
-        click.echo(verdict, err=True)
-        raise CommandExit(code)
-    if erasure.gaps:
-        fail("the key may have further records: repeat the command later.", PARTIAL)
-    if not erasure.copies:
-        fail(f"{topic} has no record with the key {visible(key)}.{'' if is_base64 else _hint(key)}", NOT_FOUND)
-    done = "the tombstones are written; --check tells when compaction has removed the values"
-    click.echo(done if yes else "nothing was changed; --yes does it", err=True)
-
-
-def _copy_cells(copy: KeyCopy) -> Cells:
-    records = "not searched" if copy.records is None else copy.records
-    gone_by = "no limit" if copy.gone_by is None else utc(copy.gone_by)
-    if copy.records == 0 or copy.place in ("journal", "trash", "second region"):  # the nodes' settings decide
-        gone_by = ""
-    return {**all_cells(copy), "records": records, "latest": utc(copy.latest), "gone_by": gone_by}
-
-
-def _hint(key: str) -> str:
+def encoding_hint(key: str) -> str:
     """Names other bytes that a producer may have written for the key."""
     if re.fullmatch(r"-?[0-9]{1,18}", key):
         number = int(key)

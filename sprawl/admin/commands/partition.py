@@ -29,7 +29,6 @@ from sprawl.admin.output import all_cells
 from sprawl.admin.session import ask, run
 from sprawl.admin.target import Target
 from sprawl.admin.times import utc
-from sprawl.base.contract.balancer import BusyPartition, ClusterForecast
 from sprawl.base.contract.partitions import NamedPartition, ReplicaPlan
 from sprawl.base.contract.topics import LocatedSegment
 
@@ -88,31 +87,6 @@ def partition_segments(where: NodeTarget, topic: Topic, partition: Partition, ou
     path = f"/v1/topics/{quote(topic, safe='')}/partitions/{partition}/segments"
     segments = ask(where, "GET", path, answer=list[LocatedSegment])
     show_rows(segments, output, columns=lambda segment: {**all_cells(segment), "newest": utc(segment.newest)})
-
-
-@app.command("load")
-def partition_load(
-    where: NodeTarget,
-    limit: Annotated[
-        int, Option("--limit", "-n", help="Number of partitions, the busiest first.", min=1, max=1000)
-    ] = 20,
-    output: OutputOption = None,
-) -> None:
-    """Show load, consumer lag and forecast of the busiest partitions.
-
-    `soon` is the expected load within half an hour, which is exceeded one time in ten. `lag` is the largest lag of a
-    consumer group, in records.
-
-    Example: `sprawl-admin partition load --limit 5`
-    """
-    forecast = ask(where, "GET", f"/v1/forecast?limit={limit}", answer=ClusterForecast)
-    if forecast.at is None:
-        click.echo(forecast.why, err=True)
-    rows = []
-    for busy in forecast.partitions:
-        traffic = busy.bytes_in, busy.bytes_out, busy.requests_in, busy.requests_out
-        rows.append(BusyPartition(f"{busy.topic}-{busy.partition}", *traffic, busy.lag, busy.cpu, max(busy.upper)))
-    show_rows(rows, output)
 
 
 @app.command("move")

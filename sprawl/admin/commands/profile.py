@@ -8,12 +8,19 @@ from typing import Annotated
 
 import click
 
-from sprawl.admin.client_settings import BadSettings, Profiles, client_settings, load, read_settings, save
+from sprawl.admin.client_settings import (
+    BadSettings,
+    Profiles,
+    client_settings,
+    load,
+    profiles_file,
+    read_settings,
+    save,
+)
 from sprawl.admin.declarations import Argument, CommandSet, Option
 from sprawl.admin.errors import fail, wrong_usage
 from sprawl.admin.operations.errors import CONFLICT, NOT_FOUND
 from sprawl.admin.options import OutputOption, show_rows
-from sprawl.admin.target import profiles_path
 from sprawl.base.contract.local_commands import ListedProfile
 
 app = CommandSet()
@@ -103,10 +110,6 @@ def _with_whole_paths(settings: dict[str, str]) -> dict[str, str]:
         else value
         for name, value in settings.items()
     }
-
-
-def profiles_file() -> Path:
-    return Path(profiles_path())
 
 
 def _loaded() -> Profiles:

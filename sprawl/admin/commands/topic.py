@@ -1,4 +1,4 @@
-"""`sprawl-admin topic ...`: topics, their delayed records and dead letters. Records and imports have own modules."""
+"""`sprawl-admin topic ...`: manages topics and their dead letters. Records and imports have separate modules."""
 
 from __future__ import annotations
 
@@ -37,7 +37,6 @@ from sprawl.admin.options import (
     OutputOption,
     Watch,
     Yes,
-    for_people,
     listed,
     report,
     settings_in,
@@ -48,10 +47,10 @@ from sprawl.admin.options import (
 from sprawl.admin.output import Cells
 from sprawl.admin.session import ask, run
 from sprawl.admin.target import Target
-from sprawl.admin.times import age_text, lasted, utc
+from sprawl.admin.times import lasted, utc
 from sprawl.admin.unread_warnings import warn_of_unread
 from sprawl.base.contract.deleted_topics import DELETED_TOPICS, KeptTopic, UndeletedTopic, UndeleteOptions
-from sprawl.base.contract.deliveries import DueRecords, ListedLetter, ReturnedLetter
+from sprawl.base.contract.deliveries import ListedLetter, ReturnedLetter
 from sprawl.base.contract.diagnosis import some_names
 from sprawl.base.contract.topics import WANTED_REPLICAS, GrowingTopic, GrowthOrder, NamedTopic, NewTopic
 
@@ -280,37 +279,6 @@ def topic_trim(
     click.echo("trimmed" if yes else "nothing was changed; --yes does it", err=True)
     if left := [str(row.id) for row in rows if row.begins_at is None]:
         fail(f"partitions without a leader keep their records: {', '.join(left)}; `cluster doctor` says why", PARTIAL)
-
-
-@app.command("due")
-def topic_due(
-    where: NodeTarget,
-    name: Topic,
-    now: Annotated[bool, Option("--now", help="Deliver all waiting records at once.")] = False,
-    limit: Annotated[int, Option("--limit", "-n", help="Number of hours.", min=1, max=1000)] = 100,
-    yes: Yes = False,
-    output: OutputOption = None,
-) -> None:
-    """Count the waiting records of a delay topic, by hour. `--now` needs `--yes`.
-
-    Example: `sprawl-admin topic due orders.later`
-    """
-    path = f"/v1/topics/{quote(name, safe='')}/due"
-    method, query = ("POST", "") if now and yes else ("GET", f"?limit={limit}")
-    due = ask(where, method, path + query, answer=DueRecords)
-    if for_people(output):
-        rows = [{"due_from": utc(hour.start), "records": hour.records} for hour in due.hours]
-        show_rows([*rows, {"due_from": "later", "records": due.later}] if due.later else rows, output)
-    else:
-        show_rows(due.hours, output)
-    state = "are being delivered to" if now and yes and not due.problems else "wait for"
-    late = f"; up to {age_text(due.late_seconds)} late" if (due.late_seconds or 0) >= 1 else ""
-    click.echo(f"records that {state} {due.target}: {due.records}{late}", err=True)
-    if now and not yes:
-        click.echo("nothing was delivered; --yes does it", err=True)
-    if problems := [f"partition {row.partition}: {row.problem}" for row in due.problems]:
-        rest = ["the other partitions deliver their records: repeat the command for these"] if now and yes else []
-        fail("\n".join(problems + rest), PARTIAL)
 
 
 Letters = Annotated[

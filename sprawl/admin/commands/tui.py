@@ -16,8 +16,6 @@ from sprawl.base.config.listeners import is_loopback
 from sprawl.base.runtime import collector
 from sprawl.extras import install_advice
 
-MORE: Final = ("sql", "apply", "hotspots")
-"""Modules with further commands that have no verb."""
 _WEB: Final = "--web"
 
 app = CommandSet()

@@ -33,7 +33,6 @@ from sprawl.base.contract.fields import with_fields
 from sprawl.base.contract.groups import OneGroup
 from sprawl.base.contract.loads import BACKUP, LOAD, TRAFFIC, ClusterBackup, LoadRow, TrafficQuery
 from sprawl.base.contract.secret_rotation import SecretRotation
-from sprawl.base.contract.stored_keys import KeyInFiles, StoredKeyQuery
 from sprawl.base.contract.topics import SEGMENTS, LocatedSegment, SegmentsQuery
 from sprawl.base.contract.traffic_drops import TRAFFIC_DROPS, TrafficDrop
 from sprawl.base.contract.verdicts import VERDICTS, Verdict, VerdictQuery
@@ -352,9 +351,6 @@ class CallerQueries:
 
     async def secret_rotation(self) -> SecretRotation:
         return await self._cluster.services.secret.rotation(self._caller)
-
-    async def stored_key(self, query: StoredKeyQuery) -> KeyInFiles:
-        return await self._cluster.services.erasure.search(self._caller, query)
 
     async def traffic_drops(self) -> list[TrafficDrop]:
         answers = await self._cluster.calls.ask(TRAFFIC_DROPS, NoQuery(), self._caller)

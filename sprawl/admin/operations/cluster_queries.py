@@ -12,7 +12,6 @@ from typing import Protocol, TypeVar
 from sprawl.base.contract.alerts import Alert
 from sprawl.base.contract.loads import ClusterBackup, LoadRow
 from sprawl.base.contract.secret_rotation import SecretRotation
-from sprawl.base.contract.stored_keys import KeyInFiles, StoredKeyQuery
 from sprawl.base.contract.traffic_drops import TrafficDrop
 from sprawl.base.contract.verdicts import Verdict
 from sprawl_protocol.message import Request, Response
@@ -105,10 +104,6 @@ class ClusterQueries(Protocol):
 
         Raises `ClusterRefusedError`.
         """
-        ...
-
-    async def stored_key(self, query: StoredKeyQuery) -> KeyInFiles | None:
-        """Searches the files and objects of a topic; None if the cluster cannot. Raises `ClusterRefusedError`."""
         ...
 
     async def traffic_drops(self) -> list[TrafficDrop]:

@@ -19,8 +19,7 @@ from textual.color import Color
 from textual.filter import LineFilter
 from textual.widgets import Input
 
-from sprawl.admin.client_settings import BadSettings, client_settings, load
-from sprawl.admin.commands.profile import profiles_file
+from sprawl.admin.client_settings import BadSettings, client_settings, load, profiles_file
 from sprawl.admin.operations.errors import ClusterRefusedError, NoAnswerError
 from sprawl.admin.operations.records.record_schemas import RecordSchemas
 from sprawl.admin.operations.records.topic_registry import schemas_of

@@ -1,4 +1,4 @@
-"""Delay topics: this node delivers the records of the partitions that it leads. Other nodes import none of it."""
+"""Connects delay topics to a broker. The service is imported once the cluster has a delay topic."""
 
 from __future__ import annotations
 
@@ -10,13 +10,12 @@ from typing import TYPE_CHECKING, Any, Final
 from sprawl.base.config.delays import DELIVER_TO
 from sprawl.base.contract.deliveries import DUE, WAITING_COUNT, DuePartition, DueQuery
 from sprawl.base.contract.topics import OneTopic
+from sprawl.base.reporting.metrics import Registry
 from sprawl.base.runtime.late_imports import import_in_thread
 from sprawl.base.security.access import Operation, Requester, check_access, topic
 from sprawl.broker.coordinators.topic import CoordinatorKind
-from sprawl.node.feature import NodeFeature, NodeParts
-from sprawl.node.wiring.groups_feature import GroupsFeature
-from sprawl.node.wiring.metadata_feature import MetadataFeature
-from sprawl.node.wiring.records_feature import RecordsFeature
+from sprawl.features.delays.metrics import measure_delays
+from sprawl.node.services import OptionalFeature, Services
 
 if TYPE_CHECKING:
     from sprawl.features.delays.service import DelayService
@@ -24,10 +23,9 @@ if TYPE_CHECKING:
 log: Final = logging.getLogger("sprawl.node.delays_feature")
 
 
-class DelaysFeature(NodeFeature):
-    def __init__(
-        self, node: NodeParts, metadata: MetadataFeature, records: RecordsFeature, groups: GroupsFeature
-    ) -> None:
+class DelaysFeature(OptionalFeature):
+    def __init__(self, node: Services) -> None:
+        metadata, records, groups = node.metadata, node.records, node.groups
         self._node = node
         self._store_path = f"{node.config.data_dir}/delays.rocksdb"
         self._partitions = records.partitions
@@ -56,6 +54,9 @@ class DelaysFeature(NodeFeature):
         """Counts the waiting records of each led partition. The controller asks, after its own check of access."""
         copiers = {} if self.service is None else self.service.copiers
         return [(led.partition, copier.records) for led, copier in copiers.items() if led.topic == query.topic]
+
+    def register_metrics(self, registry: Registry) -> None:
+        measure_delays(registry, self)
 
     def tasks(self) -> Mapping[str, Coroutine[Any, Any, None]]:
         return {"delays": self._run()}

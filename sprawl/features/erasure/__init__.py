@@ -1,4 +1,15 @@
-"""Searches all files and objects of a topic for the values of one key, so that an erasure is observed.
+"""Erases a key from a compacted topic, and verifies the erasure by searching every file and object of the topic.
 
-Read `cluster_search.py` first. `features/erasure/operations.py` writes the tombstones.
+`operations.py` writes the tombstones and assembles the result. `cluster_search.py` coordinates the search.
 """
+
+from typing import Final
+
+from sprawl.base.contract.manifests import FeatureManifest
+
+MANIFEST: Final = FeatureManifest(
+    wiring=f"{__name__}.feature:ErasureFeature",
+    requires=("sprawl.features.tables",),
+    routes=(f"{__name__}.routes:ErasureRoutes",),
+    verbs={"topic": f"{__name__}.commands"},
+)

@@ -1,4 +1,4 @@
-"""The search for an erased key: this node leads one for a user, and takes its steps of all."""
+"""Connects the search for an erased key to a broker, which coordinates searches and searches its own files."""
 
 from __future__ import annotations
 
@@ -17,11 +17,7 @@ from sprawl.broker.quotas.long_requests import DeadlineExceeded, WorkKind
 from sprawl.cluster.metadata.image import TopicImage
 from sprawl.features.erasure.cluster_search import ClusterKeySearch
 from sprawl.features.tables.feature import TablesFeature
-from sprawl.node.feature import NodeFeature, NodeParts
-from sprawl.node.wiring.metadata_feature import MetadataFeature
-from sprawl.node.wiring.records_feature import RecordsFeature
-from sprawl.node.wiring.registry_feature import RegistryFeature
-from sprawl.node.wiring.tiers_feature import TiersFeature
+from sprawl.node.services import OptionalFeature, Services
 from sprawl_protocol.errors import ApiError, ErrorCode
 
 if TYPE_CHECKING:
@@ -32,23 +28,15 @@ _WAIT_SECONDS: Final = 30.0
 """Longest wait for the table's writer, and for the write-ahead log."""
 
 
-class ErasureFeature(NodeFeature):
-    def __init__(
-        self,
-        node: NodeParts,
-        metadata: MetadataFeature,
-        tiers: TiersFeature,
-        records: RecordsFeature,
-        registry: RegistryFeature,
-        tables: TablesFeature,
-    ) -> None:
+class ErasureFeature(OptionalFeature):
+    def __init__(self, node: Services) -> None:
         self._node = node
-        self._metadata = metadata
-        self._tiers = tiers
-        self._partitions = records.partitions
-        self._registry = registry
-        self._tables = tables
-        metadata.calls.serve(SEARCH_KEY, self._take_step)
+        self._metadata = node.metadata
+        self._tiers = node.tiers
+        self._partitions = node.records.partitions
+        self._registry = node.registry
+        self._tables = node.feature(TablesFeature)
+        node.metadata.calls.serve(SEARCH_KEY, self._take_step)
 
     async def search(self, user: Requester, query: StoredKeyQuery) -> KeyInFiles:
         """Raises `ApiError`."""

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import math
 from base64 import b64decode
-from collections.abc import Iterator, Sequence
+from collections.abc import Awaitable, Callable, Iterator, Sequence
 from enum import Enum, auto
 from typing import Final, Literal
 
@@ -33,6 +33,9 @@ from sprawl_protocol.compression import Codec
 _ROUNDS_MS: Final = 300_000
 """Covers the default pauses of compaction, uploads and backups, and the grace time before a deletion."""
 
+FileSearch = Callable[[StoredKeyQuery], Awaitable[KeyInFiles | None]]
+"""Searches the files and objects of a topic. Returns None if the cluster cannot. Raises `ClusterRefusedError`."""
+
 
 class ErasureStep(Enum):
     PLAN = auto()
@@ -42,7 +45,13 @@ class ErasureStep(Enum):
 
 
 async def erase_key(
-    cluster: ClusterQueries, reader: RecordReader, key: bytes, step: ErasureStep, *, seconds: float = math.inf
+    cluster: ClusterQueries,
+    search_files: FileSearch,
+    reader: RecordReader,
+    key: bytes,
+    step: ErasureStep,
+    *,
+    seconds: float = math.inf,
 ) -> KeyErasure:
     """`seconds` limits each search. Raises `ClusterRefusedError`, `QuotaUsedUp`."""
     topic = reader.topic
@@ -66,7 +75,7 @@ async def erase_key(
     if is_check or config.sprawl_table_mode != "off":
         forms = sorted({*survey.key.framed(), *(bytes(form.last.key or b"") for form in stored)} - {key})
         query = StoredKeyQuery(topic, key, forms, min(seconds, LONGEST_SEARCH_SECONDS), only_table=not is_check)
-        in_files = await _search_files(cluster, query)
+        in_files = await _search_files(search_files, query)
         (gaps if is_check or not stored else notes).extend(in_files.unsearched)
     if is_check and config.sprawl_deliver_to:
         gaps.append("the index of a delay topic cannot be searched")
@@ -86,22 +95,22 @@ async def erase_key(
     return KeyErasure(copies, has_values or (None if gaps or not is_check else False), gaps, notes)
 
 
-async def _search_files(cluster: ClusterQueries, query: StoredKeyQuery) -> KeyInFiles:
+async def _search_files(search: FileSearch, query: StoredKeyQuery) -> KeyInFiles:
     """Splits the key's encodings into as many searches as the broker's limit requires."""
     values: dict[tuple[object, ...], StoredValues] = {}
     unsearched: list[str] = []
     batch_size = MAX_SEARCHED_KEYS - 1
     for start in range(0, max(len(query.forms), 1), batch_size):
-        result = await _search_batch(cluster, with_fields(query, forms=query.forms[start : start + batch_size]))
+        result = await _search_batch(search, with_fields(query, forms=query.forms[start : start + batch_size]))
         values |= {(row.place, row.partition, row.node, row.key, row.schema_header): row for row in result.values}
         unsearched += result.unsearched
     return KeyInFiles(list(values.values()), list(dict.fromkeys(unsearched)))
 
 
-async def _search_batch(cluster: ClusterQueries, query: StoredKeyQuery) -> KeyInFiles:
+async def _search_batch(search: FileSearch, query: StoredKeyQuery) -> KeyInFiles:
     reason = "that takes Sprawl 0.6 or later, and a node with --http"
     try:
-        if (in_files := await cluster.stored_key(query)) is not None:
+        if (in_files := await search(query)) is not None:
             return in_files
     except ClusterRefusedError as refusal:
         reason = str(refusal).rstrip(".")

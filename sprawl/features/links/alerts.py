@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 from sprawl.base.contract.diagnosis import Level, Subject, SubjectType
 from sprawl.base.reporting.alerts import ActiveCondition
 from sprawl.base.runtime.durations import duration_text
-from sprawl.node.alerts.rule import AlertKind, Conditions, WatchedNode
+from sprawl.node.alerts.rule import AlertKind, Conditions
+
+if TYPE_CHECKING:
+    from sprawl.features.links.feature import LinksFeature
 
 _LATE_SECONDS: Final = 60
 
@@ -21,12 +24,12 @@ _LATE_SECONDS: Final = 60
     "sprawl-admin link describe",
     wording="{cause}: `{command}` shows the reason",
 )
-def link_lagging(watch: WatchedNode) -> Conditions:
+def link_lagging(feature: LinksFeature) -> Conditions:
     """Records of [another cluster](how-to/from-kafka.md) have been missing here for more than a minute, or records
     of a promoted topic have been missing there. The link continues by itself. `sprawl-admin link describe NAME` has
     the reason: the source does not answer, the link's user lacks a permission there, or the source refuses a batch
     or lacks a partition that was added here."""
-    links = watch.services.mirrors.service
+    links = feature.service
     for link, seconds in () if links is None else links.lags().items():
         if seconds > _LATE_SECONDS:
             cause = f"records of the link {link} have been missing for {duration_text(seconds)}"
@@ -42,7 +45,7 @@ def link_lagging(watch: WatchedNode) -> Conditions:
     summary="$topic no longer follows its source, or is stale: see sprawl-admin link describe",
     wording="{cause}. `{command}` names the remedy",
 )
-def link_stopped(watch: WatchedNode) -> Conditions:
+def link_stopped(feature: LinksFeature) -> Conditions:
     """A topic no longer follows [another cluster](how-to/from-kafka.md), because it was deleted or created again
     there, or because both logs differ. Or it may have missed deletions. It stays readable, and may be the last copy
     of its records. This command names the remedy:
@@ -51,7 +54,7 @@ def link_stopped(watch: WatchedNode) -> Conditions:
     sprawl-admin link verify old --topics orders --quick
     ```
     """
-    links = watch.services.mirrors.service
+    links = feature.service
     for topic, (link, reason) in () if links is None else links.stopped().items():
         cause = f"{topic} differs from its source: {reason}"
         command = f"sprawl-admin link verify {link} --topics {topic} --quick"
@@ -65,12 +68,12 @@ def link_stopped(watch: WatchedNode) -> Conditions:
     summary="new records of $topic-$partition no longer reach the former source: see sprawl-admin link describe",
     wording="{cause}. `{command}` shows the next step",
 )
-def link_left_behind(watch: WatchedNode) -> Conditions:
+def link_left_behind(feature: LinksFeature) -> Conditions:
     """New records of a [promoted topic](how-to/from-kafka.md#the-way-back) no longer reach its former source. Mostly
     a forgotten producer has written there, so that the offsets differ. Producers and consumers here are not
     affected. Move the consumers that still read there, and stop that producer. `sprawl-admin link describe NAME`
     shows the command that copies its records to this cluster."""
-    links = watch.services.mirrors.service
+    links = feature.service
     for (topic, index), (link, reason) in () if links is None else links.left_behind().items():
         label = f"{topic}-{index}"
         cause = f"new records of {label} no longer reach the former source, because {reason}"
@@ -85,12 +88,12 @@ def link_left_behind(watch: WatchedNode) -> Conditions:
     summary="the link $link leaves out something of its source: see sprawl-admin link verify",
     wording="{cause}; {step}. `{command}` shows this finding",
 )
-def link_differs(watch: WatchedNode) -> Conditions:
+def link_differs(feature: LinksFeature) -> Conditions:
     """Something of [another cluster](how-to/from-kafka.md#verify) has not been copied for half a minute, and the
     link cannot change that. Mostly it is paused, its user lacks a permission, or records expired before they were
     copied. Or something could not be compared for five minutes. Clients that move now could skip records.
     `sprawl-admin link verify NAME` lists each finding with its remedy."""
-    for link, findings in watch.services.mirrors.lasting_findings().items():
+    for link, findings in feature.lasting_findings().items():
         if findings:
             first = findings[0]
             others = f" and {len(findings) - 1} more" if len(findings) > 1 else ""

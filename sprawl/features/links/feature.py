@@ -1,11 +1,11 @@
-"""Links: topics that follow another Kafka cluster. Nodes import the service when their cluster has a link."""
+"""Connects cluster links to a broker. The service is imported once the cluster has a link."""
 
 from __future__ import annotations
 
 import asyncio
 import logging
 from asyncio.tasks import sleep
-from collections.abc import Awaitable, Callable, Coroutine, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Coroutine, Iterator, Mapping, Sequence
 from functools import partial
 from itertools import count
 from typing import TYPE_CHECKING, Any, Final
@@ -27,6 +27,7 @@ from sprawl.base.contract.link_calls import (
     WrittenEnd,
 )
 from sprawl.base.contract.link_findings import LinkFinding, NodeFindings, RecordRange
+from sprawl.base.reporting.metrics import Registry
 from sprawl.base.runtime.late_imports import import_in_thread
 from sprawl.base.security.access import CLUSTER, NODE, Operation, Principal, Requester, check_access
 from sprawl.base.wire.client import ClientError
@@ -34,14 +35,12 @@ from sprawl.broker.internal_topics.common_topic import NodeLane
 from sprawl.broker.quotas.long_requests import WorkKind
 from sprawl.cluster.calls.node_calls import CallUser
 from sprawl.cluster.metadata.features import LINKS
-from sprawl.cluster.metadata.image import ConfigKind, TopicIdPartition
-from sprawl.cluster.metadata.link_settings import has_link, link_settings
-from sprawl.cluster.metadata.own_settings import topic_settings
-from sprawl.node.feature import NodeFeature, NodeParts
-from sprawl.node.wiring.groups_feature import GroupsFeature
-from sprawl.node.wiring.metadata_feature import MetadataFeature
-from sprawl.node.wiring.records_feature import RecordsFeature
-from sprawl.node.wiring.secret_feature import SecretFeature
+from sprawl.cluster.metadata.image import ConfigKind, MetadataImage, TopicIdPartition
+from sprawl.cluster.metadata.link_settings import has_link, link_settings, stored_link
+from sprawl.cluster.metadata.own_settings import setting_records, topic_settings
+from sprawl.cluster.metadata.records import MetadataRecord
+from sprawl.features.links.metrics import measure_links
+from sprawl.node.services import OptionalFeature, Services
 from sprawl_protocol.errors import ApiError, ErrorCode
 
 if TYPE_CHECKING:
@@ -49,6 +48,7 @@ if TYPE_CHECKING:
     from sprawl.broker.partitions.partition import Partition
     from sprawl.broker.partitions.waiting import Appended
     from sprawl.features.links.orders import LinkOrders
+    from sprawl.features.links.secrets import LinkSecrets
     from sprawl.features.links.service import LinkService
     from sprawl.features.links.verify.orders import VerifyOrders
     from sprawl.features.links.verify.verifier import LinkVerifier
@@ -65,17 +65,10 @@ _PAUSE: Final = 1.0
 _ORDER_SECONDS: Final = 10.0
 
 
-class LinksFeature(NodeFeature):
-    def __init__(
-        self,
-        node: NodeParts,
-        metadata: MetadataFeature,
-        records: RecordsFeature,
-        groups: GroupsFeature,
-        secret: SecretFeature,
-    ) -> None:
-        self._secrets = secret.link_secrets
-        self._node, self._metadata, self._records, self._groups = node, metadata, records, groups
+class LinksFeature(OptionalFeature):
+    def __init__(self, node: Services) -> None:
+        metadata = node.metadata
+        self._node, self._metadata, self._records, self._groups = node, metadata, node.records, node.groups
         self.service: LinkService | None = None
         """Follows other clusters; None if this cluster has no links."""
         self.verifier: LinkVerifier | None = None
@@ -110,6 +103,25 @@ class LinksFeature(NodeFeature):
         metadata.calls.serve(link_calls.PREPARE, self._prepare)
         metadata.calls.serve(link_calls.LOW_PRODUCERS, self._low_producers)
         metadata.calls.serve(link_calls.WRITTEN_ENDS, self._written_ends)
+        node.hooks.pass_on = self.pass_on
+        node.hooks.sealed_metadata.append(self)
+
+    def _secrets(self) -> LinkSecrets:
+        from sprawl.features.links.secrets import LinkSecrets  # imports `cryptography`, and few clusters have links
+
+        return LinkSecrets(self._node.secrets, self._node.identity.cluster_id, self._node.runtime.token_bytes)
+
+    def resealing_records(self, image: MetadataImage) -> Iterator[MetadataRecord]:
+        """Encrypts the passwords of all links with the signing secret."""
+        for name in image.configured(ConfigKind.LINK):
+            yield from setting_records(ConfigKind.LINK, name, self._secrets().resealed(stored_link(image, name)))
+
+    def secrets_in_use(self, image: MetadataImage) -> Iterator[bytes]:
+        for name in image.configured(ConfigKind.LINK):
+            yield from self._secrets().in_use(stored_link(image, name))
+
+    def register_metrics(self, registry: Registry) -> None:
+        measure_links(registry, self)
 
     def tasks(self) -> Mapping[str, Coroutine[Any, Any, None]]:
         return {"links": self._run()}

@@ -1,4 +1,4 @@
-"""SQL on topics: any node answers queries, and starts a process for them when it is asked."""
+"""Connects SQL to a broker. Any broker answers queries, and starts a query process on demand."""
 
 from __future__ import annotations
 
@@ -7,16 +7,15 @@ from typing import TYPE_CHECKING
 
 from sprawl.base.runtime.late_imports import import_in_thread
 from sprawl.features.tables.feature import TablesFeature
-from sprawl.node.feature import NodeFeature, NodeParts
-from sprawl.node.wiring.registry_feature import RegistryFeature
+from sprawl.node.services import OptionalFeature, Services
 
 if TYPE_CHECKING:
     from sprawl.features.sql.service import SqlService
 
 
-class SqlFeature(NodeFeature):
-    def __init__(self, node: NodeParts, registry: RegistryFeature, tables: TablesFeature) -> None:
-        self._runtime, self._registry, self._tables = node.runtime, registry, tables
+class SqlFeature(OptionalFeature):
+    def __init__(self, node: Services) -> None:
+        self._runtime, self._registry, self._tables = node.runtime, node.registry, node.feature(TablesFeature)
         self._budget = node.long_requests
         self._made: SqlService | None = None
         self._making = asyncio.Lock()

@@ -18,6 +18,7 @@ from sprawl.base.schemas.errors import RegistryError
 from sprawl.base.security.access import EVERYWHERE, Operation, ResourceType, check_access, may_see_topic, topic
 from sprawl.broker.reading.quota import QuotaUsedUp
 from sprawl.extras import why_unavailable
+from sprawl.features.sql.feature import SqlFeature
 from sprawl.features.sql.topic_names import topic_named
 from sprawl.features.sql.topic_report import QueriedTopic
 from sprawl.node.services import Services
@@ -35,7 +36,7 @@ class SqlRoutes(HttpRoutes):
             raise Problem(503, why_unavailable("SQL", "sql"), Retry_After="5")
         if any(find_spec(library) is None for library in ("duckdb", "pyarrow")):
             raise Problem(501, why_unavailable("SQL", "sql"))
-        service = await services.sql.service()
+        service = await services.feature(SqlFeature).service()
         from sprawl.features.sql.conversation import QueryError  # the service has imported it
 
         try:

@@ -20,6 +20,7 @@ from sprawl.broker.routing.old_rights import OLD_RIGHTS
 from sprawl.cluster.metadata.image import ConfigKind
 from sprawl.cluster.metadata.own_settings import topic_settings
 from sprawl.extras import why_unavailable
+from sprawl.features.tables.feature import TablesFeature
 
 if TYPE_CHECKING:
     from sprawl.node.services import Services
@@ -64,7 +65,7 @@ class TablesHttp:
         caller = RegistryCaller(await self._identify(request), request.client_host, "http")
         if services.metadata.old_rights.apply_to(caller):
             raise Problem(503, OLD_RIGHTS, Retry_After="1")
-        tables = await services.tables.begun()
+        tables = await services.feature(TablesFeature).begun()
         if tables is None:
             if not can_write_tables():
                 raise Problem(503, why_unavailable("table", "tables"))

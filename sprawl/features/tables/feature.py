@@ -1,4 +1,4 @@
-"""Tables of topics: this node writes those whose first partition it leads."""
+"""Connects Iceberg tables to a broker. The leader of a topic's first partition writes its table."""
 
 from __future__ import annotations
 
@@ -13,6 +13,7 @@ from sprawl.base.config.tables import TABLE_MODE, TABLES_FILE, can_write_tables
 from sprawl.base.contract.nodes import COMMIT_TABLE
 from sprawl.base.contract.topics import OneTopic
 from sprawl.base.objects.errors import StoreError
+from sprawl.base.reporting.metrics import Registry
 from sprawl.base.runtime.installation import is_installing
 from sprawl.base.runtime.late_imports import import_in_thread
 from sprawl.base.runtime.pauses import set_within
@@ -20,14 +21,10 @@ from sprawl.base.runtime.tasks import cancel_all, restarting
 from sprawl.base.security.access import Requester
 from sprawl.cluster.metadata.own_settings import topics_that_set
 from sprawl.cluster.metadata.recoveries import recoveries_of
-from sprawl.features.tables.unwritten_records import UnwrittenRecords
+from sprawl.features.tables.metrics import measure_tables
+from sprawl.features.tables.unwritten_records import follow_table_offsets
 from sprawl.features.tables.writer.node_requests import NodeRequests, topics_with_tables
-from sprawl.node.feature import NodeFeature, NodeParts
-from sprawl.node.wiring.groups_feature import GroupsFeature
-from sprawl.node.wiring.metadata_feature import MetadataFeature
-from sprawl.node.wiring.records_feature import RecordsFeature
-from sprawl.node.wiring.registry_feature import RegistryFeature
-from sprawl.node.wiring.tiers_feature import TiersFeature
+from sprawl.node.services import OptionalFeature, Services
 
 if TYPE_CHECKING:
     from sprawl.features.tables.node_tables import NodeTables
@@ -38,30 +35,27 @@ _SECONDS: Final = 10.0
 _LISTING_SECONDS: Final = 300.0
 
 
-class TablesFeature(NodeFeature):
-    def __init__(
-        self,
-        node: NodeParts,
-        metadata: MetadataFeature,
-        tiers: TiersFeature,
-        records: RecordsFeature,
-        groups: GroupsFeature,
-        registry: RegistryFeature,
-        unwritten: UnwrittenRecords,
-    ) -> None:
+class TablesFeature(OptionalFeature):
+    def __init__(self, node: Services) -> None:
+        metadata = node.metadata
         self.service: NodeTables | None = None
         """Writes the tables of topics; None if this node writes none."""
         self.former: dict[str, str] = {}
         """On the controller: locations of the tables that a recovery or a restore has left behind, by name."""
         self._watching: asyncio.Task[None] | None = None
         self._begun = asyncio.Event()
-        self._node, self._registry, self._unwritten, self._note = node, registry, unwritten, metadata.events.note
-        self.cluster = NodeRequests(metadata.topic_dependencies, groups.service.topic, records.partitions)
-        self._tiers = tiers
+        self._node = node
+        self._registry = node.registry
+        self._note = metadata.events.note
+        self.cluster = NodeRequests(metadata.topic_dependencies, node.groups.service.topic, node.records.partitions)
+        self._tiers = node.tiers
         self._calls = metadata.calls
         self._calls.serve(COMMIT_TABLE, self._catch_up)
         self._changed = asyncio.Event()
         node.quorum.subscribe(lambda before, after: self._changed.set())
+
+    def register_metrics(self, registry: Registry) -> None:
+        measure_tables(registry, self)
 
     def tasks(self) -> Mapping[str, Coroutine[Any, Any, None]]:
         return {"tables": self._run()}
@@ -109,7 +103,7 @@ class TablesFeature(NodeFeature):
         if not node.runtime.files.exists(f"{node.config.data_dir}/{TABLES_FILE}"):
             await node.until_topic(TABLE_MODE, lambda own: own.has_table)
         async with asyncio.TaskGroup() as tasks:
-            tasks.create_task(self._unwritten.run(self.cluster))
+            tasks.create_task(follow_table_offsets(self.cluster, node.hooks.unwritten))
             while is_installing("tables"):
                 await sleep(1)
             if node.config.sprawl_table_worker and can_write_tables():

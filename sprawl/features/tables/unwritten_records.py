@@ -1,7 +1,4 @@
-"""Knows how far the tables of topics are, so that retention can wait for them.
-
-Each node asks for the offsets that table writers commit for their groups. Offsets that are not known yet count as 0.
-"""
+"""Polls the offsets that table writers commit for their groups, so that retention can wait for the tables."""
 
 from __future__ import annotations
 
@@ -13,36 +10,26 @@ from uuid import UUID
 from sprawl.base.wire.client import ClientError
 from sprawl.cluster.metadata.image import TopicImage
 from sprawl.features.tables.writer.node_requests import GROUP, NodeRequests, topics_with_tables
-from sprawl.storage.log.log import Log
+from sprawl.node.wiring.feature_hooks import UnwrittenRecords
 from sprawl_protocol.errors import ApiError
 from sprawl_protocol.messages import OffsetFetchRequest, OffsetFetchRequestGroup, OffsetFetchResponse
 
-log_ = logging.getLogger("sprawl.lake.unwritten_records")
+log = logging.getLogger("sprawl.lake.unwritten_records")
 
 _LOOK_SECONDS: Final = 60.0
 
 
-class UnwrittenRecords:
-    def __init__(self) -> None:
-        self._next: dict[tuple[UUID, int], int] = {}
-
-    def begin(self, log: Log) -> int | None:
-        """Returns the first offset that the topic's table lacks; None if the topic has no table."""
-        if log.config.sprawl_table_mode == "off":
-            return None
-        return 0 if log.topic_id is None else self._next.get((log.topic_id, log.partition), 0)
-
-    async def run(self, cluster: NodeRequests) -> None:
-        while True:
-            found: dict[tuple[UUID, int], int] = {}
-            for topic, _ in topics_with_tables(cluster.image):
-                try:
-                    found.update(await _committed(cluster, topic))
-                except (ApiError, ClientError) as problem:
-                    log_.debug("table of %s: its offsets are not known: %s", topic.name, problem)
-                    found.update({place: each for place, each in self._next.items() if place[0] == topic.id})
-            self._next = found
-            await sleep(_LOOK_SECONDS)
+async def follow_table_offsets(cluster: NodeRequests, unwritten: UnwrittenRecords) -> None:
+    while True:
+        offsets: dict[tuple[UUID, int], int] = {}
+        for topic, _ in topics_with_tables(cluster.image):
+            try:
+                offsets |= await _committed(cluster, topic)
+            except (ApiError, ClientError) as problem:
+                log.debug("table of %s: cannot fetch its offsets: %s", topic.name, problem)
+                offsets |= {key: offset for key, offset in unwritten.next_offsets.items() if key[0] == topic.id}
+        unwritten.next_offsets = offsets
+        await sleep(_LOOK_SECONDS)
 
 
 async def _committed(cluster: NodeRequests, topic: TopicImage) -> dict[tuple[UUID, int], int]:

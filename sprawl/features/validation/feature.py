@@ -1,4 +1,4 @@
-"""Topics that refuse records which break their schema. A node imports the validator with the first such record."""
+"""Connects schema validation to the produce path. The validator is imported when the first record needs it."""
 
 from __future__ import annotations
 
@@ -13,6 +13,7 @@ from sprawl.base.config.topics import TopicConfig
 from sprawl.base.config.validation import SchemaRule
 from sprawl.base.contract.topic_activity import SCHEMA_REFUSALS, NodeSchemaRefusal
 from sprawl.base.contract.topics import OneTopic
+from sprawl.base.reporting.metrics import Registry
 from sprawl.base.runtime.late_imports import import_in_thread
 from sprawl.base.security.access import Operation, Requester, check_access, topic
 from sprawl.base.wire.dispatch import RequestContext
@@ -20,25 +21,34 @@ from sprawl.broker.partitions.partition import Partition
 from sprawl.cluster.metadata.image import MetadataImage
 from sprawl.features.validation.produced_batch import ProducedBatch
 from sprawl.features.validation.refusals import SchemaRefusals
-from sprawl.node.feature import NodeFeature, NodeParts
-from sprawl.node.wiring.metadata_feature import MetadataFeature
-from sprawl.node.wiring.registry_feature import RegistryFeature
+from sprawl.node.services import OptionalFeature, Services
 from sprawl_protocol.records import BatchHeader
 
 if TYPE_CHECKING:
     from sprawl.features.validation.validator import SchemaValidator
 
 
-class ValidationFeature(NodeFeature):
-    def __init__(self, node: NodeParts, metadata: MetadataFeature, registry: RegistryFeature) -> None:
+class ValidationFeature(OptionalFeature):
+    def __init__(self, node: Services) -> None:
+        metadata = node.metadata
         self._node = node
-        self._registry = registry
+        self._registry = node.registry
         self._authorizer = metadata.authorizer
         self._validator: SchemaValidator | None = None
         self._in_use = asyncio.Event()
         self.refusals = SchemaRefusals()
         metadata.calls.serve(SCHEMA_REFUSALS, self._latest_refusals)
         node.quorum.subscribe(self._forget_deleted_topics)
+        node.hooks.check_schemas = self.check
+
+    def register_metrics(self, registry: Registry) -> None:
+        registry.table(
+            "sprawl_schema_refused_records_total",
+            "Produced records that a topic rejected because they violate its schema rules.",
+            ("topic", "client_id"),
+            lambda: list(self.refusals.counts.items()),
+            kind="counter",
+        )
 
     def check(
         self, client: RequestContext, partition: Partition, data: memoryview, header: BatchHeader

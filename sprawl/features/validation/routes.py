@@ -5,6 +5,7 @@ from __future__ import annotations
 from sprawl.admin.http.declarations import ApiCall, HttpRoutes, route
 from sprawl.base.contract.topic_activity import SCHEMA_REFUSALS, TopicRefusals
 from sprawl.base.contract.topics import OneTopic
+from sprawl.features.validation.feature import ValidationFeature
 from sprawl.features.validation.refusals import without_content
 
 
@@ -13,7 +14,7 @@ class SchemaRefusalRoutes(HttpRoutes):
     async def list_schema_refusals(self, call: ApiCall, topic: str) -> TopicRefusals:
         """Clients whose records broke the topic's schema rules, with the latest reasons."""
         self._cluster.visible.one(call.caller, topic)  # raises a problem if the caller may not see it
-        guarding = {guard for guard, _ in self._cluster.services.validation.rules_of(topic)}
+        guarding = {guard for guard, _ in self._cluster.services.feature(ValidationFeature).rules_of(topic)}
         answers = await self._cluster.calls.ask(SCHEMA_REFUSALS, OneTopic(topic), call.caller)
         if guarding:
             call.silent.update(answers.silent)

@@ -6,27 +6,14 @@ from collections.abc import Sequence
 from typing import Final
 
 from sprawl.base.contract.balancer import BalancerState, MoveRow
-from sprawl.base.contract.hotspots import Hotspot, HotspotCause, HotspotReason, HotspotSource, LoadMeasure, NodePeak
+from sprawl.base.contract.hotspot_labels import REASONS, SOURCES, clock_text, rate_text
+from sprawl.base.contract.hotspots import Hotspot, HotspotCause, HotspotSource, LoadMeasure, NodePeak
 
 DISABLED: Final = "no forecast: sprawl.forecast.enable is false"
 BUSY_MINUTES: Final = 5
 """Minutes with traffic after which the forecaster starts."""
 FIRST_MINUTES: Final = 12
 """Longest time from the first traffic to the first forecast: two steps, and the delays of reports."""
-SOURCES: Final = {
-    HotspotSource.SHIPPED: "LightGBM (shipped model)",
-    HotspotSource.TRAINED: "LightGBM (trained on this cluster)",
-    HotspotSource.BLEND: "LightGBM with a regression (trained on this cluster)",
-    HotspotSource.REGRESSION: "a regression (trained on this cluster)",
-    HotspotSource.BASELINE: "a simple baseline",
-}
-REASONS: Final = {
-    HotspotReason.HOURLY: "as in each of the last three hours",
-    HotspotReason.YESTERDAY: "as yesterday at this time",
-    HotspotReason.LAST_WEEK: "as a week ago at this time",
-    HotspotReason.RISING: "its traffic is rising",
-    HotspotReason.UNSTEADY: "its traffic has varied that much",
-}
 _ROOMY: Final = 0.85
 """A leader below this load needs no move."""
 _HOT_KEY_SHARE: Final = 0.5
@@ -91,11 +78,6 @@ def has_room(peak: NodePeak) -> bool:
     return max(peak.full or 0.0, peak.network or 0.0) < _ROOMY
 
 
-def clock_text(time_ms: int) -> str:
-    hour, minute = divmod(time_ms // 60_000 % 1440, 60)
-    return f"{hour:02}:{minute:02} UTC"
-
-
 def proposal(
     name: str, leader: int, peak: NodePeak, balancer: BalancerState | None, made: Sequence[MoveRow], now_ms: int
 ) -> str:
@@ -126,9 +108,3 @@ def proposal(
 def _move(move: MoveRow) -> str:
     what = "the leader" if move.what == "leader" else "a replica"
     return f"{what} of {move.place} from node {move.source} to {move.target}"
-
-
-def rate_text(per_second: float, measure: LoadMeasure) -> str:
-    if measure is LoadMeasure.BATCHES:
-        return f"{per_second:,.0f} batches/s"
-    return f"{per_second / 1e6:,.1f} MB/s" if per_second >= 1e6 else f"{per_second / 1e3:.0f} KB/s"

@@ -146,18 +146,3 @@ def client_certificate_expiring(watch: WatchedNode) -> Conditions:
     """The certificate of a client expires within 14 days, and is in the last fifth of its life. Renew it. The alert
     ends when the client connects with the new one, or a day after it was last seen."""
     return watch.harm[HarmKind.CERTIFICATE]
-
-
-@AlertKind(
-    "SprawlTrafficDropped",
-    Level.WARNING,
-    expr='sprawl_topic_traffic_dropped{level="warning"} > 0',
-    summary="topic $topic gets far fewer records than usual: check its producers",
-    wording="{cause}; {step}",
-)
-def traffic_dropped(watch: WatchedNode) -> Conditions:
-    """A topic with `sprawl.traffic.drop.level=warning` gets [far fewer records](monitoring.md#traffic-has-dropped) than
-    usual. Check its producers: the console lists them under the topic's clients."""
-    for drop in watch.services.diagnosis.traffic_drops:
-        if drop.level is Level.WARNING:
-            yield ActiveCondition(Subject.topic(drop.topic), drop.records_per_second, drop.cause, drop.step)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from sprawl.base.contract.diagnosis import THIS_NODE, WHOLE_CLUSTER, DoctorCheck, Level, Subject
+from sprawl.base.contract.diagnosis import THIS_NODE, DoctorCheck, Level
 from sprawl.base.contract.loads import NodeLoad
 from sprawl.base.reporting.alerts import ActiveCondition
 from sprawl.base.reporting.node_load import BUSY_SECONDS, OVERLOADED, SmallBatches
@@ -15,7 +15,6 @@ _RELIEVED: Final = 0.8
 _STARVED_PART: Final = 0.5
 """A loop that computes for less of its busy time waits for a core or a disk."""
 _LATE_LOOP_SECONDS: Final = 0.25
-_HOT_PARTITION_CORE: Final = 0.7
 
 
 @AlertKind(
@@ -98,43 +97,3 @@ def loop_late(watch: WatchedNode) -> Conditions:
     late = watch.loop_use().longest_lag
     if late is not None and late > _LATE_LOOP_SECONDS:
         yield ActiveCondition(THIS_NODE, late, f"event loop runs {late * 1000:.0f} ms late: this node is overloaded")
-
-
-@AlertKind(
-    "SprawlPartitionHot",
-    Level.WARNING,
-    after=300,
-    expr=f"max by (topic, partition) (sprawl_partition_foreseen_core_ratio) > {_HOT_PARTITION_CORE}",
-    summary="partition $partition of $topic needs most of its leader's core: give the topic more partitions",
-)
-def partition_hot(watch: WatchedNode) -> Conditions:
-    """One partition needs most of a core, or will need it within half an hour. A leader has only one core, so moving
-    the partition does not help. Add partitions:
-
-    ```sh
-    sprawl-admin topic alter orders --partitions 12
-    ```
-
-    After the change, a key may belong to another partition, so consumers may read its old and new records out of
-    order. If most records have the same key, more partitions do not help: use more specific keys.
-    """
-    for (topic, index), share in () if watch.foreseen is None else watch.foreseen.hottest().items():
-        if share > _HOT_PARTITION_CORE:
-            cause = f"partition {index} of {topic} alone is expected to need {share:.0%} of its leader's core"
-            yield ActiveCondition(Subject.partition(topic, index), share, cause, "give the topic more partitions")
-
-
-@AlertKind(
-    "SprawlSizeAdvised",
-    Level.WARNING,
-    after=60,
-    expr="max(sprawl_recommended_nodes) > max(kafka_controller_kafkacontroller_activebrokercount)",
-    summary="the cluster needs $value nodes: the event scale-advice has the reason",
-)
-def size_advised(watch: WatchedNode) -> Conditions:
-    """The expected load needs more nodes. Nothing is wrong yet. The alert has the recommended number and the reason;
-    [the balancer](balancer.md#how-many-nodes) explains the calculation. [Add a node](how-to/three-nodes.md)."""
-    scaling = watch.services.balancer.scaling
-    if (advice := scaling.advice) is not None and scaling.nodes < advice.nodes:
-        cause = f"{advice.nodes} nodes are advised, {scaling.nodes} exist: {advice.reason}"
-        yield ActiveCondition(WHOLE_CLUSTER, advice.nodes, cause)

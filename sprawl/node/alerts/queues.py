@@ -1,4 +1,4 @@
-"""Alerts about share groups and delay topics."""
+"""Alerts about share groups."""
 
 from __future__ import annotations
 
@@ -46,20 +46,3 @@ def share_group_stuck(watch: WatchedNode) -> Conditions:
         cause = f"{label}: many records wait for {key}, and other keys may have to wait too"
         step = "`sprawl-admin share deliveries GROUP --waiting` shows this key and its consumer"
         yield ActiveCondition(Subject.group(group, topic), 1, cause, step, label=label)
-
-
-@AlertKind(
-    "SprawlDeliveryLate",
-    Level.WARNING,
-    after=60,
-    expr="sprawl_delayed_late_seconds >= 10",
-    summary="records of the delay topic $topic are $value s late: run sprawl-admin topic due $topic",
-    wording="{cause}; see `{command}`",
-)
-def delivery_late(watch: WatchedNode) -> Conditions:
-    """A [delay topic](share-groups.md#delay-topics) is 10 s late, or its target is gone or refuses records. They are
-    kept. Fix the cause that the alert names."""
-    delays = watch.services.delays.service
-    for topic, cause in () if delays is None else delays.late().items():
-        command = f"sprawl-admin topic due {topic}"
-        yield ActiveCondition(Subject.topic(topic), 1, f"delay topic {topic}: {cause}", "see its records", command)

@@ -1,14 +1,15 @@
-"""Declares an alert: `@AlertKind(...)` above its condition, whose docstring is the alert's section of the manual.
+"""Declares an alert: `@AlertKind(...)` decorates its condition, whose docstring is the alert's section of the manual.
 
-A condition reads the node's `Watch`, and yields an `ActiveCondition` for each subject that has the problem. A condition
-that needs earlier values is a class with `__call__`, because each node builds an instance of its own.
+A condition yields an `ActiveCondition` for each subject that has the problem. In the core it receives the broker's
+`Watch`, and in an optional feature it receives that feature. A condition that needs earlier values is a class with
+`__call__`, which each broker instantiates.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
 from dataclasses import KW_ONLY, dataclass
-from typing import TYPE_CHECKING, TypeAlias, cast
+from typing import TYPE_CHECKING, Any, TypeAlias, cast
 
 from sprawl.base.contract.alerts import Alert, alert_subject
 from sprawl.base.contract.diagnosis import THIS_NODE, DoctorCheck, Level
@@ -19,7 +20,7 @@ if TYPE_CHECKING:
 
 WatchedNode: TypeAlias = "Watch"
 Conditions: TypeAlias = Iterable[ActiveCondition]
-AlertCondition: TypeAlias = Callable[[WatchedNode], Conditions]
+AlertCondition: TypeAlias = Callable[[Any], Conditions]
 
 
 @dataclass(frozen=True, slots=True)

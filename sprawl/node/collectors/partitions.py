@@ -1,17 +1,14 @@
-"""Metrics of the partitions on this node, of the upkeep of their logs, and of their tables.
+"""Metrics of the partitions on a broker, and of the maintenance of their logs.
 
-They have the names of Kafka's brokers and kafka_exporter where these exist.
-
-Values of a partition come only from its leader, so that sums over all nodes are correct.
+They use the names of Apache Kafka and kafka_exporter where those exist. Only the leader reports a partition's values,
+so that sums over all brokers are correct.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Generator, Iterable, Iterator, Mapping
+from collections.abc import Callable, Collection, Generator, Iterable, Iterator
 from dataclasses import dataclass
-from functools import partial
 from operator import attrgetter
-from typing import TYPE_CHECKING
 
 from sprawl.base.reporting.metrics import Registry, Rows
 from sprawl.base.runtime.turns import TURN, finish
@@ -19,14 +16,6 @@ from sprawl.broker.partitions.partition import Partition
 from sprawl.cluster.metadata.image import MetadataImage, PartitionImage
 from sprawl.storage.cleanup.cleaner import Cleaner
 from sprawl.storage.cleanup.scrubber import Scrubber
-
-if TYPE_CHECKING:
-    from sprawl.features.delays.copier import DelayCopier
-    from sprawl.features.delays.service import DelayService
-    from sprawl.features.links.service import LinkService
-    from sprawl.features.tables.node_tables import NodeTables
-    from sprawl.features.tables.writer.table_writer import WriterProgress
-
 
 _LABELS = ("topic", "partition")
 
@@ -186,85 +175,3 @@ def measure_upkeep(registry: Registry, cleaner: Cleaner, scrubber: Scrubber) -> 
         "Largest part of a log that could be compacted but is not yet.",
         cleaner.max_dirty_percent,
     )
-
-
-def measure_delays(registry: Registry, delays: Callable[[], DelayService | None]) -> None:
-    """Leaves out partitions that their leader is still reading."""
-
-    def rows(read: Callable[[DelayCopier], float | None]) -> Rows:
-        service = delays()
-        found = {} if service is None else {led: read(copier) for led, copier in service.copiers.items()}
-        return [((led.topic, str(led.partition)), value) for led, value in found.items() if value is not None]
-
-    for name, text, read in (
-        ("sprawl_delayed_records", "Waiting records of a delay topic.", attrgetter("records")),
-        ("sprawl_delayed_late_seconds", "Time for which a delayed record has been due.", attrgetter("late_seconds")),
-    ):
-        registry.table(name, text, ("topic", "partition"), partial(rows, read))
-
-
-def measure_links(registry: Registry, mirrors: Callable[[], LinkService | None]) -> None:
-    def rows(read: Callable[[LinkService], Mapping[str, float]]) -> Callable[[], Rows]:
-        return lambda: [] if (found := mirrors()) is None else [((key,), value) for key, value in read(found).items()]
-
-    for name, text, label, read in (
-        (
-            "sprawl_link_lag_seconds",
-            "Seconds for which records of a link have been missing here, or at the former source of a promoted topic.",
-            "link",
-            rows(lambda found: found.lags()),
-        ),
-        (
-            "sprawl_link_lag_records",
-            "Records missing here or at a former source, in partitions led by this node; absent while unknown.",
-            "link",
-            rows(lambda found: found.missing_records()),
-        ),
-        (
-            "sprawl_link_copied_bytes",
-            "Bytes that this node has copied from another cluster since its start.",
-            "link",
-            rows(lambda found: found.copied_bytes()),
-        ),
-        (
-            "sprawl_link_stopped",
-            "1: the topic no longer follows another cluster, or is stale. The controller reports it.",
-            "topic",
-            rows(lambda found: dict.fromkeys(found.stopped(), 1.0)),
-        ),
-    ):
-        registry.table(name, text, (label,), read)
-    registry.table(
-        "sprawl_link_left_behind",
-        "1: new records of a promoted partition no longer reach its former source.",
-        ("topic", "partition"),
-        lambda: [] if (found := mirrors()) is None else [((topic, str(at)), 1) for topic, at in found.left_behind()],
-    )
-
-
-def measure_tables(registry: Registry, tables: Callable[[], NodeTables | None]) -> None:
-    def counted(read: Callable[[WriterProgress], int]) -> Callable[[], float]:
-        return lambda: 0 if (found := tables()) is None else read(found.progress)
-
-    def lags(part: int) -> Rows:
-        found = tables()
-        return [] if found is None else [((topic,), each[part]) for topic, each in found.lags().items()]
-
-    for name, text, read in (
-        ("sprawl_table_rows_total", "Records written into tables.", counted(lambda done: done.rows)),
-        ("sprawl_table_invalid_total", "Records in tables of invalid records.", counted(lambda done: done.invalid)),
-        ("sprawl_table_files_total", "Data files written into tables.", counted(lambda done: done.files)),
-        ("sprawl_table_commits_total", "Commits to tables.", counted(lambda done: done.commits)),
-    ):
-        registry.counter(name, text, read)
-    lag, target = "Seconds for which records wait for the topic's table.", "Seconds in which records should be there."
-    registry.table("sprawl_table_lag_seconds", lag, ("topic",), lambda: lags(0))
-    registry.table("sprawl_table_target_seconds", target, ("topic",), lambda: lags(1))
-
-    def rests() -> Rows:
-        found = tables()
-        writers = {} if found is None else found.writers
-        return [((topic, name), count) for topic, each in writers.items() for name, count in each.rest.items()]
-
-    rest = "Values in the column `rest`, because their field has another type; by field, the 100 with most values."
-    registry.table("sprawl_table_rest_values", rest, ("topic", "field"), rests)

@@ -30,8 +30,6 @@ from sprawl.base.runtime.turns import finish_in_turns
 from sprawl.base.wire.dispatch import Handler
 from sprawl.broker.groups.health.facts import PartitionLag
 from sprawl.cluster.gossip.members import GossipMember, State
-from sprawl.intelligence.metrics import ExpectedLoadMetrics, measure_balance, measure_forecast
-from sprawl.intelligence.traffic_drops import TrafficDropWatch
 from sprawl.node.collectors.cluster import ClusterMetrics
 from sprawl.node.collectors.disk_use import limited_logs
 from sprawl.node.collectors.group_health import GroupHealth
@@ -40,9 +38,6 @@ from sprawl.node.collectors.load import NodeLoadMetrics
 from sprawl.node.collectors.long_requests import measure_long_requests
 from sprawl.node.collectors.partitions import (
     PartitionMetrics,
-    measure_delays,
-    measure_links,
-    measure_tables,
     measure_upkeep,
 )
 from sprawl.node.collectors.traffic import QuotaMetrics, Traffic
@@ -73,9 +68,11 @@ HoldingAlerts = Iterable[tuple[Alert, float]]
 
 
 class WatchRules(Protocol):
+    def install(self, watch: Watch) -> None: ...
+
     def of_start(self, watch: Watch, node: int) -> HoldingAlerts: ...
 
-    def of_node(self, watch: Watch, node: int) -> HoldingAlerts: ...
+    def of_node(self, node: int) -> HoldingAlerts: ...
 
 
 class Watch:
@@ -163,7 +160,6 @@ class Watch:
             max_delay_ms=services.config.sprawl_group_max_delay_ms,
         )
         services.diagnosis.member_changes = self.health.member_changes
-        self.traffic_drops = TrafficDropWatch(registry, services)
         self.transactions = TransactionMetrics(
             registry,
             services.transactions.service.coordinator,
@@ -182,28 +178,10 @@ class Watch:
         measure_long_requests(registry, services.long_requests)
         measure_shares(registry, services.shares.partitions, services.shares.dead_letters)
         self.quotas = QuotaMetrics(registry, services.quotas.client_quotas, clock.monotonic)
-        measure_balance(registry, services.balancer.service, services.balancer.scaling)
-        measure_tables(registry, lambda: services.tables.service)
-        measure_delays(registry, lambda: services.delays.service)
-        registry.table(
-            "sprawl_schema_refused_records_total",
-            "Produced records that a topic has refused because they break its schema rules.",
-            ("topic", "client_id"),
-            lambda: list(services.validation.refusals.counts.items()),
-            kind="counter",
-        )
-        measure_links(registry, lambda: services.mirrors.service)
-        registry.table(
-            "sprawl_link_findings",
-            "Lasting findings of `link verify` for which an operator must act. The controller reports them.",
-            ("link",),
-            lambda: [((link,), len(findings)) for link, findings in services.mirrors.lasting_findings().items()],
-        )
-        self.foreseen: ExpectedLoadMetrics | None = None
-        if services.balancer.load_monitor is not None:
-            measure_forecast(registry, services.balancer.load_monitor, services.image, clock.wall_ms)
-            self.foreseen = ExpectedLoadMetrics(registry, services.balancer.load_monitor.outlook, services.image)
+        for feature in services.optional.values():
+            feature.register_metrics(registry)
         self._register_node_metrics(services, listeners)
+        self._rules.install(self)
 
     def watch_start(self, step: Callable[[], str], webhook: Webhook | None = None) -> None:
         """Raises an alert if the start does not end. Call it before the start. `step` returns what that waits for."""
@@ -216,7 +194,7 @@ class Watch:
         while True:
             await sleep(LOOK_SECONDS)
             self.start_step = step()
-            self._report(self._evaluate(self._rules.of_start))
+            self._report(self._evaluate(partial(self._rules.of_start, self)))
 
     def start(self, otel: OtelExport | None = None) -> None:
         """Starts the tasks, but none before `installed`. Call it once clients are served."""
@@ -224,11 +202,12 @@ class Watch:
             self._starting.cancel()
             self._starting = None
             self.start_step = ""
-            self._report(self._evaluate(self._rules.of_start))
+            self._report(self._evaluate(partial(self._rules.of_start, self)))
         if self._installed:
             self._tasks.append(restarting(self._run, "watch"))
             self._tasks.append(restarting(self._judge_after_pauses, "verdicts after pauses"))
-            self._tasks.append(restarting(self.traffic_drops.run, "traffic of topics"))
+            for feature in self.services.optional.values():
+                self._tasks += [restarting(work, name) for name, work in feature.monitoring_tasks().items()]
             self._tasks.append(restarting(self.services.monitoring.traffic_sums.run, "past traffic"))
             if otel is not None:
                 self._tasks.append(restarting(otel.run, "metrics by OpenTelemetry"))
@@ -263,9 +242,9 @@ class Watch:
         for change in changes:
             self._record(change)
 
-    def _evaluate(self, holding: Callable[[Watch, int], HoldingAlerts]) -> list[AlertState]:
+    def _evaluate(self, holding: Callable[[int], HoldingAlerts]) -> list[AlertState]:
         node = self.services.identity.node_id if self._installed else -1
-        return self.alerts.evaluate(self._runtime.clock.monotonic(), holding(self, node))
+        return self.alerts.evaluate(self._runtime.clock.monotonic(), holding(node))
 
     async def _measure_groups(self) -> None:
         """Leaves out every second look on a large node, so that groups take less than a twentieth of its core."""

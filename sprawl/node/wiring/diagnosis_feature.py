@@ -8,7 +8,6 @@ from sprawl.base.contract.alerts import ALERTS, Alert
 from sprawl.base.contract.calls import NoQuery
 from sprawl.base.contract.fields import with_fields
 from sprawl.base.contract.groups import MEMBER_CHANGES, OneGroup
-from sprawl.base.contract.traffic_drops import TRAFFIC_DROPS, TrafficDrop
 from sprawl.base.contract.verdicts import VERDICTS, GroupMemberChange, Verdict, VerdictKind, VerdictQuery
 from sprawl.base.reporting.alerts import AlertState
 from sprawl.base.runtime.turns import in_turns
@@ -19,7 +18,6 @@ from sprawl.base.security.access import (
     Resource,
     check_access,
     group,
-    may_see_topic,
     topic,
     transaction,
 )
@@ -36,19 +34,10 @@ class DiagnosisFeature(NodeFeature):
         self._old_rights = metadata.old_rights
         self.alerts: Sequence[AlertState] = ()
         self.verdicts: Sequence[Verdict] = ()
-        self.traffic_drops: Sequence[TrafficDrop] = ()
         self.member_changes: Callable[[str], list[GroupMemberChange]] = lambda _: []
-        metadata.calls.serve(TRAFFIC_DROPS, self._visible_drops)
         metadata.calls.serve(MEMBER_CHANGES, self._member_changes)
         metadata.calls.serve(ALERTS, self._firing)
         metadata.calls.serve(VERDICTS, self._visible_verdicts)
-
-    async def _visible_drops(self, requester: Requester, _: NoQuery) -> list[TrafficDrop]:
-        return [
-            drop
-            async for drop in in_turns(self.traffic_drops)
-            if may_see_topic(self._authorizer, requester, drop.topic)
-        ]
 
     async def _member_changes(self, requester: Requester, query: OneGroup) -> list[GroupMemberChange]:
         check_access(self._authorizer, requester, Operation.DESCRIBE, group(query.group))

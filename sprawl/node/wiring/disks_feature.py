@@ -130,7 +130,7 @@ class DisksFeature(NodeFeature):
         limit_ms = node.present().sprawl_slow_disk_ms
         machines = {broker.id: host_label(broker) for broker in image.brokers.values() if not broker.fenced}
         aside = stepped_aside(image) & image.brokers.keys() if limit_ms else frozenset()
-        comparison.compare(node.digests(), machines, aside, limit_ms or math.inf, now)
+        comparison.compare(node.gossip.digests(), machines, aside, limit_ms or math.inf, now)
         self._compared_notes = noted_slow(image)
         is_news = (self.sync_ms or 0.0) >= limit_ms > comparison.sync_times.get(me, limit_ms)
         if is_news or comparison.awaits_reports(now):

@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 import logging
-from collections.abc import Awaitable, Callable, Coroutine, Iterable, Mapping
+from collections.abc import Coroutine, Iterable, Mapping
 from functools import partial
-from typing import Any
+from typing import TYPE_CHECKING, Any, Protocol
 
 from sprawl.base.config.broker import BrokerConfig
 from sprawl.base.contract.client_facts import ClientFactKind
@@ -39,12 +39,22 @@ from sprawl.cluster.metadata.image import TopicIdPartition
 from sprawl.cluster.metadata.latest_limits import LatestLimits
 from sprawl.node.feature import NodeFeature, NodeParts
 
+if TYPE_CHECKING:
+    from sprawl.node.wiring.groups_feature import GroupsFeature
+    from sprawl.node.wiring.records_feature import RecordsFeature
+
 log = logging.getLogger("sprawl.node.metadata_feature")
 
 
+class LaterFeatures(Protocol):
+    """Features that are built later than the one that holds this reference. Constructors must not access them."""
+
+    records: RecordsFeature
+    groups: GroupsFeature
+
+
 class MetadataFeature(NodeFeature):
-    def __init__(self, node: NodeParts, hand_over: Callable[[list[TopicIdPartition]], Awaitable[None]]) -> None:
-        """`hand_over` hands over partitions that this node leads."""
+    def __init__(self, node: NodeParts, later: LaterFeatures) -> None:
         self._node = node
         config, runtime, quorum = node.config, node.runtime, node.quorum
         weight = config.sprawl_weight
@@ -55,7 +65,7 @@ class MetadataFeature(NodeFeature):
         self.controller_client = ControllerClient(quorum, node.peers, node.serve_here, runtime.clock)
         self.any_controller = AnyController(quorum, self.controller, self.controller_client)
         self.calls = NodeCalls(quorum, node.peers, self.controller_client)
-        self.calls.serve(HANDOVER, lambda _, query: hand_over(query.partitions))
+        self.calls.serve(HANDOVER, lambda _, query: later.records.partitions.hand_over(query.partitions))
         self.calls.serve(RESERVE_NODE_IDS, self._reserve_node_ids)
         self.endpoints = Endpoints(
             node.image, any_node_listeners=config.any_node_listeners, advertised=_advertised(config)

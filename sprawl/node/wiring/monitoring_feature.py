@@ -39,7 +39,7 @@ class MonitoringFeature(NodeFeature):
         transactions: TransactionsFeature,
     ) -> None:
         self._authorizer = metadata.authorizer
-        self._gossip_findings = node.gossip_findings
+        self._gossip_findings = node.gossip.findings
         self.client_telemetry = ClientTelemetry(
             node.runtime,
             node.config.telemetry_max_bytes,

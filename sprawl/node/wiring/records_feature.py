@@ -24,7 +24,7 @@ from sprawl.broker.handlers.fetch import FetchHandlers
 from sprawl.broker.handlers.forwarder import Forwarder
 from sprawl.broker.handlers.log_dirs import LogDirHandlers
 from sprawl.broker.handlers.log_offsets import LogOffsetHandlers
-from sprawl.broker.handlers.produce import CheckSchemas, PassOn, ProduceHandlers
+from sprawl.broker.handlers.produce import ProduceHandlers
 from sprawl.broker.partitions.fetch_requests import FetchPace
 from sprawl.broker.partitions.fetch_sessions import FetchSessions
 from sprawl.broker.partitions.fetcher import ReplicaFetcher, ReplicaFetchers
@@ -43,8 +43,8 @@ from sprawl.cluster.controller.lifecycle import BrokerLifecycle
 from sprawl.cluster.metadata.capabilities import Capability
 from sprawl.cluster.metadata.features import REGISTERED
 from sprawl.cluster.metadata.image import INTERNAL_TOPICS, METADATA_TOPIC
-from sprawl.features.tables.unwritten_records import UnwrittenRecords
 from sprawl.node.feature import NodeFeature, NodeParts
+from sprawl.node.wiring.feature_hooks import FeatureHooks, UnwrittenRecords
 from sprawl.node.wiring.metadata_feature import MetadataFeature
 from sprawl.node.wiring.tiers_feature import TiersFeature
 from sprawl.storage.cleanup.cleaner import Cleaner, CleanerSettings
@@ -201,12 +201,12 @@ class RecordsFeature(NodeFeature):
         )
         self._note_trim = None if tiering is None else tiering.note_trim
 
-    def handlers(self, guard: TransactionGuard, pass_on: PassOn, check_schemas: CheckSchemas) -> Iterable[ApiHandlers]:
+    def handlers(self, guard: TransactionGuard, hooks: FeatureHooks) -> Iterable[ApiHandlers]:
         node, config, access = self._node, self._node.config, self._metadata.authorizer
         runtime, image, node_id = node.runtime, node.image, node.identity.node_id
         nearest = None
         if self._by_rack and any(each.name not in config.any_node_listeners for each in config.endpoints):
-            nearest = NearestReplica(node_id, image, Congestion(node.digests).of)
+            nearest = NearestReplica(node_id, image, Congestion(node.gossip.digests).of)
         self._fetch = FetchHandlers(
             self.router,
             self.fetch_sessions,
@@ -234,12 +234,12 @@ class RecordsFeature(NodeFeature):
             runtime.in_thread,
             expiry_ms=runtime.clock.expiry_ms,
             guard=guard,
-            pass_on=pass_on,
+            pass_on=hooks.pass_on,
             traffic=node.producer_traffic,
             settings_of=lambda name: (
                 node.settings.log_config(node.image(), name) if name in node.image().topics else None
             ),
-            check_schemas=check_schemas,
+            check_schemas=hooks.check_schemas,
             harm=node.listeners.harm,
         )
         return (

@@ -7,8 +7,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Mapping
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from sprawl.base.config.definitions import ConfigError
 from sprawl.base.config.identity import secrets_in
@@ -19,17 +18,13 @@ from sprawl.base.runtime.turns import in_turns
 from sprawl.base.security.access import CLUSTER, Operation, Requester, check_access
 from sprawl.base.security.cluster_secrets import fingerprint
 from sprawl.base.security.peers import PeerSession
-from sprawl.cluster.metadata.image import ConfigKind, MetadataImage
-from sprawl.cluster.metadata.link_settings import stored_link
+from sprawl.cluster.metadata.image import MetadataImage
 from sprawl.cluster.metadata.notes import Notes
-from sprawl.cluster.metadata.own_settings import setting_records
 from sprawl.cluster.metadata.records import MetadataRecord
 from sprawl.node.feature import NodeFeature, NodeParts
+from sprawl.node.wiring.feature_hooks import FeatureHooks
 from sprawl.node.wiring.metadata_feature import MetadataFeature
 from sprawl_protocol.errors import ApiError
-
-if TYPE_CHECKING:
-    from sprawl.features.links.secrets import LinkSecrets
 
 log = logging.getLogger("sprawl.node.secret_feature")
 
@@ -42,7 +37,8 @@ _HOUR_MS: Final = 3_600_000
 
 
 class SecretFeature(NodeFeature):
-    def __init__(self, node: NodeParts, metadata: MetadataFeature) -> None:
+    def __init__(self, node: NodeParts, metadata: MetadataFeature, hooks: FeatureHooks) -> None:
+        self._sealed = hooks.sealed_metadata
         self._node = node
         self._metadata = metadata
         self._secrets = node.secrets
@@ -79,11 +75,6 @@ class SecretFeature(NodeFeature):
             silent=sorted(image.brokers.keys() - answers.by_node.keys()),
             is_recent=self._ms_since_rotation(image) < 24 * _HOUR_MS,
         )
-
-    def link_secrets(self) -> LinkSecrets:
-        from sprawl.features.links.secrets import LinkSecrets  # few clusters have links
-
-        return LinkSecrets(self._secrets, self._node.identity.cluster_id, self._node.runtime.token_bytes)
 
     async def _read_file(self) -> None:
         runtime, path = self._node.runtime, self._node.config.secret_file
@@ -143,10 +134,8 @@ class SecretFeature(NodeFeature):
         return [*self._node.peers.sessions(), *self._node.listeners.peer_sessions()]
 
     def _records(self, image: MetadataImage) -> list[MetadataRecord]:
-        """Seals the passwords of links with the signing secret, and notes the time."""
-        records: list[MetadataRecord] = []
-        for name, settings in _links(image).items():
-            records += setting_records(ConfigKind.LINK, name, self.link_secrets().resealed(settings))
+        """Encrypts sealed metadata with the signing secret, and records the time of the rotation."""
+        records = [record for sealed in self._sealed for record in sealed.resealing_records(image)]
         if self._ms_since_rotation(image) > _HOUR_MS:
             records.append(_ROTATION.put(_SEEN, self._node.runtime.clock.agreed_ms()))
         return records
@@ -155,8 +144,8 @@ class SecretFeature(NodeFeature):
         return self._node.runtime.clock.agreed_ms() - (_ROTATION.get(image, _SEEN) or 0)
 
     def _sealing_links(self) -> list[str]:
-        links = _links(self._node.image()).values()
-        return sorted({fingerprint(secret) for settings in links for secret in self.link_secrets().in_use(settings)})
+        image = self._node.image()
+        return sorted({fingerprint(secret) for sealed in self._sealed for secret in sealed.secrets_in_use(image)})
 
     async def _describe(self, user: Requester, _: NoQuery) -> NodeSecrets:
         check_access(self._metadata.authorizer, user, Operation.DESCRIBE, CLUSTER)
@@ -170,7 +159,3 @@ class SecretFeature(NodeFeature):
             sealing_links=self._sealing_links(),
             problem=self.problem,
         )
-
-
-def _links(image: MetadataImage) -> dict[str, Mapping[str, str]]:
-    return {name: stored_link(image, name) for name in image.configured(ConfigKind.LINK)}

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable, Coroutine, Mapping, Sequence
+from collections.abc import Coroutine, Mapping, Sequence
 from dataclasses import replace
 from typing import TYPE_CHECKING, Any
 from uuid import UUID
@@ -15,18 +15,15 @@ from sprawl.base.contract.tiers import COMPACTED_UNTIL, CompactedQuery
 from sprawl.base.objects.errors import StoreError
 from sprawl.base.security.access import CLUSTER, Operation, Requester, check_access
 from sprawl.broker.internal_topics.keyed_log import KeyedLog
-from sprawl.broker.partitions.manager import PartitionManager
-from sprawl.broker.routing.router import Router
 from sprawl.cluster.metadata.image import TIER_TOPIC
 from sprawl.cluster.metadata.kept_settings import brokers_without_tier, differing_settings, kept_settings, tiered_topics
-from sprawl.features.tables.unwritten_records import UnwrittenRecords
 from sprawl.node.feature import NodeFeature, NodeParts
-from sprawl.node.wiring.metadata_feature import MetadataFeature
+from sprawl.node.wiring.feature_hooks import UnwrittenRecords
+from sprawl.node.wiring.metadata_feature import LaterFeatures, MetadataFeature
 
 if TYPE_CHECKING:
     from sprawl.broker.tiers.catalog.catalog import Entry
     from sprawl.broker.tiers.service import TierService
-    from sprawl.broker.tiers.upload.backups import GroupRecords
 
 
 log = logging.getLogger("sprawl.node.tiers_feature")
@@ -38,10 +35,7 @@ class TiersFeature(NodeFeature):
         node: NodeParts,
         metadata: MetadataFeature,
         unwritten: UnwrittenRecords,
-        partitions: Callable[[], PartitionManager],
-        router: Callable[[], Router],
-        group_records: GroupRecords,
-        surely_leading: Callable[[], bool],
+        later: LaterFeatures,
     ) -> None:
         self._node = node
         self._authorizer = metadata.authorizer
@@ -59,12 +53,12 @@ class TiersFeature(NodeFeature):
             node.tier_store,
             node.stamps,
             metadata.topic_dependencies,
-            partitions,
+            lambda: later.records.partitions,
             node.present,
-            lambda: KeyedLog(TIER_TOPIC, router(), node.runtime.clock),
-            group_records,
+            lambda: KeyedLog(TIER_TOPIC, later.records.router, node.runtime.clock),
+            lambda: later.groups.service.records(),
             metadata.events.note,
-            surely_leading,
+            lambda: later.records.lifecycle.surely_active,
             unwritten.begin,
             metadata.calls,
         )

@@ -44,7 +44,7 @@ class ClusterRoutes(HttpRoutes):
         """All registered brokers."""
         controller, brokers = await registered_brokers(self._cluster.of(call.caller))
         duties, silent = await self._cluster.visible.duties(), await self._cluster.silent()
-        versions = self._cluster.services.versions()
+        versions = self._cluster.services.gossip.versions()
         registered = self._cluster.services.image().brokers
         machines = machine_names({broker.id: machine_of(broker) for broker in registered.values()})
         return [

@@ -1,4 +1,4 @@
-"""Manages topics and their partitions over HTTP, and tells their segments, tables and schemas."""
+"""Manages topics and their partitions over HTTP, and tells their segments and schemas."""
 
 from __future__ import annotations
 
@@ -31,15 +31,12 @@ from sprawl.base.contract.topics import (
     LocatedSegment,
     PartitionCount,
     PartitionDetails,
-    RestField,
-    TableOfTopic,
     TopicCreation,
     TopicDetails,
     TopicMark,
     TopicSelection,
     TopicSummary,
 )
-from sprawl.base.objects.errors import StoreError
 from sprawl.base.runtime.turns import in_turns
 from sprawl.base.schemas.schema_fields import messages_of
 from sprawl.base.schemas.topic_subjects import TopicPart
@@ -210,32 +207,6 @@ class TopicContentRoutes(HttpRoutes):
     async def list_segments(self, call: ApiCall, topic: str, partition: PathNumber) -> list[LocatedSegment]:
         """Segments of a partition's log, oldest first."""
         return await self._cluster.segments(call.caller, topic, partition)
-
-    @route("GET", "/v1/topics/{topic}/table", problems=(404,))
-    async def get_topic_table(self, call: ApiCall, topic: str) -> TableOfTopic:
-        """The Apache Iceberg table of the topic, and a query that reads it."""
-        services = self._cluster.services
-        self._cluster.visible.one(call.caller, topic)  # raises a problem if the caller may not see the topic
-        config = services.settings.topic(services.image(), topic)
-        if config.sprawl_table_mode == "off" or services.tables.service is None:
-            return TableOfTopic(config.sprawl_table_mode)
-        try:
-            table = await services.tables.service.table(topic)
-            version = None if table is None else await table.rows.newest()
-        except StoreError as problem:
-            raise Problem(503, str(problem)) from None
-        if table is None or version is None:
-            return TableOfTopic(config.sprawl_table_mode)
-        quoted = table.rows.location.replace("'", "''")
-        return TableOfTopic(
-            mode=config.sprawl_table_mode,
-            location=table.rows.location,
-            rows=int(version.summary.get("total-records", 0)),
-            files=int(version.summary.get("total-data-files", 0)),
-            query=f"SELECT kafka.offset, * EXCLUDE (kafka) FROM iceberg_scan('{quoted}') "  # noqa: S608 - to copy
-            "ORDER BY kafka.timestamp DESC LIMIT 20;",
-            rest=[RestField(name, count) for name, count in version.rest.items()],
-        )
 
     @route("GET", "/v1/topics/{topic}/schemas", problems=(404,))
     async def list_topic_schemas(self, call: ApiCall, topic: str) -> list[TopicSchema]:

@@ -9,8 +9,7 @@ from pathlib import Path
 import pytest
 from textual.widgets import Input
 
-from sprawl.admin.client_settings import Profiles, save
-from sprawl.admin.commands.profile import profiles_file
+from sprawl.admin.client_settings import Profiles, profiles_file, save
 from sprawl.admin.tui.dialogs import Agree, Filled, Question
 from sprawl.base.schemas.settings import registry_settings
 from sprawl.testing import Cluster

@@ -13,6 +13,7 @@ from sprawl.base.security.access import Principal
 from sprawl.base.wire.dispatch import Dispatcher, Handler, RequestContext, answer_of
 from sprawl.node.node import BrokerNode
 from sprawl.node.services import Services
+from sprawl.server.features import INSTALLED_FEATURES
 from sprawl_protocol.api import ApiKey
 from sprawl_protocol.asking import frame_request
 from sprawl_protocol.errors import ApiError
@@ -40,7 +41,7 @@ class GuardedBroker:
         self.dispatcher: Dispatcher
 
     async def start(self, given: Mapping[str, str]) -> None:
-        node = BrokerNode(BrokerConfig.of({**CONFIG, **given}), self._machine.runtime)
+        node = BrokerNode(BrokerConfig.of({**CONFIG, **given}), self._machine.runtime, INSTALLED_FEATURES)
 
         def built(services: Services, routes: dict[ApiKey, Handler], _: object) -> None:
             self.services, self.dispatcher = services, Dispatcher(routes)

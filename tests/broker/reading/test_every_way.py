@@ -6,6 +6,7 @@ import json
 
 import pytest
 
+from sprawl.features.tables.feature import TablesFeature
 from sprawl_protocol.errors import ErrorCode
 from tests.broker.reading.producing import (
     QUEUES,
@@ -104,7 +105,7 @@ async def test_every_way_reads_the_same_records(tmp_path):
         assert (len(lines[HUGE]["value"]), "schema 999" in lines[UNKNOWN]["value_problem"]) == (17_000_030, True)
 
         await api.ask("PATCH", "/v1/topics/t/configs", {"sprawl.table.mode": "auto"})
-        writers = await api.world.built[0].tables.begun()
+        writers = await api.world.built[0].feature(TablesFeature).begun()
         while not (await (await writers.table("t")).rows.newest()).rows:
             await writers.catch_up("t")
         answer = await posted(api, "/v1/sql", {"query": "SELECT n FROM t WHERE n IS NOT NULL ORDER BY n"})

@@ -14,6 +14,7 @@ from sprawl.base.contract.deliveries import DueHour, DuePartition
 from sprawl.base.wire.client import ClientError
 from sprawl.broker.reading.batches import StoredBatches
 from sprawl.features.delays.copy_producer import CopyProducer
+from sprawl.features.delays.feature import DelaysFeature
 from sprawl.features.delays.routes import summed
 from sprawl_protocol.compression import Codec
 from sprawl_protocol.errors import ApiError, ErrorCode, RecordsRefused
@@ -101,11 +102,11 @@ async def test_records_wait_for_a_target_that_is_gone_and_the_alert_says_why(tmp
         await api.world.delete("orders")
         await send(api, (b"a", b"kept", 0))
         await until(api, DUE, lambda found: found["records"] and found["late_seconds"] and found["problems"])
-        (alert,) = holding("SprawlDeliveryLate", api.world.watch)
+        (alert,) = holding("SprawlDeliveryLate", api.world.built[0].feature(DelaysFeature))
         assert "'orders' was deleted: create it again" in alert.text
         await api.world.create("orders")
         assert await delivered(api, 1) == ["kept"]
-        assert not holding("SprawlDeliveryLate", api.world.watch)
+        assert not holding("SprawlDeliveryLate", api.world.built[0].feature(DelaysFeature))
 
 
 async def test_deleted_records_are_not_delivered(tmp_path: Path) -> None:
@@ -208,7 +209,7 @@ async def test_a_record_that_the_target_has_come_to_refuse_holds_back_no_other(
         await api.ask("POST", DUE)
         due = await until(api, DUE, lambda due: due["records"] == 1 and due["problems"])
         assert reason in due["problems"][0]["problem"]
-        (alert,) = holding("SprawlDeliveryLate", api.world.watch)
+        (alert,) = holding("SprawlDeliveryLate", api.world.built[0].feature(DelaysFeature))
         assert reason in alert.text
         await alter_target(api, {name: lenient})
         await api.ask("POST", DUE)

@@ -10,6 +10,7 @@ from typing import Any
 import pytest
 
 from sprawl.base.wire.client import KafkaClient
+from sprawl.features.links.feature import LinksFeature
 from sprawl_protocol.errors import ApiError, ErrorCode
 from sprawl_protocol.message import Request
 from sprawl_protocol.messages import (
@@ -47,7 +48,7 @@ class DistantClusters(TwoClusters):
 
     @property
     def service(self):
-        return self.copy.up[0].node.services.mirrors.service
+        return self.copy.up[0].node.services.feature(LinksFeature).service
 
     async def connect(self, client_id: str = "rdkafka") -> KafkaClient:
         return await KafkaClient(self.runtime, client_id=client_id, timeout=120).connect(self.copy.up[0].name, PORT)

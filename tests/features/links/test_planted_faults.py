@@ -13,6 +13,7 @@ import pytest
 from sprawl.base.contract.link_findings import FindingKind
 from sprawl.base.security.access import Operation, ResourceType
 from sprawl.cluster.metadata.image import ConfigKind
+from sprawl.features.links.feature import LinksFeature
 from sprawl_protocol.errors import ApiError
 from tests.features.links.test_operators_simulated import NOW, Pair, tell
 from tests.features.links.test_verify_simulated import (
@@ -47,7 +48,7 @@ def bug_of_worlds(name: str):
 
 async def is_lagging(pair: Pair) -> bool:
     """Returns True if `SprawlLinkLagging` has its reason."""
-    service = services_of(pair).mirrors.service
+    service = services_of(pair).feature(LinksFeature).service
     service.lags()
     await asyncio.sleep(65)
     return service.lags()["source"] > 60
@@ -191,7 +192,7 @@ def test_a_partition_stands(where: str, old: str, new: str) -> None:
             await pair.write(pair.at_source, 5)
             assert f"records-behind topic {TOPIC}: 5 records" in str(await mattering(pair))
             assert await is_lagging(pair)
-            (partition,) = (await services_of(pair).mirrors.service.progress("source")).partitions
+            (partition,) = (await services_of(pair).feature(LinksFeature).service.progress("source")).partitions
             assert partition.problem
 
     tell(story)
@@ -205,7 +206,7 @@ def test_the_way_back_stands() -> None:
         (finding,) = await mattering(pair)
         assert finding.startswith(f"way-back-behind topic {TOPIC}: 5 records")
         assert await is_lagging(pair)
-        assert services_of(pair).mirrors.service.missing_records() == {"source": 5}
+        assert services_of(pair).feature(LinksFeature).service.missing_records() == {"source": 5}
 
     with bug("features.links.writes.back_writer:BackWriter._begin", "if written.is_due", "if False"):
         tell(story)
@@ -227,7 +228,7 @@ def test_an_error_that_lasts_alerts_with_its_name() -> None:
 def test_a_new_share_group_waits_while_the_source_does_not_tell_its_start_offsets() -> None:
     async def story(pair: Pair) -> None:
         await followed(pair)
-        prepare = partial(services_of(pair).mirrors.service.before_first_member, "workers")
+        prepare = partial(services_of(pair).feature(LinksFeature).service.before_first_member, "workers")
         with (
             bug("features.links.source_groups:list_groups", "in answer.groups", "in ()"),
             bug(

@@ -11,6 +11,7 @@ import pytest
 from sprawl.base.contract.link_findings import LinkVerification, MoveStep
 from sprawl.base.security.access import Operation, ResourceType
 from sprawl.cluster.metadata.image import ConfigKind
+from sprawl.features.links.feature import LinksFeature
 from sprawl.features.links.operations import obstacles_of
 from sprawl_protocol import messages
 from sprawl_protocol.errors import ApiError
@@ -376,7 +377,7 @@ def test_no_advice_and_no_refresh_deletes_the_last_copy(is_archive: bool) -> Non
             await asyncio.sleep(LOOKS)
             (finding,) = await mattering(pair)
             assert "link failover" in finding
-            (alert,) = holding("SprawlLinkStopped", {"services": services_of(pair)})
+            (alert,) = holding("SprawlLinkStopped", services_of(pair).feature(LinksFeature))
             assert "link refresh" not in finding + str(alert)
         with pytest.raises(ApiError, match="`link failover` keeps the records"):
             await pair.ask("refresh", topics=[TOPIC])

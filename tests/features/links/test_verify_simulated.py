@@ -11,6 +11,7 @@ import pytest
 from sprawl.base.contract.link_findings import FindingKind, LinkVerification
 from sprawl.base.security.access import Operation, ResourceType
 from sprawl.cluster.metadata.image import ConfigKind
+from sprawl.features.links.feature import LinksFeature
 from sprawl_protocol import messages
 from sprawl_protocol.messages import AclCreation, CreateAclsRequest
 from tests.features.links.test_operators_simulated import NOW, Pair, tell
@@ -44,7 +45,7 @@ async def mattering(pair: Pair, **fields: Any) -> list[str]:
 
 async def alerts(pair: Pair, seconds: float = 45) -> list[FindingKind]:
     await asyncio.sleep(seconds)
-    return [finding.kind for finding in services_of(pair).mirrors.verifier.alerts()["source"]]
+    return [finding.kind for finding in services_of(pair).feature(LinksFeature).verifier.alerts()["source"]]
 
 
 async def send(links: ClientLinks, request: Any) -> Any:
@@ -200,7 +201,7 @@ def test_the_lag_of_an_idle_topic_is_known_after_its_return() -> None:
         await asyncio.sleep(2)
         await order_until_done(pair.copy, "return", topics=[TOPIC], plan=False)
         await asyncio.sleep(2)
-        progress = await pair.copy.up[0].machine.run(services_of(pair).mirrors.service.progress("source"))
+        progress = await pair.copy.up[0].machine.run(services_of(pair).feature(LinksFeature).service.progress("source"))
         assert [partition.source_end for partition in progress.partitions] == [100]
 
     tell(story)
@@ -260,7 +261,9 @@ def test_each_of_three_nodes_adds_its_part_and_a_dead_one_is_named() -> None:
         assert (result.groups, subjects) == (6, ["setting min.insync.replicas"])
         compared = await ask("compare", ranges=msgspec.to_builtins(result.unread))
         assert (compared.compared, compared.findings) == (result.unread[0].end, [])
-        dead = next(member for member in both.copy.up if not member.node.services.mirrors.verifier.alerts())
+        dead = next(
+            member for member in both.copy.up if not member.node.services.feature(LinksFeature).verifier.alerts()
+        )
         dead.kill()
         assert f"groups of node {dead.node_id}" in [finding.subject for finding in (await ask("verify")).findings]
         dead.restart()

@@ -12,6 +12,7 @@ import pytest
 
 from sprawl.base.contract.link_calls import LeftBehind
 from sprawl.base.wire.client import ClientError
+from sprawl.features.links.feature import LinksFeature
 from sprawl.features.links.homes.promoting_leader import HOLD_SECONDS
 from sprawl_protocol.errors import ApiError, ErrorCode
 from sprawl_protocol.messages import PartitionProduceData, ProduceRequest, ProduceResponse, TopicProduceData
@@ -180,9 +181,9 @@ def test_writing_back_ends_if_somebody_else_writes_there() -> None:
         while not (written and written[0].stopped):
             await asyncio.sleep(0.2)
             services = moved.copy.up[0].node.services
-            written = (await services.mirrors.service.progress(LINK)).written_back
+            written = (await services.feature(LinksFeature).service.progress(LINK)).written_back
         assert written[0].left_behind == LeftBehind(first, 2)
-        assert list(services.mirrors.service.left_behind()) == [(TOPIC, 0)]
+        assert list(services.feature(LinksFeature).service.left_behind()) == [(TOPIC, 0)]
 
     tell(story)
 
@@ -190,7 +191,7 @@ def test_writing_back_ends_if_somebody_else_writes_there() -> None:
 @pytest.mark.parametrize("repeated", [b"delayed", b"another"])
 def test_writing_back_goes_on_if_a_batch_that_reached_only_the_former_source_is_repeated_here(repeated: bytes) -> None:
     async def story(moved: Moved) -> None:
-        service = moved.copy.up[0].node.services.mirrors.service
+        service = moved.copy.up[0].node.services.feature(LinksFeature).service
         await moved.send(moved.at_copy, b"first")
         await moved.until_equal()
         offset = await moved.send(moved.at_source, b"delayed")

@@ -11,6 +11,7 @@ import pytest
 from sprawl.admin.http.declarations import Caller
 from sprawl.base.security.access import ANONYMOUS
 from sprawl.cluster.calls.node_calls import CallUser
+from sprawl.features.sql.feature import SqlFeature
 from sprawl.features.sql.routes import CallersTopics
 from sprawl.node.services import Services
 from tests.features.tables.test_node_tables_simulated import produce
@@ -25,7 +26,7 @@ def topics_of(services: Services) -> CallersTopics:
 
 async def answered(services: Services) -> tuple[list[Any], list[int]]:
     """Returns the numbers in all records, and the missing partitions."""
-    service = await services.sql.service()
+    service = await services.feature(SqlFeature).service()
     found = await service.answer(
         CallUser(ANONYMOUS), f'SELECT n FROM "{TOPIC}" ORDER BY n', topics_of(services), 100, 1000
     )
@@ -44,7 +45,10 @@ async def scenario(world: Simulation, cluster: SimulatedCluster) -> None:
     asked, lost = (next(each for at, each in cluster.members.items() if f"n{at}" == leaders[part]) for part in (0, 2))
     assert asked.node is not None and asked.node.services is not None
     assert await asked.machine.run(answered(asked.node.services)) == ([0, 1, 2], [])
-    service, access = await asked.machine.run(asked.node.services.sql.service()), topics_of(asked.node.services)
+    service, access = (
+        await asked.machine.run(asked.node.services.feature(SqlFeature).service()),
+        topics_of(asked.node.services),
+    )
     twice = await asked.machine.run(
         service.answer(CallUser(ANONYMOUS), f"FROM {TOPIC} a JOIN {TOPIC.upper()} b USING (n)", access, 9, 9)
     )

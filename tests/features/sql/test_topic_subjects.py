@@ -10,6 +10,7 @@ from sprawl.admin.operations.records.record_schemas import RecordSchemas
 from sprawl.base.config.validation import SubjectStrategy
 from sprawl.base.schemas.framing import RecordPart, SchemaName
 from sprawl.base.schemas.settings import registry_settings
+from sprawl.features.tables.feature import TablesFeature
 from sprawl.features.tables.writer.known_schemas import SchemaVersions
 from tests.base.schemas.simulated_registry import ADDRESS, SimulatedRegistry, play
 from tests.features.validation.test_guarded_topics import CONTENT, JSON, framed, shop_with
@@ -84,7 +85,7 @@ async def test_old_records_follow_the_subject_that_the_topic_names(tmp_path, nam
 async def test_table_follows_a_type_that_moves_to_another_subject(tmp_path, subjects):
     async with shop_with(tmp_path, {"sprawl.table.mode": "auto", "sprawl.table.target.lag.ms": "1000"}) as shop:
         await shop.send(framed(await shop.register(subjects[0], OLD), b"\6"))
-        await (await shop.api.world.built[0].tables.begun()).catch_up_here("orders")
+        await (await shop.api.world.built[0].feature(TablesFeature).begun()).catch_up_here("orders")
         await shop.send(framed(await shop.register(subjects[1], NEW), b"\6"))
         assert await total(shop) == 6
 

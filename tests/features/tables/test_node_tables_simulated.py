@@ -14,6 +14,7 @@ from sprawl.base.objects.store import ObjectStore
 from sprawl.base.runtime import Runtime
 from sprawl.base.wire.client import ClientError
 from sprawl.cluster.metadata.image import ConfigKind
+from sprawl.features.tables.feature import TablesFeature
 from sprawl.features.tables.iceberg.lake_table import LakeTable
 from sprawl.features.tables.writer import node_requests
 from sprawl.features.tables.writer.node_requests import NodeRequests
@@ -54,7 +55,9 @@ async def scenario(world: Simulation, cluster: SimulatedCluster, store: ObjectSt
     await produce(links, 0, b'{"n": 1}')
     await until_written(table, store, {1})
     writer = next(
-        each for each in cluster.up if each.node and each.node.services and each.node.services.tables.service.writers
+        each
+        for each in cluster.up
+        if each.node and each.node.services and each.node.services.feature(TablesFeature).service.writers
     )
     writer.kill()
     await produce(links, 1, b'{"n": 2}')
@@ -120,7 +123,7 @@ async def queries_at_once(
 
 
 async def _caught_up(services: Services) -> None:
-    tables = await services.tables.begun()
+    tables = await services.feature(TablesFeature).begun()
     assert tables is not None
     await tables.catch_up(TOPIC)
 

@@ -20,6 +20,7 @@ from sprawl.base.security.access import ANONYMOUS
 from sprawl.base.wire.dispatch import RequestContext, answer_of
 from sprawl.broker.registry.service import OwnRegistry
 from sprawl.cluster.metadata.features import SUPPORTED
+from sprawl.features.validation.feature import ValidationFeature
 from sprawl.testing import Cluster
 from sprawl_protocol.api import ApiKey
 from sprawl_protocol.compression import Codec
@@ -79,7 +80,7 @@ class Shop:
         return str(answer.error_message or "")
 
     async def refresh(self) -> None:
-        await self.api.world.built[0].validation._validator.refresh()
+        await self.api.world.built[0].feature(ValidationFeature)._validator.refresh()
 
 
 @asynccontextmanager
@@ -112,7 +113,9 @@ async def test_a_value_needs_an_id_of_the_topics_subject(tmp_path: Path) -> None
         state = await shop.api.get("/v1/topics/orders/refusals")
         [repeated] = [row for row in state["refusals"] if "another subject" in row["reason"]]
         assert (state["validates"], repeated["client_id"], repeated["records"]) == (True, "till", 3 * len(Codec))
-        assert shop.api.world.built[0].validation.refusals.counts == {("orders", "till"): 302 + 3 * len(Codec)}
+        assert shop.api.world.built[0].feature(ValidationFeature).refusals.counts == {
+            ("orders", "till"): 302 + 3 * len(Codec)
+        }
         status, problem = await shop.api.ask("POST", "/v1/topics/orders/records", {"records": [{"value": "text"}]})
         assert 400 <= status < 500
         assert "no schema id" in problem["detail"]

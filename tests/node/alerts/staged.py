@@ -11,7 +11,7 @@ from sprawl.base.contract.alerts import Alert
 from sprawl.base.contract.diagnosis import THIS_NODE, Level, Subject
 from sprawl.base.contract.verdicts import Verdict, VerdictKind
 from sprawl.base.reporting.alerts import ActiveCondition
-from sprawl.node.alerts.catalog import RULES
+from tools.docs.alerts import RULES
 
 
 def alert_of(name: str, subject: Subject = THIS_NODE, cause: str = "a cause", step: str = "a step", **fields) -> Alert:

@@ -21,7 +21,7 @@ from tests.server.api.asked import asked
 from tools.docs.alerts import prometheus_rule, section
 
 DAY = 86_400
-LINKS = "services.mirrors.service"
+LINKS = "service"
 STALLED = SimpleNamespace(is_stalled=True, node_id=2, commit_delay=12.0)
 
 
@@ -42,9 +42,7 @@ def clock(ahead_ms, memory=None, jumped_likely=False):
 
 
 def size(nodes, advised):
-    return {
-        "services.balancer.scaling": SimpleNamespace(nodes=nodes, advice=SimpleNamespace(nodes=advised, reason="cpu"))
-    }
+    return {"scaling": SimpleNamespace(nodes=nodes, advice=SimpleNamespace(nodes=advised, reason="cpu"))}
 
 
 def filling(days, *, has_lasted):
@@ -75,7 +73,7 @@ STOPPED = {f"{LINKS}.stopped()": {"orders": ("old", "it was deleted: at the sour
         ("BrokerLost", {"cluster.lost()": (3,)}, {"broker 3": 3}),
         ("FormerObjectsKept", kept(KeptObjects("topics/7/0/", "orders-0", 2, 900)), {"node": 2}),
         ("FormerObjectsKept", kept(), {}),
-        ("FormerTableKept", {"services.tables.former": {"orders": "s3://lake/topics/orders"}}, {"orders": 1}),
+        ("FormerTableKept", {"former": {"orders": "s3://lake/topics/orders"}}, {"orders": 1}),
         ("QuorumAtRisk", quorum(1, 0), {}),
         ("QuorumAtRisk", quorum(3, 1), {}),
         ("QuorumAtRisk", quorum(3, None), {}),
@@ -97,7 +95,7 @@ STOPPED = {f"{LINKS}.stopped()": {"orders": ("old", "it was deleted: at the sour
         ("SyncsSlow", {"services.disks.sync_ms": 400, "services.disks.is_slow": False}, {"node": 0.4}),
         ("SyncsSlow", {"services.disks.sync_ms": 400, "services.disks.is_slow": True}, {}),
         ("LoopLate", {"loop_use()": SimpleNamespace(longest_lag=0.5)}, {"node": 0.5}),
-        ("PartitionHot", {"foreseen.hottest()": {("orders", 0): 0.9, ("orders", 1): 0.2}}, {"orders/0": 0.9}),
+        ("PartitionHot", {"hottest_partitions()": {("orders", 0): 0.9, ("orders", 1): 0.2}}, {"orders/0": 0.9}),
         ("SizeAdvised", size(3, 4), {"cluster": 4}),
         ("SizeAdvised", size(4, 4), {}),
         ("SizeAdvised", size(5, 3), {}),
@@ -113,14 +111,14 @@ STOPPED = {f"{LINKS}.stopped()": {"orders": ("old", "it was deleted: at the sour
         ("DeadLettersLost", {"services.shares.dead_letters.lost_recently()": 2}, {"node": 2}),
         ("ShareGroupStuck", {"services.shares.partitions.stuck()": {("g", "t", 0): "7"}}, {"group g, t-0": 1}),
         ("StoreNotTakingRecords", {"services.tiers.service.diskless.writer.waiting_seconds": 11}, {"node": 11}),
-        ("TableLate", {"services.tables.service.lags()": {"a": (700, 60), "b": (500, 60)}}, {"a": 700}),
+        ("TableLate", {"service.lags()": {"a": (700, 60), "b": (500, 60)}}, {"a": 700}),
         ("LinkLagging", {f"{LINKS}.lags()": {"old": 90.0, "new": 1.0}}, {"old": 90}),
         ("LinkStopped", STOPPED, {"orders": 1}),
         ("LinkLeftBehind", {f"{LINKS}.left_behind()": {("t", 0): ("old", "of a producer")}}, {"t-0": 1}),
         (
             "LinkDiffers",
             {
-                "services.mirrors.lasting_findings()": {
+                "lasting_findings()": {
                     "old": [LinkFinding.of(FindingKind.PAUSED, "link old", "is paused")],
                     "new": [],
                 }
@@ -189,8 +187,8 @@ def topic_exists(watch):
 async def test_new_alert_is_one_file(tmp_path, monkeypatch):
     (tmp_path / "invented.py").write_text(NEW_FILE)
     monkeypatch.setattr(alerts, "__path__", [*alerts.__path__, str(tmp_path)])
-    rule = catalog._declared()["SprawlTopicExists"]
-    monkeypatch.setitem(catalog.RULES, rule.kind.name, rule)
+    rule = catalog.all_rules([])["SprawlTopicExists"]
+    monkeypatch.setitem(catalog.CORE_RULES, rule.kind.name, rule)
     async with asked(tmp_path) as api:
         await api.world.create("orders")
         await api.world.watch.measure()

@@ -21,6 +21,7 @@ from sprawl.node.collectors.watch import Watch
 from sprawl.node.listeners import Listeners
 from sprawl.node.node import BrokerNode
 from sprawl.node.services import Services
+from sprawl.server.features import INSTALLED_FEATURES
 from sprawl_protocol.api import ApiKey
 from sprawl_protocol.messages import (
     CreatableTopic,
@@ -109,7 +110,7 @@ async def watched(directory: Path, **settings: str) -> AsyncIterator[Watched]:
         **{name.replace("_", "."): value for name, value in settings.items()},
     }
     runtime = RealRuntime()
-    node = BrokerNode(BrokerConfig.of(config), runtime)
+    node = BrokerNode(BrokerConfig.of(config), runtime, INSTALLED_FEATURES)
     ProcessMetrics(node.metrics)
     world = None
     watch = Watch(node.metrics, runtime, NodeConditions(), lambda: LoopUse() if world is None else world.loop_use)

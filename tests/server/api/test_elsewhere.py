@@ -24,6 +24,7 @@ from sprawl.node.node import BrokerNode
 from sprawl.server.api.front import HttpFront
 from sprawl.server.api.service import ApiService
 from sprawl.server.data_directory import prepare
+from sprawl.server.features import INSTALLED_FEATURES
 from sprawl.server.http_operations import operations_of
 from sprawl.server.http_server import HttpServer
 from tests.node.collectors.watched import watched
@@ -124,7 +125,7 @@ async def test_the_http_side_answers_once_the_node_serves(tmp_path: Path) -> Non
         }
     )
     runtime = RealRuntime()
-    node = BrokerNode(config, runtime)
+    node = BrokerNode(config, runtime, INSTALLED_FEATURES)
     side = HttpServer(node, config, runtime, LoopUse, {})
     server = StatusServer(runtime.network, {}, side.front)
     port = await server.start("127.0.0.1", 0)
@@ -155,7 +156,7 @@ async def test_the_http_side_answers_once_the_node_serves(tmp_path: Path) -> Non
 
 async def test_an_invalid_address_of_a_webhook_is_refused_at_the_start(tmp_path: Path) -> None:
     config = BrokerConfig.of({"log.dirs": str(tmp_path), "sprawl.alerts.webhook.url": "somewhere"})
-    side = HttpServer(BrokerNode(config, RealRuntime()), config, RealRuntime(), LoopUse, {})
+    side = HttpServer(BrokerNode(config, RealRuntime(), INSTALLED_FEATURES), config, RealRuntime(), LoopUse, {})
     assert side.service is None, "no status page was asked for"
     with pytest.raises(ConfigError, match=r"sprawl\.alerts\.webhook\.url"):
         side.watch_start(lambda: "starting")

@@ -13,6 +13,7 @@ import pytest
 from sprawl.base.security.access import ANONYMOUS
 from sprawl.base.wire.dispatch import RequestContext
 from sprawl.broker.partitions.client_tally import PartitionTally
+from sprawl.intelligence.feature import IntelligenceFeature
 from sprawl.intelligence.load.meter import Carried, Span
 from sprawl.intelligence.load.present import Present
 from sprawl.intelligence.load.report import pack, parse
@@ -48,7 +49,11 @@ async def hotspots(api: Asked, key: bytes, reads: int = 0, origin: bytes = b"") 
             await api.get("/v1/topics/orders/partitions/0/records?offset=0")
 
     with (
-        patch.object(services.balancer.load_monitor, "outlook", lambda: present.outlook(now_ms, services.image())),
+        patch.object(
+            services.feature(IntelligenceFeature).load_monitor,
+            "outlook",
+            lambda: present.outlook(now_ms, services.image()),
+        ),
         patch("sprawl.intelligence.hotspots.hotspot_samples.sleep", traffic),
     ):
         return await api.get("/v1/hotspots")

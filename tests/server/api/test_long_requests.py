@@ -9,7 +9,6 @@ from base64 import b64encode
 from collections.abc import AsyncIterator, Iterator
 from contextlib import asynccontextmanager, closing
 from pathlib import Path
-from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -170,6 +169,5 @@ async def test_the_erase_command_splits_more_keys_into_several_searches() -> Non
         assert len(keys) <= MAX_SEARCHED_KEYS
         return KeyInFiles([StoredValues("disk", 0, 1, key.decode(), None, "file", 1) for key in keys], ["a gap"])
 
-    cluster: Any = SimpleNamespace(stored_key=stored_key)
-    result = await _search_files(cluster, StoredKeyQuery("t", b"typed", list(numbered_keys(2500)), 1))
+    result = await _search_files(stored_key, StoredKeyQuery("t", b"typed", list(numbered_keys(2500)), 1))
     assert (len(result.values), result.unsearched) == (2501, ["a gap"])

@@ -9,6 +9,7 @@ import pytest
 
 from sprawl.base.schemas.compiled import CompiledSchemas
 from sprawl.base.schemas.errors import UnknownSchema
+from sprawl.features.tables.feature import TablesFeature
 from tests.server.api.asked import RESTRICTED, Asked, asked
 
 pytestmark = pytest.mark.long
@@ -127,7 +128,7 @@ async def test_dead_letters_in_a_table_hide_what_their_origin_hides(tmp_path: Pa
         await api.ask("POST", "/v1/topics", {"name": "letters", "configs": {"sprawl.table.mode": "auto"}})
         await api.allow("User:ann", "pay", "alter")
         await keyed(api, "letters", (None, {"card": 41}), headers=[{"name": "__connect.errors.topic", "value": "pay"}])
-        tables = await api.world.built[0].tables.begun()
+        tables = await api.world.built[0].feature(TablesFeature).begun()
         while not (await (await tables.table("letters")).rows.newest()).rows:
             await tables.catch_up("letters")
         _, answer = await api.ask("POST", "/v1/sql", {"query": "SELECT card FROM letters"})

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from sprawl.base.reporting.metrics import Registry
+from sprawl.intelligence.feature import IntelligenceFeature
 from sprawl.intelligence.traffic_drops import TrafficDropWatch
 from tests.server.api.asked import RESTRICTED, Asked, asked
 from tests.server.api.test_verdicts import deny
@@ -27,7 +27,7 @@ async def test_a_topic_chooses_the_level(tmp_path: Path, level: str, kinds: list
     async with asked(tmp_path, **RESTRICTED) as api:
         await api.world.create("orders")
         await api.ask("PATCH", "/v1/topics/orders/configs", {"sprawl.traffic.drop.level": level})
-        await play(api, api.world.watch.traffic_drops, 1, "xxxx...")
+        await play(api, api.world.built[0].feature(IntelligenceFeature).traffic_drops, 1, "xxxx...")
         await api.world.watch.measure()
         findings = [row for row in await api.get("/v1/doctor?checks=quick") if row["subject"] == "orders"]
         assert [(row["kind"], row["level"]) for row in findings] == [(kind, level) for kind in kinds]
@@ -40,11 +40,11 @@ async def test_a_topic_chooses_the_level(tmp_path: Path, level: str, kinds: list
 async def test_a_known_pause_survives_a_restart_unless_the_file_is_damaged(tmp_path: Path, is_damaged: bool) -> None:
     async with asked(tmp_path) as api:
         await api.world.create("orders")
-        await play(api, api.world.watch.traffic_drops, 53, "xxxx...x")
+        await play(api, api.world.built[0].feature(IntelligenceFeature).traffic_drops, 53, "xxxx...x")
         file = Path(api.world.built[0].config.data_dir) / "usual-traffic.v1"
         if is_damaged:
             file.write_bytes(file.read_bytes()[:-3])
-        restarted = TrafficDropWatch(Registry(), api.world.built[0])
+        restarted = TrafficDropWatch(api.world.built[0])
         await restarted.load()
         await play(api, restarted, 70, "xxxx...")
-        assert bool(await api.get("/v1/traffic-drops")) is is_damaged
+        assert bool(restarted.current) is is_damaged

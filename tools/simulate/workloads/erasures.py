@@ -18,6 +18,7 @@ from sprawl.base.contract.stored_keys import KeyInFiles, StoredKeyQuery
 from sprawl.base.security.access import ANONYMOUS
 from sprawl.base.wire.client import ClientError
 from sprawl.cluster.calls.node_calls import CallUser
+from sprawl.features.erasure.feature import ErasureFeature
 from sprawl_protocol.errors import ApiError
 from sprawl_protocol.records import Record
 from tools.history.ledger import HistoryError
@@ -54,7 +55,7 @@ def stored_bytes(members: Iterable[SimulatedMember], buckets: Iterable[Bucket]) 
 async def search_key(member: SimulatedMember, topic: str, key: bytes) -> KeyInFiles:
     """Raises `ApiError`, `NodeDownError`."""
     query = StoredKeyQuery(topic, key, [], _SEARCH_SECONDS)
-    return await member.machine.run(member.node.services.erasure.search(CallUser(ANONYMOUS), query))
+    return await member.machine.run(member.node.services.feature(ErasureFeature).search(CallUser(ANONYMOUS), query))
 
 
 def _value_of(key: bytes) -> bytes:

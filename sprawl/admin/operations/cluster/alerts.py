@@ -22,7 +22,8 @@ from sprawl.base.contract.alerts import Alert, PastAlert
 from sprawl.base.contract.diagnosis import Level
 from sprawl.base.contract.fields import with_fields
 from sprawl.base.runtime.durations import duration_text
-from sprawl.node.alerts.catalog import RULES
+from sprawl.node.alerts.catalog import all_rules
+from sprawl.server.features import INSTALLED_FEATURES
 
 SETTING: Final = "sprawl.alerts.silenced"
 STARTED: Final = "alert"
@@ -67,8 +68,9 @@ async def silence_alert(cluster: ClusterQueries, name: str, subject: str, minute
 
     Returns the end of the silence in milliseconds since 1970.
     """
-    if name not in RULES:
-        raise ClusterRefusedError(f"there is no alert {name}; there are: {', '.join(sorted(RULES))}", NOT_FOUND)
+    known_names = all_rules(INSTALLED_FEATURES).keys()
+    if name not in known_names:
+        raise ClusterRefusedError(f"there is no alert {name}; there are: {', '.join(sorted(known_names))}", NOT_FOUND)
     present = await setting_of(cluster, "broker", _ALL_BROKERS, SETTING) or ""
     silences = [AlertSilence.parse(text) for text in present.split(",") if text]
     now = cluster.now_ms()

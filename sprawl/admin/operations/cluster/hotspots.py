@@ -6,8 +6,8 @@ from collections.abc import Sequence
 from typing import Final
 
 from sprawl.admin.operations.cluster.events import time_text
+from sprawl.base.contract.hotspot_labels import REASONS, SOURCES, clock_text, rate_text
 from sprawl.base.contract.hotspots import ClusterHotspots, CourseOfPartition, HotClient, HotKey, Hotspot, HotspotRecord
-from sprawl.intelligence.hotspots.hotspot_texts import REASONS, SOURCES, clock_text, rate_text
 
 HOTSPOTS_ROUTE: Final = "/v1/hotspots"
 _BLOCKS: Final = "▁▂▃▄▅▆▇█"

@@ -22,7 +22,7 @@ from sprawl.base.contract.diagnosis import (
     brokers_named,
 )
 from sprawl.base.contract.fields import with_fields
-from sprawl.node.alerts.catalog import RULES
+from sprawl.node.alerts.catalog import CORE_RULES
 
 _BY_SUBJECT: Final = (DoctorCheck.BROKERS, DoctorCheck.DISK, DoctorCheck.LAG, DoctorCheck.SETTINGS, DoctorCheck.LOAD)
 """Checks whose findings explain only the alerts about the same broker, group or topic."""
@@ -33,7 +33,7 @@ def alerts_of(facts: Facts, check: DoctorCheck) -> list[Alert]:
 
 
 def _check_of(alert: Alert) -> DoctorCheck | None:
-    return RULES[alert.kind].kind.check if alert.kind in RULES else None
+    return CORE_RULES[alert.kind].kind.check if alert.kind in CORE_RULES else None
 
 
 def level_of(alert: Alert) -> Level:

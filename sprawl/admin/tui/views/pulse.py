@@ -6,8 +6,7 @@ import asyncio
 from collections.abc import Collection, Sequence
 from typing import Final
 
-from sprawl.admin.client_settings import load
-from sprawl.admin.commands.profile import profiles_file
+from sprawl.admin.client_settings import load, profiles_file
 from sprawl.admin.operations.cluster.events import events
 from sprawl.admin.operations.cluster.hotspots import record_text, when_text
 from sprawl.admin.operations.cluster.quorum import describe_quorum

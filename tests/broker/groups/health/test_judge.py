@@ -27,9 +27,9 @@ from sprawl.broker.groups.health.facts import (
     PartitionLag,
 )
 from sprawl.broker.groups.health.judge import GroupJudge
-from sprawl.node.alerts.catalog import RULES
 from tests.broker.groups.health.application import DAY, HOUR, MINUTE, Application
 from tests.node.alerts.staged import holding, verdict_of
+from tools.docs.alerts import RULES
 
 
 def daily(now: float) -> float:

@@ -12,9 +12,9 @@ from sprawl.base.reporting.client_journal import MOST_CLIENTS, MOST_FACTS, Clien
 from sprawl.broker.groups.health.client_index import ClientIndex
 from sprawl.broker.groups.health.facts import GroupFacts, PartitionLag
 from sprawl.broker.groups.health.judge import GroupJudge
-from sprawl.node.alerts.catalog import RULES
 from tests.broker.groups.health.application import CLIENT, DAY, HOUR, MINUTE, Application
 from tests.node.alerts.staged import holding, verdict_of
+from tools.docs.alerts import RULES
 
 
 def service(*rates: float, minutes: float = 5, speed: float = 1000, **more: bool) -> Application:

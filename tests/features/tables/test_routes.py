@@ -15,7 +15,7 @@ from sprawl.base.config.topics import TopicConfig
 from sprawl.base.runtime.real import RealRuntime
 from sprawl.features.tables.iceberg.table_store import TableDirectory
 from sprawl.features.tables.iceberg.topic_table import TopicTable
-from sprawl.server.api.topics import TopicContentRoutes
+from sprawl.features.tables.routes import TableRoutes
 from tests import unguarded
 from tests.features.tables.readers import duck
 from tests.features.tables.writing import written
@@ -31,10 +31,10 @@ async def answer(lake: Path, mode: str) -> dict[str, Any]:
         image=lambda: None,
         settings=SimpleNamespace(topic=lambda image, name: TopicConfig.of({"sprawl.table.mode": mode})),
         present=lambda: BrokerConfig.of({}),
-        tables=SimpleNamespace(service=SimpleNamespace(table=table)),
+        feature=lambda _: SimpleNamespace(service=SimpleNamespace(table=table)),
     )
     cluster = SimpleNamespace(services=services, visible=SimpleNamespace(one=lambda caller, name: None))
-    routes = TopicContentRoutes(cast(Any, cluster))
+    routes = TableRoutes(cast(Any, cluster))
     return to_builtins(await routes.get_topic_table(ApiCall(cast(Any, None)), "orders"))
 
 

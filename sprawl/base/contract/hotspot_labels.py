@@ -1,0 +1,33 @@
+"""Formats the values of a hotspot for people. The broker, the commands and the TUI share these texts."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from sprawl.base.contract.hotspots import HotspotReason, HotspotSource, LoadMeasure
+
+SOURCES: Final = {
+    HotspotSource.SHIPPED: "LightGBM (shipped model)",
+    HotspotSource.TRAINED: "LightGBM (trained on this cluster)",
+    HotspotSource.BLEND: "LightGBM with a regression (trained on this cluster)",
+    HotspotSource.REGRESSION: "a regression (trained on this cluster)",
+    HotspotSource.BASELINE: "a simple baseline",
+}
+REASONS: Final = {
+    HotspotReason.HOURLY: "as in each of the last three hours",
+    HotspotReason.YESTERDAY: "as yesterday at this time",
+    HotspotReason.LAST_WEEK: "as a week ago at this time",
+    HotspotReason.RISING: "its traffic is rising",
+    HotspotReason.UNSTEADY: "its traffic has varied that much",
+}
+
+
+def clock_text(time_ms: int) -> str:
+    hour, minute = divmod(time_ms // 60_000 % 1440, 60)
+    return f"{hour:02}:{minute:02} UTC"
+
+
+def rate_text(per_second: float, measure: LoadMeasure) -> str:
+    if measure is LoadMeasure.BATCHES:
+        return f"{per_second:,.0f} batches/s"
+    return f"{per_second / 1e6:,.1f} MB/s" if per_second >= 1e6 else f"{per_second / 1e3:.0f} KB/s"

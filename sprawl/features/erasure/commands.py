@@ -1,0 +1,101 @@
+"""`sprawl-admin topic erase`: erases a key, and checks that no copy of its values remains."""
+
+from __future__ import annotations
+
+from base64 import b64encode
+from functools import partial
+from typing import Annotated, Final
+from urllib.parse import urlencode
+
+import click
+
+from sprawl.admin.command_line import bytes_of
+from sprawl.admin.commands.key import encoding_hint
+from sprawl.admin.commands.record import Topic, reader_of, schemas_for
+from sprawl.admin.declarations import CommandSet, Option
+from sprawl.admin.errors import CommandExit, fail, wrong_usage
+from sprawl.admin.operations.errors import NOT_FOUND, PARTIAL, UNHEALTHY, USAGE
+from sprawl.admin.options import LOCAL, Bootstrap, Http, OutputOption, Timeout, Yes, for_people, show_rows, target
+from sprawl.admin.output import Cells, all_cells, visible
+from sprawl.admin.schema_settings import RegistryOption, registry_for
+from sprawl.admin.session import Session, run
+from sprawl.admin.times import utc
+from sprawl.base.contract.records import KeyCopy, KeyErasure
+from sprawl.base.contract.stored_keys import KeyInFiles, StoredKeyQuery
+from sprawl.base.schemas.exact_json import bytes_of_json
+
+app: Final = CommandSet()
+_CHECKED: Final = {
+    True: ("values of the key are still stored", UNHEALTHY),
+    None: ("no value of the key was found, but not all copies were searched", PARTIAL),
+    False: ("no value of the key can be read: all copies were searched", 0),
+}
+
+
+@app.command("erase")
+def topic_erase(
+    topic: Topic,
+    key: Annotated[str, Option("--key", "-k", help="If keys have a schema, it may be JSON.", show_default=False)],
+    is_base64: Annotated[bool, Option("--base64", help="The key is given as its bytes in base64.")] = False,
+    check: Annotated[bool, Option("--check", help="Search all copies; end with 7 while one has a value.")] = False,
+    yes: Yes = False,
+    registry: RegistryOption = None,
+    bootstrap: Bootstrap = LOCAL,
+    http: Http = "",
+    output: OutputOption = None,
+    timeout: Timeout = 10.0,
+) -> None:
+    """Write a tombstone to each partition of a compacted topic that has a key. Without `--yes`, only show the plan.
+
+    Exit code 3: the topic has no such key. Exit code 8: some records or copies could not be searched.
+
+    Example: `sprawl-admin topic erase customers --key c77 --yes`
+    """
+    from sprawl.features.erasure.operations import ErasureStep, erase_key  # `topic --help` imports this module
+
+    if check and yes:
+        fail("Choose one of --check and --yes.", USAGE)
+    with wrong_usage(ValueError):
+        wanted = bytes_of_json({"base64": key}) if is_base64 else bytes_of(key)
+    settings = registry_for(registry, bootstrap)
+
+    async def work(session: Session) -> KeyErasure:
+        reader = reader_of(topic, await schemas_for(settings, session, timeout))
+        step = ErasureStep.CHECK if check else ErasureStep.WRITE if yes else ErasureStep.PLAN
+        return await erase_key(session, partial(_search_files, session, timeout), reader, wanted, step)
+
+    erasure = run(target(bootstrap, timeout, http), work)
+    if erasure.copies or not for_people(output):
+        show_rows(erasure.copies, output, columns=_copy_cells)
+    for warning in (*erasure.gaps, *erasure.notes):
+        click.echo(f"Warning: {warning}.", err=True)
+    if check:
+        verdict, code = _CHECKED[erasure.readable]
+        if not erasure.copies and not is_base64 and (hint := encoding_hint(key)):
+            click.echo(f"Warning: {topic} has no tombstone of this key either.{hint}", err=True)
+        click.echo(verdict, err=True)
+        raise CommandExit(code)
+    if erasure.gaps:
+        fail("the key may have further records: repeat the command later.", PARTIAL)
+    if not erasure.copies:
+        fail(f"{topic} has no record with the key {visible(key)}.{'' if is_base64 else encoding_hint(key)}", NOT_FOUND)
+    done = "the tombstones are written; --check tells when compaction has removed the values"
+    click.echo(done if yes else "nothing was changed; --yes does it", err=True)
+
+
+async def _search_files(session: Session, timeout: float, query: StoredKeyQuery) -> KeyInFiles | None:
+    parameters = {
+        "keys": ",".join(b64encode(form).decode() for form in (query.key, *query.forms)),
+        "seconds": round(query.seconds),
+        "only_table": str(query.only_table).lower(),
+    }
+    path = f"/v1/topics/{query.topic}/stored-key?{urlencode(parameters)}"
+    return await session.get_if_served(path, KeyInFiles, query.seconds + timeout)
+
+
+def _copy_cells(copy: KeyCopy) -> Cells:
+    records = "not searched" if copy.records is None else copy.records
+    gone_by = "no limit" if copy.gone_by is None else utc(copy.gone_by)
+    if copy.records == 0 or copy.place in ("journal", "trash", "second region"):  # the nodes' settings decide
+        gone_by = ""
+    return {**all_cells(copy), "records": records, "latest": utc(copy.latest), "gone_by": gone_by}
