@@ -13,10 +13,11 @@ from __future__ import annotations
 import struct
 from collections.abc import Callable
 from itertools import starmap
-from typing import Any, Final, NoReturn
+from typing import TYPE_CHECKING, Any, Final, NoReturn
 from uuid import UUID
 
 import construct
+import msgspec
 
 from sprawl_protocol.buffers import SMALL_BYTES
 from sprawl_protocol.errors import ProtocolError
@@ -33,16 +34,18 @@ from sprawl_protocol.field_io import (
     uuid_of,
 )
 from sprawl_protocol.layout import Layout, construct_of
-from sprawl_protocol.message import Response, StoredRecord, Struct
 from sprawl_protocol.primitives import Blob, Boolean, Buffer, Fixed, RecordsBlob, Sequence, Text, Uuid
 from sprawl_protocol.text import MAX_TEXT_BYTES, MAX_UNCHECKED_BYTES, check_text, decode_string
+
+if TYPE_CHECKING:
+    from sprawl_protocol.message import Response, Struct
 
 BROKERS_MORE: Final = 32
 """Answers and stored records come from brokers, and may tell of 100,000 partitions: so many times `FREE_ALLOCATION`."""
 
 
 def free_allocation(cls: type[Struct]) -> int:
-    return FREE_ALLOCATION * (BROKERS_MORE if issubclass(cls, (Response, StoredRecord)) else 1)
+    return FREE_ALLOCATION * (BROKERS_MORE if cls.IS_FROM_BROKER else 1)
 
 
 def compile_parser(cls: type[Struct], version: int) -> Callable[[Buffer, int, int], Any]:
@@ -455,7 +458,7 @@ class _BuilderEmitter(_Emitter):
         """The test for a value other than the default, which mostly is the very object."""
         if default in ("None", "True", "False"):
             return f"{value} is not {default}"
-        if isinstance(field.default, Struct | UUID):
+        if isinstance(field.default, msgspec.Struct | UUID):
             return f"{value} is not {default} and {value} != {default}"
         return f"{value} != {default}"
 
@@ -466,7 +469,7 @@ class _BuilderEmitter(_Emitter):
             return self.refer("default", field.make_default())
         if field.default is None or isinstance(field.default, (bool, int, str)):
             return repr(field.default)
-        if isinstance(field.default, Struct):
+        if isinstance(field.default, msgspec.Struct):
             return self.refer("default", field.default)
         return self.refer("default", _Constant.of(field.default))
 
@@ -597,7 +600,7 @@ class _Constant:
 
     @classmethod
     def of(cls, value: Any) -> Any:
-        if isinstance(value, Struct):
+        if isinstance(value, msgspec.Struct):
             return value
         return cls._known.setdefault((type(value), value), value)
 

@@ -16,14 +16,12 @@ from mypy_extensions import i64, mypyc_attr
 
 from sprawl_protocol.buffers import window
 from sprawl_protocol.errors import ProtocolError
-from sprawl_protocol.primitives import Buffer, let_other_threads_run
+from sprawl_protocol.primitives import LEAST_RECORD, Buffer, let_other_threads_run
 from sprawl_protocol.work_limit import WorkLimit
 
 if TYPE_CHECKING:
     from sprawl_protocol.contents_in_columns import Column
 
-LEAST_RECORD: Final = 7
-"""Bytes of a record with nothing in it."""
 FEW_RECORDS: Final = 300
 """The interpreter reads more records than these as columns."""
 _IS_COMPILED: Final = not __file__.endswith((".py", ".pyc"))

@@ -11,8 +11,7 @@ from typing import Final, NamedTuple, TypeAlias
 import numpy as np
 from numpy.typing import NDArray
 
-from sprawl_protocol.contents import LEAST_RECORD
-from sprawl_protocol.primitives import Buffer
+from sprawl_protocol.primitives import LEAST_RECORD, Buffer
 
 Column: TypeAlias = NDArray[np.int64]
 Bytes = NDArray[np.uint8]

@@ -8,12 +8,11 @@ from __future__ import annotations
 
 import io
 from functools import cache
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final
 
 import construct
 
 from sprawl_protocol.errors import ProtocolError
-from sprawl_protocol.message import Field, FieldType, Struct
 from sprawl_protocol.primitives import (
     VARINT,
     Blob,
@@ -26,6 +25,9 @@ from sprawl_protocol.primitives import (
     bytes_left,
     take,
 )
+
+if TYPE_CHECKING:
+    from sprawl_protocol.message import Field, FieldType, Struct
 
 _FIXED: Final = {
     "int8": Fixed("b"),

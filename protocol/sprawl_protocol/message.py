@@ -38,6 +38,8 @@ LATEST: Final = 32767
 OWN_TAG: Final = 118
 """Tag of a field that only Sprawl's nodes send to each other. It is far above Kafka's tags, and Kafka skips it."""
 _STORED_VERSION: Final = Packing(">h")
+GENERATED_CODECS: Final[dict[tuple[type, str], Callable[..., Any]]] = {}
+"""Faster functions by message and action, which `messages/catalog.py` registers in a compiled build."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -164,6 +166,8 @@ class Struct(msgspec.Struct, metaclass=_Declared):
     MIN_VERSION: ClassVar[int] = 0
     MAX_VERSION: ClassVar[int] = LATEST
     FLEXIBLE_FROM: ClassVar[int | None] = None
+    IS_FROM_BROKER: ClassVar[bool] = False
+    """True if only brokers write the message, which raises its allocation limit."""
     _parsers: ClassVar[dict[int, Callable[[Buffer, int, int], Any]]]
     _builders: ClassVar[dict[int, Callable[[Any], list[Buffer]]]]
 
@@ -224,6 +228,8 @@ class StoredRecord(Struct):
     """The key or value of a record in a log that only brokers write. A two-byte version precedes it; the one before a
     key also tells the kind of record."""
 
+    IS_FROM_BROKER: ClassVar[bool] = True
+
     def stored(self, version: int = 0, *, kind: int | None = None) -> bytes:
         """`kind` takes the place of the version if kinds of records share this key."""
         return _STORED_VERSION.pack(version if kind is None else kind) + self.encode(version)
@@ -246,6 +252,7 @@ class Response(Struct):
     """An answer. Its header has tagged fields where the answer is flexible, save for ApiVersions (KIP-511)."""
 
     API_KEY: ClassVar[ApiKey]
+    IS_FROM_BROKER: ClassVar[bool] = True
     _framers: ClassVar[dict[int, Callable[[Any, int], list[Buffer]]]]
 
     @classmethod
@@ -302,14 +309,10 @@ def _compile(cls: type[Struct], version: int, action: str) -> Callable[..., Any]
     """Makes the function to "parse", "build" or "frame" one version. Raises `ProtocolError`."""
     if not cls.MIN_VERSION <= version <= cls.MAX_VERSION:
         raise ProtocolError(f"{cls.__name__} has versions {cls.MIN_VERSION} to {cls.MAX_VERSION}, not {version}")
-    from sprawl_protocol.compiler import compile_builder, compile_framer, compile_parser
-    from sprawl_protocol.field_io import IS_COMPILED
+    if (cls, action) in GENERATED_CODECS:
+        return partial(GENERATED_CODECS[cls, action], version)
+    from sprawl_protocol.compiler import compile_builder, compile_framer, compile_parser  # imports Construct
 
-    if IS_COMPILED:
-        from sprawl_protocol.rows.codec import FUNCTIONS
-
-        if (cls, action) in FUNCTIONS:
-            return partial(FUNCTIONS[cls, action], version)
     if action == "frame" and issubclass(cls, Response):
         return compile_framer(cls, version)
     return compile_parser(cls, version) if action == "parse" else compile_builder(cls, version)

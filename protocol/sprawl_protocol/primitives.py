@@ -24,6 +24,8 @@ INT64_MAX: Final = 2**63 - 1
 INT64_MIN: Final = -(2**63)
 
 NULL: Final = -1
+LEAST_RECORD: Final = 7
+"""Size of a record without key, value or headers."""
 MAX_VARINT_BYTES: Final = 5
 
 STEPS_AT_ONCE: Final = 4096

@@ -33,7 +33,7 @@ from sprawl_protocol.batches import (
 )
 from sprawl_protocol.buffers import cut, writable
 from sprawl_protocol.compression import MAX_DECOMPRESSED, Codec, TooLargeError, compress
-from sprawl_protocol.contents import LEAST_RECORD, Contents, read_contents, read_varint
+from sprawl_protocol.contents import Contents, read_contents, read_varint
 from sprawl_protocol.errors import (
     MOST_NAMED_RECORDS,
     ApiError,
@@ -42,7 +42,7 @@ from sprawl_protocol.errors import (
     RecordsRefused,
     TooMuchWorkError,
 )
-from sprawl_protocol.primitives import INT64_MAX, INT64_MIN, STEPS_AT_ONCE, Buffer, let_other_threads_run
+from sprawl_protocol.primitives import INT64_MAX, INT64_MIN, LEAST_RECORD, STEPS_AT_ONCE, Buffer, let_other_threads_run
 from sprawl_protocol.produced_compression import decompress_produced
 from sprawl_protocol.topic_rules import TopicRules
 from sprawl_protocol.work_limit import WorkLimit

@@ -36,9 +36,9 @@ from sprawl_protocol.batches import (
     stamp_max_timestamp,
 )
 from sprawl_protocol.compression import MAX_DECOMPRESSED, Codec, compress, decompress
-from sprawl_protocol.contents import LEAST_RECORD, read_contents, read_varint
+from sprawl_protocol.contents import read_contents, read_varint
 from sprawl_protocol.errors import ProtocolError
-from sprawl_protocol.primitives import INT64_MAX, INT64_MIN, Buffer
+from sprawl_protocol.primitives import INT64_MAX, INT64_MIN, LEAST_RECORD, Buffer
 
 __all__ = [
     "HEADER_SIZE",

@@ -7,6 +7,7 @@ import pickle
 import struct
 import tracemalloc
 from contextlib import suppress
+from functools import partial
 from random import Random
 
 import pytest
@@ -39,6 +40,7 @@ def result_or(refusal, function, *arguments):
 
 def test_only_a_compiled_build_uses_the_generated_rows():
     assert m.PartitionData is (classes if field_io.IS_COMPILED else declared).PartitionData
+    assert isinstance(m.ProduceRequest.parser(12), partial) is field_io.IS_COMPILED
 
 
 @each_version

@@ -7,7 +7,8 @@ name different parts alike, the second carries its message's name in front. Equa
 from __future__ import annotations
 
 from sprawl_protocol.api import ApiKey
-from sprawl_protocol.message import Request, Response
+from sprawl_protocol.field_io import IS_COMPILED
+from sprawl_protocol.message import GENERATED_CODECS, Request, Response
 from sprawl_protocol.messages.brokers import *
 from sprawl_protocol.messages.configs import *
 from sprawl_protocol.messages.embedded import *
@@ -26,6 +27,11 @@ from sprawl_protocol.messages.streams_groups import *
 from sprawl_protocol.messages.telemetry import *
 from sprawl_protocol.messages.topics import *
 from sprawl_protocol.messages.transactions import *
+
+if IS_COMPILED:
+    from sprawl_protocol.rows.codec import FUNCTIONS
+
+    GENERATED_CODECS.update(FUNCTIONS)
 
 REQUESTS: dict[ApiKey, type[Request]] = {
     request_type.API_KEY: request_type

@@ -16,15 +16,17 @@ import logging
 import ssl
 from collections import deque
 from collections.abc import Callable, Iterable
-from typing import Any, Final, cast
+from typing import TYPE_CHECKING, Any, Final, cast
 
 from sprawl.base.reporting.client_harm import Validity
 from sprawl.base.runtime import FilePart
 from sprawl.base.security.access import ANONYMOUS, Principal
 from sprawl.base.security.certificate_principals import PrincipalRefused
 from sprawl.base.security.listener_tls import ServerContext
-from sprawl.base.wire.connection import Connection
 from sprawl_protocol.primitives import Buffer
+
+if TYPE_CHECKING:
+    from sprawl.base.wire.connection import Connection
 
 log = logging.getLogger("sprawl.wire.tls_channel")
 

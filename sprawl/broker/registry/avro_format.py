@@ -18,7 +18,7 @@ from sprawl.broker.registry.avro_schema import (
     parse_avro,
     write_avro,
 )
-from sprawl.broker.registry.formats import ParsedSchema
+from sprawl.broker.registry.parsed_schema import ParsedSchema
 
 _PROMOTED: Final = {
     "long": ("int",),

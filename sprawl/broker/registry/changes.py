@@ -13,7 +13,8 @@ from typing import Any, Final
 from sprawl.base.schemas.errors import SchemaError
 from sprawl.base.schemas.registry import Reference, references_of
 from sprawl.broker.registry import refusals
-from sprawl.broker.registry.formats import FORMATS, LEVELS, ParsedSchema, compatibility_problems, parse_schema
+from sprawl.broker.registry.formats import FORMATS, LEVELS, compatibility_problems, parse_schema
+from sprawl.broker.registry.parsed_schema import ParsedSchema
 from sprawl.broker.registry.rules import (
     VERSION,
     check_rules,

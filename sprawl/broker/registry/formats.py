@@ -5,12 +5,12 @@ Each format has a module of its own, which is imported with the first schema of 
 
 from __future__ import annotations
 
-from abc import ABC, abstractmethod
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from functools import lru_cache
 from typing import Final
 
 from sprawl.base.schemas.errors import SchemaError, needs_extra
+from sprawl.broker.registry.parsed_schema import ParsedSchema
 from sprawl.broker.registry.stored_records import RegisteredSchema
 
 FORMATS: Final = ("JSON", "PROTOBUF", "AVRO")
@@ -27,43 +27,6 @@ _SHOWN: Final = 10 * 1024
 """Longest text of an older schema that an answer contains."""
 _KEPT: Final = {4_000: 1000, 16_000: 250, 64_000: 60, 1_000_000: 4}
 """Number of schemas that stay parsed, by their longest text. Each letter takes up to 20 bytes, so each line 80 MB."""
-
-
-class ParsedSchema(ABC):
-    text: str
-    """The schema as registries keep it. Equal schemas have equal texts, whatever their blanks."""
-
-    @abstractmethod
-    def normalized(self) -> str:
-        """Returns the schema without differences that do not matter, such as the order of attributes."""
-
-    @abstractmethod
-    def fields(self) -> Iterable[str]:
-        """Returns the names of the fields that a record has."""
-
-    def missing_types(self) -> Sequence[str]:
-        """Returns the types that neither the schema nor its references have. Registries take Protobuf schemas with
-        some, unless they check fields."""
-        return ()
-
-    @abstractmethod
-    def problems_reading(self, writer: ParsedSchema, *, lenient: bool = False) -> list[str]:
-        """Returns the reasons why records of another schema cannot be read by this one.
-
-        `lenient`: JSON Schemas may add and remove properties whatever the other schema says about further ones. `%s`
-        stands for the reading schema, `new` or `old`, and then for the writing one."""
-
-    def equals(self, other: ParsedSchema) -> bool:
-        """Returns True if both say the same, however they are written."""
-        return self.text == other.text
-
-    def resembles(self, other: ParsedSchema) -> bool:
-        """Returns True if a producer that cannot register this schema may use the id of the other one."""
-        return self.equals(other)
-
-    def formatted(self, style: str) -> str:
-        """Returns the schema in a form that a client asks for. Forms that the format does not have change nothing."""
-        return self.text
 
 
 def parse_schema(kind: str, text: str, references: Mapping[str, str], *, new: bool = False) -> ParsedSchema:

@@ -17,8 +17,8 @@ from typing import Any, Final
 from sprawl.base.schemas.errors import SchemaError
 from sprawl.base.schemas.exact_json import COMPACT, exact_number, with_sorted_keys, write_json
 from sprawl.base.schemas.json_schema_patterns import pattern_matcher
-from sprawl.broker.registry.formats import ParsedSchema
 from sprawl.broker.registry.json_shape import ANY, NONE, JsonShape, json_documents
+from sprawl.broker.registry.parsed_schema import ParsedSchema
 
 _UPPER: Final = {
     "string": ("maxLength",),

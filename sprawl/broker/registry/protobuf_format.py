@@ -18,7 +18,7 @@ from google.protobuf.descriptor_pb2 import DescriptorProto, FieldDescriptorProto
 
 from sprawl.base.schemas.proto_files import ProtoFiles, all_messages, descriptor_in
 from sprawl.base.schemas.proto_source import parse_proto
-from sprawl.broker.registry.formats import ParsedSchema
+from sprawl.broker.registry.parsed_schema import ParsedSchema
 from sprawl.broker.registry.proto_text import json_name_of, proto_text, with_map_fields
 
 _GROUPS: Final = (
