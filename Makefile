@@ -27,8 +27,6 @@ STEADY := PYTHONHASHSEED=0 OMP_NUM_THREADS=1 OPENBLAS_NUM_THREADS=1 OMP_WAIT_POL
 # Tests start hundreds of processes, which would compile the same files again and again where nobody keeps the result.
 export PYTHONDONTWRITEBYTECODE :=
 
-BENCHES := $(filter-out __init__ kafka_dist,$(basename $(notdir $(wildcard tools/bench/*.py))))
-
 DATA ?= data
 LISTENERS ?= PLAINTEXT://127.0.0.1:9092
 HTTP ?= 127.0.0.1:9644
@@ -152,7 +150,6 @@ kubernetes: $(TOOLS) ## drain and resize the Helm chart's pods under a producer 
 	$(BIN)/python -m tools.kubernetes $(ARGS)
 
 bench: $(TOOLS) ## measure the hot paths, and compare with Apache Kafka (needs Java and Maven)
-	$(COMPILED_BUILD) && for one in $(BENCHES); do $(WITH_BUILD) $(BIN)/python -m tools.bench.$$one || exit 1; done
 	$(BIN)/python -m tools.bench.lockstep --compiled
 	$(COMPILED_BUILD) && $(WITH_BUILD) $(BIN)/python -m tools.bench.versus_kafka $(ARGS)
 
