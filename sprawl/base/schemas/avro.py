@@ -1,16 +1,16 @@
-"""Codec of an Avro schema: parses the schema, and its references before it.
+"""Encodes and decodes records that have an Avro schema.
 
-A schema may be `bytes` and nothing else. Confluent's format then has the bytes without their length, which Avro would
-write in front of them. So a copy of such a record has the same bytes, whichever client wrote it.
+If the whole schema is `bytes`, Confluent's wire format omits the length that Avro would write first. This codec does
+the same, so that a record has the same bytes whichever client wrote it.
 """
 
 from __future__ import annotations
 
-import json
 from collections.abc import Sequence
 from typing import Any
 
-from sprawl.base.schemas.avro_binary import READERS, AvroInput
+from sprawl.base.schemas.avro_binary import AvroInput
+from sprawl.base.schemas.avro_schema import AvroChecks, AvroNode, AvroParser
 from sprawl.base.schemas.avro_text import text_for
 from sprawl.base.schemas.avro_types import (
     AvroArray,
@@ -31,14 +31,14 @@ from sprawl.base.schemas.framing import Framed
 class AvroCodec:
     def __init__(self, text: str, references: Sequence[str]) -> None:
         """`references` come in the order of their dependencies. Raises `SchemaError`."""
-        parser = self._parser = _AvroParser()
+        self._parser = AvroParser(AvroChecks.DECODABLE)
+        self._named: dict[AvroNode, AvroType] = {}
+        node, _ = self._parser.parse(text, references)
         try:
-            for each in references:
-                parser.type_of(json.loads(each), "")
-            self.type = parser.type_of(json.loads(text), "")
-            self._is_bytes = self.type == parser.type_of("bytes", "")
-        except (KeyError, TypeError, AttributeError, ValueError, RecursionError) as problem:
+            self.type = self._type_of(node)
+        except (TypeError, ValueError, RecursionError) as problem:
             raise SchemaError(f"its Avro schema cannot be understood: {problem!r}") from None
+        self._is_bytes = node.kind == "bytes" and "logicalType" not in node.extra
 
     def decode(self, framed: Framed) -> tuple[Any, str]:
         """Returns the value, and no message. Raises `SchemaError`."""
@@ -61,7 +61,7 @@ class AvroCodec:
 
     def default_of(self, schema: Any, space: str, default: Any) -> Any:
         """Returns the default of a field of this type as `decode` would. Raises `SchemaError`."""
-        kind = self._parser.type_of(schema, space)
+        kind = self._type_of(self._parser.node(schema, space))
         written = bytearray()
         kind.write(default, written, default=True)
         return kind.read(AvroInput(bytes(written)))
@@ -80,52 +80,26 @@ class AvroCodec:
             return b"", written.take(written.long())
         return b"", bytes(out)
 
-
-class _AvroParser:
-    """Turns schemas into types. Knows the named ones from earlier schemas."""
-
-    def __init__(self) -> None:
-        self._named: dict[str, AvroType] = {}
-
-    def type_of(self, schema: Any, space: str) -> AvroType:
-        """`space` is the namespace around the schema. Raises `SchemaError`, `KeyError`, `TypeError`."""
-        if isinstance(schema, str):
-            return AvroPrimitive(schema, text_for(schema, {})) if schema in READERS else self._known(schema, space)
-        if isinstance(schema, list):
-            return AvroUnion([self.type_of(each, space) for each in schema])
-        match schema["type"]:
+    def _type_of(self, node: AvroNode) -> AvroType:
+        if node in self._named:
+            return self._named[node]
+        match node.kind:
+            case "union":
+                return AvroUnion([self._type_of(branch) for branch in node.parts])
             case "array":
-                return AvroArray(self.type_of(schema["items"], space))
+                return AvroArray(self._type_of(node.parts[0]))
             case "map":
-                return AvroMap(self.type_of(schema["values"], space))
-            case "record" | "error" | "enum" | "fixed" as kind:
-                return self._define(kind, schema, space)
-            case str(name) if name in READERS:
-                return AvroPrimitive(name, text_for(name, schema), schema.get("logicalType", ""))
-            case inner:
-                return self.type_of(inner, space)
-
-    def _known(self, name: str, space: str) -> AvroType:
-        found = self._named.get(full_name(name, space)) or self._named.get(name)
-        if found is None:
-            raise SchemaError(f"the type {name} is not defined")
-        return found
-
-    def _define(self, kind: str, schema: dict[str, Any], space: str) -> AvroType:
-        name = full_name(schema["name"], schema.get("namespace", space))
-        if kind == "fixed":
-            self._named[name] = AvroFixed(name, schema["size"], text_for(kind, schema))
-        elif kind == "enum":
-            self._named[name] = AvroEnum(name, schema["symbols"])
-        else:
-            fields: list[AvroField] = []
-            self._named[name] = AvroRecord(name, fields)
-            inside = name.rpartition(".")[0]
-            for each in schema["fields"]:
-                default = [each["default"]] if "default" in each else []
-                fields.append(AvroField(each["name"], self.type_of(each["type"], inside), default, each.get("doc", "")))
-        return self._named[name]
-
-
-def full_name(name: str, space: str | None) -> str:
-    return name if "." in name or not space else f"{space}.{name}"
+                return AvroMap(self._type_of(node.parts[0]))
+            case "fixed":
+                return AvroFixed(node.name, node.size, text_for("fixed", {**node.extra, "size": node.size}))
+            case "enum":
+                return AvroEnum(node.name, node.symbols)
+            case "record":
+                fields: list[AvroField] = []
+                record = self._named[node] = AvroRecord(node.name, fields)  # before its fields, which may contain it
+                fields += (
+                    AvroField(field.name, self._type_of(field.type), field.default, field.doc or "")
+                    for field in node.fields
+                )
+                return record
+        return AvroPrimitive(node.kind, text_for(node.kind, node.extra), node.extra.get("logicalType", ""))

@@ -9,13 +9,14 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Final
 
-from sprawl.broker.registry.avro_schema import (
+from sprawl.base.schemas.avro_schema import (
     PART,
     PRIMITIVES,
+    AvroChecks,
     AvroNode,
     AvroNodeField,
+    AvroParser,
     normalized_avro,
-    parse_avro,
     write_avro,
 )
 from sprawl.broker.registry.parsed_schema import ParsedSchema
@@ -111,7 +112,8 @@ def _text(path: Path) -> str:
 class ParsedAvro(ParsedSchema):
     def __init__(self, text: str, references: Mapping[str, str], *, new: bool) -> None:
         """Raises `SchemaError`."""
-        self._node, self._known = parse_avro(text, references.values(), new=new)
+        parser = AvroParser(AvroChecks.NEW if new else AvroChecks.REGISTERED)
+        self._node, self._known = parser.parse(text, references.values())
         self.text = write_avro(self._node, self._known)
 
     def normalized(self) -> str:

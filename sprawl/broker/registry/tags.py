@@ -9,10 +9,9 @@ import json
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any, Final
 
-from sprawl.base.schemas.avro import full_name
+from sprawl.base.schemas.avro_schema import full_name, read_avro
 from sprawl.base.schemas.errors import SchemaError
 from sprawl.base.schemas.exact_json import COMPACT, exact_number, write_json
-from sprawl.broker.registry.avro_schema import read_avro
 
 _TAGS: Final = "confluent:tags"
 _RECORD: Final = "sr_record"

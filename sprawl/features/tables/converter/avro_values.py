@@ -17,7 +17,8 @@ import fastavro
 import fastavro.read
 import pyarrow as pa
 
-from sprawl.base.schemas.avro import AvroCodec, full_name
+from sprawl.base.schemas.avro import AvroCodec
+from sprawl.base.schemas.avro_schema import full_name
 from sprawl.base.schemas.avro_text import text_for
 from sprawl.base.schemas.decimal_bytes import show_decimal
 from sprawl.base.schemas.errors import SchemaError

@@ -1,6 +1,7 @@
-"""Parses Avro schemas, and writes them in the form in which registries compare them: that of Avro's Java library.
+"""Parses Avro schemas, and writes them in the canonical form of Avro's Java library, which registries compare.
 
-`AvroNode` is a type with all that a schema says about it. A named type occurs once, however often the schema names it.
+`AvroNode` is a type with all of its attributes. A named type is one node, however often the schema refers to it. The
+registry compares nodes, and `avro.py` builds codecs from them.
 """
 
 from __future__ import annotations
@@ -9,9 +10,9 @@ import json
 import re
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
+from enum import IntEnum
 from typing import Any, Final
 
-from sprawl.base.schemas.avro import full_name
 from sprawl.base.schemas.errors import SchemaError
 from sprawl.base.schemas.exact_json import COMPACT, exact_number, with_sorted_keys, write_json
 
@@ -65,21 +66,19 @@ class AvroNodeField:
     extra: Mapping[str, Any]
 
 
-def parse_avro(text: str, references: Iterable[str] = (), *, new: bool = False) -> tuple[AvroNode, frozenset[str]]:
-    """Returns the type, and the names that the references define. They come in the order of their dependencies.
+class AvroChecks(IntEnum):
+    """How strictly a schema is parsed. Each level includes the checks of the lower ones."""
 
-    `new`: checks names and defaults, which older schemas may have wrong. Raises `SchemaError`.
-    """
-    parser = _NodeParser(new=new)
-    try:
-        for reference in references:
-            parser.node(read_avro(reference), "")
-        known = frozenset(parser.named)
-        return parser.node(read_avro(text), ""), known
-    except (KeyError, TypeError, AttributeError) as problem:
-        raise SchemaError(f"its Avro schema cannot be understood: {problem!r}") from None
-    except RecursionError:
-        raise SchemaError("its Avro schema is nested too deeply") from None
+    DECODABLE = 0
+    """For a schema that existing records use, which may come from a more lenient registry."""
+    REGISTERED = 1
+    """Also rejects duplicate types, fields, symbols and union branches."""
+    NEW = 2
+    """Also rejects invalid names and defaults."""
+
+
+def full_name(name: str, space: str | None) -> str:
+    return name if "." in name or not space else f"{space}.{name}"
 
 
 def read_avro(text: str) -> Any:
@@ -108,10 +107,31 @@ def normalized_avro(node: AvroNode, known: frozenset[str]) -> str:
     return write_json(_normalized(node, set(known)), COMPACT)
 
 
-class _NodeParser:
-    def __init__(self, *, new: bool) -> None:
+class AvroParser:
+    """Parses a schema after its references, and remembers the named types of all of them."""
+
+    def __init__(self, checks: AvroChecks) -> None:
         self.named: dict[str, AvroNode] = {}
-        self._new = new
+        self._checks = checks
+
+    def parse(self, text: str, references: Iterable[str] = ()) -> tuple[AvroNode, frozenset[str]]:
+        """Returns the type, and the names that the references define. Raises `SchemaError`.
+
+        `references` must be in dependency order.
+        """
+        try:
+            for reference in references:
+                self.node(read_avro(reference), "")
+            known = frozenset(self.named)
+            return self.node(read_avro(text), ""), known
+        except (KeyError, TypeError, AttributeError, ValueError) as problem:
+            raise SchemaError(f"its Avro schema cannot be understood: {problem!r}") from None
+        except RecursionError:
+            raise SchemaError("its Avro schema is nested too deeply") from None
+
+    def _reject_if_registering(self, problem: str) -> None:
+        if self._checks >= AvroChecks.REGISTERED:
+            raise SchemaError(problem)
 
     def node(self, schema: Any, space: str) -> AvroNode:
         """`space` is the namespace around the schema."""
@@ -139,9 +159,9 @@ class _NodeParser:
         parts = [self.node(branch, space) for branch in branches]
         names = [part.name or part.kind for part in parts]
         if "union" in names:
-            raise SchemaError("Nested union: a union may not contain another one directly")
+            self._reject_if_registering("Nested union: a union may not contain another one directly")
         if len(set(names)) < len(names):
-            raise SchemaError(f"Duplicate in union: {next(name for name in names if names.count(name) > 1)}")
+            self._reject_if_registering(f"Duplicate in union: {next(name for name in names if names.count(name) > 1)}")
         return AvroNode("union", parts=parts)
 
     def _known(self, name: str, space: str) -> AvroNode:
@@ -157,7 +177,7 @@ class _NodeParser:
         inside = node.name.rpartition(".")[0]
         node.aliases = [full_name(alias, inside) for alias in schema.get("aliases") or ()]
         if node.name in self.named:
-            raise SchemaError(f"Can't redefine: {node.name}")
+            self._reject_if_registering(f"Can't redefine: {node.name}")
         self.named[node.name] = node
         if node.kind == "fixed":
             node.size = int(_attribute(schema, "size"))
@@ -165,15 +185,17 @@ class _NodeParser:
             node.symbols = [self._checked(symbol) for symbol in _attribute(schema, "symbols")]
             node.default = schema.get("default")
             if len(set(node.symbols)) < len(node.symbols):
-                raise SchemaError(f"Duplicate enum symbol in {node.name}")
+                self._reject_if_registering(f"Duplicate enum symbol in {node.name}")
             if node.default is not None and node.default not in node.symbols:
-                raise SchemaError(f"The Enum Default: {node.default} is not in the enum symbol set: {node.symbols}")
+                self._reject_if_registering(
+                    f"The Enum Default: {node.default} is not in the enum symbol set: {node.symbols}"
+                )
         else:
             names = set()
             for field_schema in _attribute(schema, "fields"):
                 made = self._field(field_schema, inside)
                 if made.name in names:
-                    raise SchemaError(f"Duplicate field {made.name} in record {node.name}")
+                    self._reject_if_registering(f"Duplicate field {made.name} in record {node.name}")
                 names.add(made.name)
                 node.fields.append(made)
         return node
@@ -181,7 +203,9 @@ class _NodeParser:
     def _checked(self, name: Any, *, dotted: bool = False) -> str:
         if not isinstance(name, str) or not name:
             raise SchemaError("No name in schema")
-        if self._new and not all(_NAME.fullmatch(part) for part in (name.split(".") if dotted else [name])):
+        if self._checks is AvroChecks.NEW and not all(
+            _NAME.fullmatch(part) for part in (name.split(".") if dotted else [name])
+        ):
             raise SchemaError(f"Illegal character in: {name}")
         return name
 
@@ -189,7 +213,7 @@ class _NodeParser:
         name = self._checked(_attribute(field_schema, "name"))
         node = self.node(_attribute(field_schema, "type"), space)
         default = [field_schema["default"]] if "default" in field_schema else []
-        if self._new and default and not _fits(node, default[0]):
+        if self._checks is AvroChecks.NEW and default and not _fits(node, default[0]):
             raise SchemaError(f"Invalid default for field {name}: {write_json(default[0])} not a {node.kind}")
         extra = {key: value for key, value in field_schema.items() if key not in _OWN_OF_FIELD}
         order = str(field_schema.get("order", "ascending")).lower()
