@@ -43,7 +43,7 @@ def test_last_machine_becomes_the_cluster(tmp_path: Path, new_name: Callable[[],
             _, findings = run("sprawl-admin", "-b", last.bootstrap, "cluster", "doctor", "-o", "json")
             worst = json.JSONDecoder().raw_decode(findings)[0][0]
             assert worst["command"] == f"sprawl {' '.join(map(str, command))}"
-            assert "in some seconds" not in findings
+            assert "in a few seconds" not in findings
             assert "a-node-hangs" not in findings
             assert "a running node is using" in run("sprawl", *command, "--yes")[1]
             last.stop()

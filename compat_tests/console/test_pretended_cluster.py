@@ -205,9 +205,9 @@ def test_each_trouble_is_named_with_its_remedy(page: Browser) -> None:
         incidents += found
         page.open(f"{url}/console/")
         page.shows("Broker 4 is down since 1970", "it has stopped", "start broker 4 with its data directory")
-        page.shows("1 partition without a leader: clients cannot write or read there (orders.placed-0)")
-        page.shows("alerts that fire for this: SprawlBrokerLost, SprawlPartitionsLeaderless")
-        page.shows("/data", "full: writes are refused", "delete other files")
+        page.shows("clients cannot produce to or consume from 1 partition without a leader (orders.placed-0)")
+        page.shows("related alerts: SprawlBrokerLost, SprawlPartitionsLeaderless")
+        page.shows("/data", "writes are rejected", "delete other files")
         page.shows("200,000 records behind", "sprawl-admin group describe billing --members")
         page.shows("min.insync.replicas=2 with 2 replicas", "--set min.insync.replicas=1")
         page.click("a", "Alerts")

@@ -215,10 +215,19 @@ def _print_plainly(rows: Sequence[Cells]) -> bool:
     return True
 
 
+def _escaped(value: object) -> str | float | None:
+    return value if value is None or isinstance(value, int | float) else visible(value)
+
+
 def print_table(rows: Sequence[Cells], *, wide: bool = False) -> None:
-    """Prints a table as wide as the terminal. With `wide`, or into a pipe or file, it is as wide as its content."""
+    """Prints a table with units that fits the terminal. With `wide`, or in a pipe, it has exact values."""
     if not rows:
         say("nothing to show")
+        return
+    if sys.stdout.isatty() and not wide:
+        from sprawl.admin.terminal_table import print_terminal_table  # imports rich, which pipes do not need
+
+        print_terminal_table([{title: _escaped(value) for title, value in row.items()} for row in rows])
         return
     if _print_plainly(rows):
         return
@@ -229,14 +238,11 @@ def print_table(rows: Sequence[Cells], *, wide: bool = False) -> None:
     console = Console()
     table = Table(box=None, pad_edge=False, header_style="bold")
     for name in rows[0]:
-        table.add_column(name.upper(), overflow="fold", no_wrap=wide or not console.is_terminal)
+        table.add_column(name.upper(), overflow="fold", no_wrap=True)
     for row in rows:
         table.add_row(*(Text(visible(value)) for value in row.values()))
-    if console.is_terminal and not wide:
-        console.print(table)
-    else:
-        needed = console.measure(table, options=console.options.update(width=10_000)).maximum
-        Console(width=max(80, needed)).print(table)
+    needed = console.measure(table, options=console.options.update(width=10_000)).maximum
+    Console(width=max(80, needed)).print(table)
 
 
 def shows_styles() -> bool:

@@ -17,53 +17,57 @@ _HOT_PARTITION_CORE: Final = 0.7
 @AlertKind(
     "SprawlPartitionHot",
     Level.WARNING,
+    headline="Partition {name}-{part} is hot",
     after=300,
     expr=f"max by (topic, partition) (sprawl_partition_foreseen_core_ratio) > {_HOT_PARTITION_CORE}",
-    summary="partition $partition of $topic needs most of its leader's core: give the topic more partitions",
+    summary="Partition $partition of $topic needs most of its leader's core. Add partitions to the topic.",
 )
 def partition_hot(feature: IntelligenceFeature) -> Conditions:
-    """One partition needs most of a core, or will need it within half an hour. A leader has only one core, so moving
-    the partition does not help. Add partitions:
+    """One partition needs most of a core, or is predicted to need it within 30 minutes. A broker uses only one core,
+    so moving the partition does not help. Add partitions:
 
     ```sh
     sprawl-admin topic alter orders --partitions 12
     ```
 
-    After the change, a key may belong to another partition, so consumers may read its old and new records out of
-    order. If most records have the same key, more partitions do not help: use more specific keys.
+    Afterwards a key may map to another partition, so consumers may read its old and new records out of order. If
+    most records have the same key, more partitions do not help, and you need more specific keys.
     """
     for (topic, index), share in feature.hottest_partitions().items():
         if share > _HOT_PARTITION_CORE:
-            cause = f"partition {index} of {topic} alone is expected to need {share:.0%} of its leader's core"
-            yield ActiveCondition(Subject.partition(topic, index), share, cause, "give the topic more partitions")
+            cause = f"this partition alone is expected to need {share:.0%} of its leader's core"
+            yield ActiveCondition(Subject.partition(topic, index), share, cause, "add partitions to the topic")
 
 
 @AlertKind(
     "SprawlSizeAdvised",
     Level.WARNING,
+    headline="Cluster needs {value:.0f} brokers",
     after=60,
     expr="max(sprawl_recommended_nodes) > max(kafka_controller_kafkacontroller_activebrokercount)",
-    summary="the cluster needs $value nodes: the event scale-advice has the reason",
+    summary="The cluster needs $value brokers. The scale-advice event shows the reason.",
 )
 def size_advised(feature: IntelligenceFeature) -> Conditions:
-    """The expected load needs more nodes. Nothing is wrong yet. The alert has the recommended number and the reason;
-    [the balancer](balancer.md#how-many-nodes) explains the calculation. [Add a node](how-to/three-nodes.md)."""
+    """The predicted load needs more brokers, although nothing is wrong yet. The alert shows the recommended number
+    and the reason, and [the balancer](balancer.md#how-many-nodes) explains the calculation. [Add a
+    broker](how-to/three-nodes.md)."""
     scaling = feature.scaling
     if (advice := scaling.advice) is not None and scaling.nodes < advice.nodes:
-        cause = f"{advice.nodes} nodes are advised, {scaling.nodes} exist: {advice.reason}"
-        yield ActiveCondition(WHOLE_CLUSTER, advice.nodes, cause)
+        cause = f"the cluster has {scaling.nodes} brokers: {advice.reason}"
+        yield ActiveCondition(WHOLE_CLUSTER, advice.nodes, cause, "add brokers")
 
 
 @AlertKind(
     "SprawlTrafficDropped",
     Level.WARNING,
+    headline="Traffic of topic {name} has dropped",
     expr='sprawl_topic_traffic_dropped{level="warning"} > 0',
-    summary="topic $topic gets far fewer records than usual: check its producers",
-    wording="{cause}; {step}",
+    summary="Topic $topic receives far fewer records than usual. Check its producers.",
 )
 def traffic_dropped(feature: IntelligenceFeature) -> Conditions:
-    """A topic with `sprawl.traffic.drop.level=warning` gets [far fewer records](monitoring.md#traffic-has-dropped) than
-    usual. Check its producers: the console lists them under the topic's clients."""
+    """A topic with `sprawl.traffic.drop.level=warning` receives [far fewer
+    records](monitoring.md#traffic-has-dropped) than usual. Check its producers, which the console lists under the
+    topic's clients."""
     for drop in feature.traffic_drops.current:
         if drop.level is Level.WARNING:
             yield ActiveCondition(Subject.topic(drop.topic), drop.records_per_second, drop.cause, drop.step)

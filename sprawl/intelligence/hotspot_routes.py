@@ -32,7 +32,7 @@ from sprawl.base.schemas.framing import RecordPart
 from sprawl.base.security.access import Operation, topic
 from sprawl.base.wire.client import ClientError
 from sprawl.broker.reading.key_sample import key_text
-from sprawl.intelligence.hotspots.hotspot_texts import advice
+from sprawl.intelligence.hotspots.hotspot_texts import advice, diagnosis_of
 from sprawl_protocol.errors import ApiError
 from sprawl_protocol.records import Record
 
@@ -60,6 +60,8 @@ class HotspotRoutes(HttpRoutes):
             else:
                 by_leader[hotspot.leader].append(hotspot)
         await asyncio.gather(*(self._add_causes(call, leader, led) for leader, led in by_leader.items()))
+        for hotspot in answer.hotspots:
+            hotspot.diagnosis = diagnosis_of(hotspot, self._cluster.runtime.clock.wall_ms())
         return answer
 
     async def _add_causes(self, call: ApiCall, leader: int, hotspots: Sequence[Hotspot]) -> None:

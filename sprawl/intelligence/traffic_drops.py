@@ -128,7 +128,7 @@ class TrafficDropWatch:
 
 def _drop(topic: str, level: Level, shortfall: TrafficShortfall) -> TrafficDrop:
     seconds = shortfall.minutes * 60
-    cause = f"traffic of topic {topic} has dropped: {shortfall.records:,.0f} records in {duration_text(seconds)}, "
+    cause = f"topic {topic} received {shortfall.records:,.0f} records in {duration_text(seconds)}, "
     if shortfall.limit is None:
         cause += f"after {shortfall.usual / shortfall.minutes:,.0f} a minute"
     else:
@@ -137,6 +137,7 @@ def _drop(topic: str, level: Level, shortfall: TrafficShortfall) -> TrafficDrop:
         kind="traffic-dropped",
         level=level,
         subjects=(Subject.topic(topic),),
+        headline=f"Traffic of topic {topic} has dropped",
         cause=cause,
         step=f"check its producers, or set {TRAFFIC_DROP_LEVEL}=off for the topic if such drops are intended",
         topic=topic,

@@ -116,12 +116,12 @@ def test_broker_load_names_a_broker_that_has_stopped(monkeypatch: pytest.MonkeyP
 
 
 def test_few_batches_are_not_rounded_to_none() -> None:
-    assert "0.4 batches a second" in load_sentence(NodeLoad(batches_per_second=0.4))
+    assert "0.4 batches/s" in load_sentence(NodeLoad(batches_per_second=0.4))
 
 
 def test_latencies_of_an_overloaded_node_name_the_wait_that_they_lack() -> None:
     calm = NodeLoad(busy=0.5, produce_p50_ms=40.0, produce_p99_ms=96.0)
-    assert "once read, a produce request takes 40.0 ms" in load_sentence(calm)
+    assert "produce latency after the queue p50 40.0 ms" in load_sentence(calm)
     assert "clients wait longer" not in load_sentence(calm)
     assert "clients wait longer" in load_sentence(structs.replace(calm, busy=0.99))
 

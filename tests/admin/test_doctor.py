@@ -7,7 +7,9 @@ import json
 import time
 from collections.abc import Iterator
 from dataclasses import replace
+from importlib import import_module
 from pathlib import Path
+from pkgutil import iter_modules
 from typing import cast
 from unittest.mock import AsyncMock
 from uuid import UUID
@@ -18,7 +20,7 @@ from click.testing import CliRunner
 from sprawl.admin import cli
 from sprawl.admin.commands import cluster as commands
 from sprawl.admin.commands.cluster import _show
-from sprawl.admin.operations import listings
+from sprawl.admin.operations import doctor, listings
 from sprawl.admin.operations.access.acl_reasons import Settings
 from sprawl.admin.operations.disks import Disk, Held
 from sprawl.admin.operations.doctor import examination
@@ -26,6 +28,7 @@ from sprawl.admin.operations.doctor.brokers import BROKER_DOWN
 from sprawl.admin.operations.doctor.checks import CHECKS, diagnose, is_well
 from sprawl.admin.operations.doctor.facts import Facts, VoterLag
 from sprawl.admin.operations.doctor.incidents import incidents_of
+from sprawl.admin.operations.doctor.kinds import ProblemKind
 from sprawl.admin.operations.errors import ClusterRefusedError
 from sprawl.admin.operations.layout import Placed
 from sprawl.admin.session import Session
@@ -79,9 +82,9 @@ def test_lost_majority_comes_first() -> None:
 
 def test_wording_promises_no_leader_without_a_majority() -> None:
     first, *others = diagnose(replace(WELL, controller=-1, silent=(1, 2)))
-    assert "A majority of the voters does not answer: brokers 1, 2" in first.cause
+    assert "A majority of the voters does not respond: brokers 1, 2" in first.cause
     assert any("no other leader can be elected" in finding.cause for finding in others)
-    assert not any("in some seconds" in finding.cause for finding in others)
+    assert not any("in a few seconds" in finding.cause for finding in others)
 
 
 def test_a_healthy_cluster_has_every_check_passed() -> None:
@@ -177,18 +180,22 @@ HELD = (Held("orders", 0, 7_000_000, 0), Held("__consumer_offsets", 0, 9_000_000
     ("facts", "subject", "remedy"),
     [
         (replace(WELL, fenced=(3,)), "3", "start broker 3 with its data directory"),
-        (replace(WELL, fenced=(3,), starts={3: "sprawl start"}), "3", "On its machine, run: sprawl start"),
+        (replace(WELL, fenced=(3,), starts={3: "sprawl start"}), "3", "On its host, run: sprawl start"),
         (replace(WELL, fenced=(3,), placed=(placed(leader=-1),)), "t-0", "start broker 3"),
-        (replace(WELL, placed=(placed(leader=-1),)), "t-0", "read the log of brokers 1, 2, 3"),
-        (replace(WELL, active=(1,), controller=-1, voters=(VoterLag(1, 0),)), "1", "start broker 1. If it runs"),
+        (replace(WELL, placed=(placed(leader=-1),)), "t-0", "in the log of brokers 1, 2, 3"),
+        (replace(WELL, active=(1,), controller=-1, voters=(VoterLag(1, 0),)), "1", "start broker 1. If it is running"),
         (replace(WELL, fenced=(3,), placed=(placed(away=1),)), "t-0", "start broker 3"),
-        (replace(WELL, placed=(placed(away=1),)), "t-0", "look at disk and network of broker 3"),
+        (replace(WELL, placed=(placed(away=1),)), "t-0", "check the disk and network of broker 3"),
         (
             replace(WELL, disks={1: (Disk("/d", 100, 0, False, HELD),)}),
             "1: /d",
             "sprawl-admin topic trim orders",
         ),
-        (replace(WELL, placed=(placed(away=1),), disks={3: (FULL,)}), "t-0", "make room on the full disk of broker 3"),
+        (
+            replace(WELL, placed=(placed(away=1),), disks={3: (FULL,)}),
+            "t-0",
+            "free up space on the full disk of broker 3",
+        ),
         (replace(WELL, placed=(placed(away=2),), disks={3: (FULL,)}), "t-0", "disk and network of brokers 2, 3"),
         (replace(WELL, lags={"a b": 101}), "a b", "sprawl-admin group describe 'a b' --members"),
         (replace(WELL, settings={"t": {"min.insync.replicas": "3"}}), "t", "topic t --set min.insync.replicas=2"),
@@ -363,16 +370,46 @@ def test_a_new_cluster_of_three_is_well_by_the_strictest_measure(monkeypatch: py
 def test_a_terminal_shows_an_effect_once_below_its_cause(capsys: pytest.CaptureFixture[str]) -> None:
     broker, thin, voter, *_ = findings = diagnose(replace(WELL, fenced=(3,), placed=(placed(away=1),)))
     _show(findings)
-    paragraph, rest = capsys.readouterr().out.split("\n\n")
+    summary, paragraph, *_ = capsys.readouterr().out.split("\n\n")
+    assert summary.startswith("Unhealthy: 1 critical problem; ")
     assert paragraph.splitlines() == [
-        "critical: broker 3",
-        f"  {broker.cause}",
-        f"  - {thin.cause} (t-0)",
-        f"  - {voter.cause} (broker 3)",
-        f"  next: {broker.remedy}",
-        "  page: docs/operations.md#a-node-died",
+        "CRITICAL  Broker 3 is offline",
+        f"          {broker.evidence}",
+        f"          - {thin.cause} (t-0)",
+        f"          - {voter.cause} (broker 3)",
+        f"          Fix: {broker.step}",
+        "          See: docs/operations.md#a-node-died",
     ]
-    assert rest.splitlines()[-1].startswith("ok: offline, damage")
+
+
+@pytest.mark.parametrize(
+    ("facts", "expected"),
+    [
+        (WELL, "Healthy: all 12 checks passed."),
+        (
+            replace(WELL, settings={"t": {"min.insync.replicas": "1"}}),
+            "Healthy: all 12 checks passed, with 1 suggestion.",
+        ),
+        (replace(WELL, lags={"billing": 10**6}), "Degraded: 1 warning; 11 of 12 checks passed."),
+        (replace(WELL, unknown={DoctorCheck.DISK: "denied"}), "Incomplete: 11 of 12 checks passed, and"),
+        (replace(WELL, skipped=(DoctorCheck.LOAD, DoctorCheck.ALERTS)), "Incomplete: 10 of 13 checks passed, and"),
+    ],
+)
+def test_first_line_says_healthy_only_if_every_check_ran_and_passed(facts, expected, capsys):
+    _show(diagnose(facts))
+    assert capsys.readouterr().out.startswith(expected)
+
+
+def test_identical_problems_of_several_brokers_are_one_incident():
+    (incident,) = incidents_of(diagnose(replace(WELL, disks={1: (FULL,), 3: (FULL,)})))
+    assert (incident.headline, incident.subject) == ("Disk is full on brokers 1, 3", "1, 3")
+
+
+def test_every_kind_of_problem_has_a_headline():
+    modules = [import_module(module.name) for module in iter_modules(doctor.__path__, f"{doctor.__name__}.")]
+    kinds = [kind for module in modules for kind in vars(module).values() if isinstance(kind, ProblemKind)]
+    assert len(kinds) > 30
+    assert [kind.name for kind in kinds if not kind.headline] == []
 
 
 def test_a_bad_finding_is_exit_code_7(cluster: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -423,7 +460,7 @@ def test_machines_that_were_killed_are_called_stopped_in_every_finding() -> None
 
 def test_wording_does_not_call_partitions_of_an_isolated_node_broken() -> None:
     _, offline = found(replace(WELL, controller=-1, placed=(placed(leader=-1),)))
-    assert offline.remedy.startswith("bring back a controller first")
+    assert offline.remedy.startswith("restore the controller first")
 
 
 @pytest.mark.parametrize(

@@ -112,8 +112,8 @@ def test_wording_names_what_stops_with_a_rack() -> None:
     racks = {node: "x" if node < 5 else "y" for node in MACHINES}
     finding = answers(replace(SPREAD, racks=racks, placed=(*SPREAD.placed, placed("one", replicas=(1,)))))["rack x"]
     assert finding.cause == (
-        "if it goes, the voters lose their majority, so no leaders are elected and no topics are created; "
-        "no replica is left of 1 partition (one-0); acks=all is refused in 1 partition (t-0)"
+        "if it fails, the voters lose their majority, so no leaders are elected and no topics are created; "
+        "no replica remains of 1 partition (one-0); acks=all is rejected in 1 partition (t-0)"
     )
     assert "add racks until there are three" in finding.step
 
@@ -222,12 +222,12 @@ def test_a_machine_is_drained_and_gets_its_replicas_back(cluster: Cluster, monke
         ]
 
     may_stop = ("cluster", "doctor", "--machine", "m2", "-o", "table")
-    assert "machine m2: if it goes, nothing stops" in ask(cluster, *may_stop, "--wait")
+    assert "machine m2: if it fails, the cluster stays available" in ask(cluster, *may_stop, "--wait")
     output = ask(cluster, "broker", "drain", "--machine", "m1")
     assert "not checked for the last copies of deleted topics" in output, "test clusters serve no HTTP API"
     assert "machine m1 is empty" in output
     assert [broker for broker, count in replicas_by_broker(cluster).items() if not count] == [1, 4]
-    assert "acks=all is refused" in ask(cluster, *may_stop, code=UNHEALTHY)
+    assert "acks=all is rejected" in ask(cluster, *may_stop, code=UNHEALTHY)
 
     with monkeypatch.context() as patch:
         patch.setattr(Session, "http", deleted_topics)

@@ -1,39 +1,57 @@
-"""`sprawl-admin alert ...`: lists alerts of all nodes, silences them, and shows earlier ones."""
+"""`sprawl-admin alert ...`: lists the alerts of all brokers, silences them, and shows their history."""
 
 from __future__ import annotations
 
+import sys
 from collections.abc import Sequence
 from typing import Annotated
 
 import click
 
 from sprawl.admin.declarations import Argument, CommandSet, Option
+from sprawl.admin.diagnosis_output import print_diagnosis
 from sprawl.admin.operations.cluster import alerts
 from sprawl.admin.operations.cluster.alerts import list_alerts, silence_alert, unknown_alerts
-from sprawl.admin.options import NodeTarget, OutputOption, Watch, for_people, listed, show_rows
-from sprawl.admin.output import Cells, flat_rows
+from sprawl.admin.options import NodeTarget, OutputOption, Watch, for_people, show_rows, shown_again
+from sprawl.admin.output import Cells, Output, chosen, flat_rows
 from sprawl.admin.session import Session, run
 from sprawl.admin.target import Target
 from sprawl.admin.times import lasted, utc
-from sprawl.base.contract.alerts import Alert
+from sprawl.base.contract.alerts import Alert, merge_identical
+from sprawl.base.runtime.durations import duration_text
 
 app = CommandSet()
 
 
 @app.command("list")
 def alert_list(where: NodeTarget, output: OutputOption = None, watch: Watch = None) -> None:
-    """List the alerts that fire on any node, critical ones first.
+    """List the firing alerts of all brokers, critical ones first. `-o wide` shows one row per alert and broker.
 
     Example: `sprawl-admin alert list`
     """
 
-    async def work(session: Session) -> Sequence[object]:
+    async def work(session: Session) -> list[Alert]:
         firing = await list_alerts(session)
         if unknown := await unknown_alerts(session):
             click.echo(f"incomplete: {unknown}", err=True)
-        return flat_rows(firing, output, _table_cells if for_people(output) else _csv_cells)
+        return firing
 
-    listed(where, work, output, watch)
+    def show(firing: Sequence[Alert]) -> None:
+        if firing and chosen(output) is Output.TABLE and sys.stdout.isatty():
+            _print_merged(firing)
+        else:
+            show_rows(flat_rows(firing, output, _table_cells if for_people(output) else _csv_cells), output)
+
+    shown_again(where, work, show, watch)
+
+
+def _print_merged(firing: Sequence[Alert]) -> None:
+    for alert in merge_identical(firing):
+        state = f"{alert.kind} ({alert.subject}) has been firing for {duration_text(alert.for_seconds)}"
+        if alert.silenced_until is not None:
+            state += f", and is silenced until {utc(alert.silenced_until)}"
+        print_diagnosis(alert, details=[state], docs=alert.docs)
+        click.echo()
 
 
 def _table_cells(alert: Alert) -> Cells:

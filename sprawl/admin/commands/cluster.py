@@ -5,17 +5,21 @@ from __future__ import annotations
 import posixpath
 from collections import Counter
 from collections.abc import Iterator, Sequence
-from typing import Annotated
+from itertools import groupby
+from operator import attrgetter
+from typing import Annotated, Final
 
 import click
 from msgspec import UNSET
 
 from sprawl.admin.declarations import CommandSet, Option
+from sprawl.admin.diagnosis_output import LEVEL_COLORS, print_diagnosis, print_indented
 from sprawl.admin.errors import CommandExit, fail
 from sprawl.admin.operations.doctor.checks import CHECKS, RESTART_CHECKS, is_well
 from sprawl.admin.operations.doctor.examination import examine, examine_stop
 from sprawl.admin.operations.doctor.incidents import incidents_of
 from sprawl.admin.operations.doctor.secret import SECRET_CHANGED
+from sprawl.admin.operations.doctor.summary import summarize
 from sprawl.admin.operations.errors import UNHEALTHY, USAGE
 from sprawl.admin.operations.listings import describe_cluster
 from sprawl.admin.options import (
@@ -30,7 +34,7 @@ from sprawl.admin.options import (
     show,
     show_rows,
 )
-from sprawl.admin.output import Cells, all_cells, flat_rows, visible
+from sprawl.admin.output import Cells, all_cells, flat_rows
 from sprawl.admin.session import run
 from sprawl.admin.target import Target
 from sprawl.base.contract.diagnosis import DoctorCheck, Finding, Level, Subject, SubjectType
@@ -38,6 +42,8 @@ from sprawl.base.contract.fields import with_fields
 from sprawl.base.contract.restore import RestoredPartitionRow, RestoreReport
 
 app = CommandSet()
+_WITH_FIGURES: Final = {DoctorCheck.MACHINES: "Fault tolerance", DoctorCheck.LOAD: "Load", DoctorCheck.BACKUP: "Backup"}
+"""Headings of the checks whose measurements are shown even if they pass."""
 
 
 @app.command("describe")
@@ -74,10 +80,10 @@ def cluster_doctor(
     rack: Annotated[str, Option(help="The same for a rack.", metavar="NAME")] = "",
     output: OutputOption = None,
 ) -> None:
-    """Find problems of the cluster: brokers, partitions, controller, machines, clocks, disks, lag, settings, load.
+    """Check the cluster's health: brokers, partitions, quorum, hosts, clocks, disks, lag, settings, load and backup.
 
-    Each finding has the next step and a page with an explanation. Exit code 7: there is a critical finding. Findings
-    with the level unknown or advice do not change the exit code.
+    Shows each problem with its evidence, a fix, and a page of the manual. Exits with code 7 if a problem is critical.
+    Results with the level `unknown` or `advice` do not change the exit code.
 
     Example: `sprawl-admin cluster doctor --max-lag 1000`
 
@@ -115,27 +121,22 @@ def _cells(finding: Finding) -> Cells:
     }
 
 
-def _show(findings: Sequence[Finding], checks: Sequence[str] = CHECKS) -> None:
-    """Prints a paragraph for each incident, because commands and pages must stay whole on any terminal."""
-    colours = {Level.CRITICAL: "red", Level.WARNING: "yellow", Level.OK: "green"}
+def _show(findings: Sequence[Finding], checks: Sequence[DoctorCheck] = CHECKS) -> None:
+    summary = summarize(findings, checks)
+    click.secho(summary.text, fg=LEVEL_COLORS.get(summary.level), bold=True)
     for incident in incidents_of(findings):
-        click.secho(f"{incident.level}: {visible(incident.title)}", fg=colours.get(incident.level), bold=True)
-        click.echo(f"  {visible(incident.cause)}")
-        for effect in incident.effects:
-            click.echo(f"  - {visible(effect)}")
-        click.echo(f"  next: {visible(incident.remedy)}")
-        click.echo(f"  page: {incident.docs}\n")
-    for finding in findings:
-        has_figures = finding.check in (DoctorCheck.MACHINES, DoctorCheck.LOAD, DoctorCheck.BACKUP)
-        if finding.level is Level.OK and (has_figures or finding.kind == SECRET_CHANGED.name):
-            click.echo(f"{visible(finding.title)}: {visible(finding.cause)}")
-    checked = {finding.check for finding in findings}
-    not_concerned = {DoctorCheck.BACKUP} if DoctorCheck.ALERTS in checked else set()  # with HTTP: no cloud tier
-    if unchecked := [check for check in checks if check not in checked | not_concerned]:
-        click.echo(f"not checked, because no broker serves HTTP to this machine: {', '.join(unchecked)}")
-    ailing = {finding.check for finding in findings if finding.level is not Level.OK}
-    if well := [check for check in CHECKS if check in checked - ailing]:
-        click.secho(f"ok: {', '.join(well)}", fg=colours[Level.OK])
+        click.echo()
+        print_diagnosis(incident, details=incident.effects, docs=incident.docs)
+    measured = [
+        finding
+        for finding in findings
+        if finding.level is Level.OK and (finding.check in _WITH_FIGURES or finding.kind == SECRET_CHANGED.name)
+    ]
+    for check, results in groupby(measured, key=attrgetter("check")):
+        click.secho(f"\n{_WITH_FIGURES.get(check, 'Cluster secret')}", bold=True)
+        for finding in results:
+            subject = f"{finding.title}: " if finding.subjects else ""
+            print_indented(subject + finding.cause, indent="  ")
 
 
 @app.command("restore")

@@ -17,6 +17,7 @@ from msgspec import UNSET
 
 from sprawl.admin import completion
 from sprawl.admin.declarations import Argument, CommandSet, Option
+from sprawl.admin.diagnosis_output import print_diagnosis
 from sprawl.admin.errors import fail
 from sprawl.admin.operations.errors import USAGE
 from sprawl.admin.operations.groups.cures import until_moving
@@ -101,7 +102,7 @@ class Commands:
         output: OutputOption = None,
         watch: Watch = None,
     ) -> None:
-        """Show a group's lag in each partition, and its verdict: well, or the cause and the next step.
+        """Show a group's lag in each partition, with a diagnosis and a fix if it is lagging.
 
         `-o wide` shows more columns.
 
@@ -115,20 +116,18 @@ class Commands:
             shown_again(where, work, partial(self._show, output), watch)
 
     def _show(self, output: Output | None, group: GroupDescription) -> None:
-        """Prints verdicts as paragraphs, because their commands must stay whole on any terminal."""
         facts = {"name": group.name, "state": group.state, "coordinator": group.coordinator, "members": group.members}
         show(group, output, group.partitions, facts=facts, narrow=_lag_cells)
         if not for_people(output):
             return
         for verdict in group.verdicts:
-            say(f"\n{verdict.kind}: {visible(verdict.cause)}")
-            if step := verdict.step_with_command:
-                say(f"  next: {visible(step)}")
-            for command in (cure.command(group.name) for cure in verdict.cures):
-                if command not in (step or ""):
-                    say(f"  cure: {visible(command)}")
+            commands = [cure.command(group.name) for cure in verdict.cures]
+            say("")
+            print_diagnosis(
+                verdict, alternatives=[cure for cure in commands if cure not in (verdict.step_with_command or "")]
+            )
         if group.unjudged:
-            click.echo(f"no verdict: {visible(group.unjudged)}", err=True)
+            click.echo(f"no lag diagnosis: {visible(group.unjudged)}", err=True)
 
     def delete(
         self,

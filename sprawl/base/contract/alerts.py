@@ -19,12 +19,12 @@ _MAX_CAUSES: Final = 3
 class Alert(Diagnosis, frozen=True, kw_only=True):
     kind: str = field(name="name")
     level: Annotated[Level, Spec(choices=(Level.WARNING, Level.CRITICAL))] = field(name="severity")
-    cause: Annotated[str, "For a node of version 0.3.0 or earlier, the whole text."] = ""
+    cause: Annotated[str, "The evidence. A broker of version 0.3.0 or older sends its whole text."] = ""
     node: Annotated[int, "Node on which the alert fires."]
     subject: Annotated[str, "The subject as silences name it: `node`, `cluster`, or for example a group and a topic."]
     for_seconds: Annotated[float, "Time for which the condition has held."] = 0.0
     value: int | float
-    text: Annotated[str, "Cause and remedy."]
+    text: Annotated[str, "Headline, evidence and action in one line."]
     docs: Annotated[str, "Page with an explanation, relative to the repository."] = ""
     silenced_until: Annotated[int | None, "Milliseconds since 1970; null: not silenced."] = None
     brokers: Annotated[tuple[int, ...], "Brokers on which the alert fires; several if alerts were merged."] = ()
@@ -32,15 +32,19 @@ class Alert(Diagnosis, frozen=True, kw_only=True):
 
     def __post_init__(self) -> None:
         """Fills the derived fields, and those that an older broker does not send."""
-        force_setattr(self, "brokers", self.brokers or (self.node,))
+        force_setattr(self, "brokers", self.brokers if len(self.brokers) > 1 else (self.node,))
         if self.local_problem:
-            place = "a starting broker" if self.node < 0 else brokers_named(self.brokers)
-            force_setattr(self, "headline", f"{self.local_problem} on {place}")
+            force_setattr(self, "headline", on_brokers(self.local_problem, self.brokers))
         force_setattr(self, "cause", self.cause or self.text)
         force_setattr(self, "docs", self.docs or f"docs/alerts.md#{self.kind.lower()}")
 
     def is_about(self, subject: Subject) -> bool:
         return self.subject == alert_subject(subject)
+
+
+def on_brokers(problem: str, brokers: Sequence[int]) -> str:
+    """Completes a headline. A broker reports the ID -1 until it has joined its cluster."""
+    return f"{problem} on {'a starting broker' if min(brokers) < 0 else brokers_named(brokers)}"
 
 
 def merge_identical(alerts: Iterable[Alert]) -> list[Alert]:

@@ -116,6 +116,14 @@ class Diagnosis(Struct, frozen=True, kw_only=True):
         return self.headline or self.cause
 
     @property
+    def evidence(self) -> str:
+        """`cause` as a sentence. A leading name or setting keeps its spelling."""
+        first_word = self.cause.partition(" ")[0]
+        is_name = not first_word.isalpha() or any(first_word in (about.name, about.part) for about in self.subjects)
+        text = self.cause if is_name else self.cause[:1].upper() + self.cause[1:]
+        return f"{text}." if text and not text.endswith(".") else text
+
+    @property
     def step_with_command(self) -> str | None:
         return ": ".join(filter(None, (self.step, self.command))) or None
 
@@ -164,3 +172,8 @@ def brokers_named(brokers: Iterable[int]) -> str:
     """Returns `broker 2` or `brokers 1, 2`."""
     names = [str(broker) for broker in sorted(brokers)]
     return f"broker {names[0]}" if len(names) == 1 else f"brokers {', '.join(names)}"
+
+
+def counted(number: int, noun: str) -> str:
+    """Returns `1 replica` or `1,200 replicas`."""
+    return f"1 {noun}" if number == 1 else f"{number:,} {noun}s"

@@ -8,6 +8,7 @@ from typing import Annotated, Final, Literal
 from msgspec import Struct, field
 
 from sprawl.base.contract.calls import CONTROLLER, NodeCall, NoQuery
+from sprawl.base.contract.diagnosis import Diagnosis
 
 MOST_HOT: Final = 10
 
@@ -129,6 +130,7 @@ class Hotspot(CourseOfPartition):
     )
     cause: Annotated[HotspotCause | None, "Null: not sampled, for the reason in `no_cause`."] = None
     no_cause: str = ""
+    diagnosis: Annotated[Diagnosis | None, "Headline, evidence and action; null from brokers before 0.7.0."] = None
 
 
 class EndedWarning(Struct):

@@ -1,4 +1,4 @@
-"""The verdict on one group and topic, as commands, screens, the doctor and alerts show it."""
+"""The lag diagnosis of one group on one topic, which the API calls a verdict."""
 
 from __future__ import annotations
 
@@ -6,6 +6,7 @@ from enum import StrEnum
 from typing import Annotated, Final
 
 from msgspec import Struct, field
+from msgspec.structs import force_setattr
 
 from sprawl.base.contract.calls import NodeCall
 from sprawl.base.contract.cures import Cure
@@ -46,6 +47,38 @@ class VerdictKind(StrEnum):
     def _missing_(cls, value: object) -> VerdictKind:
         """Accepts the kinds of later releases."""
         return cls.UNKNOWN
+
+
+_LAGGING: Final = "is lagging on {topic}"
+_STUCK: Final = "is stuck on {topic}"
+_HEADLINES: Final = {
+    VerdictKind.WELL: "is keeping up with {topic}",
+    VerdictKind.IDLE: "is not consuming {topic}",
+    VerdictKind.CATCHING_UP: "is catching up on {topic}",
+    VerdictKind.PAUSED: f"{_STUCK}: no progress",
+    VerdictKind.PAUSED_BY_OPERATOR: "is paused on {topic}",
+    VerdictKind.OPEN_TRANSACTION: f"{_STUCK}: open transaction",
+    VerdictKind.SLOW_POLL: f"{_STUCK}: poll interval exceeded",
+    VerdictKind.CRASH_LOOP: f"{_STUCK}: crash loop",
+    VerdictKind.STALLED_PARTITION: f"{_STUCK}: stalled partition",
+    VerdictKind.STOPPED: f"{_STUCK}: no consumers",
+    VerdictKind.DENIED: f"{_STUCK}: access denied",
+    VerdictKind.COMMITS_REFUSED: f"{_STUCK}: commits rejected",
+    VerdictKind.SESSION_EXPIRED: f"{_STUCK}: sessions expire",
+    VerdictKind.FENCED: f"{_STUCK}: consumers fenced",
+    VerdictKind.RETRYING: f"{_STUCK}: repeated deliveries",
+    VerdictKind.HOT_KEY: f"{_LAGGING}: hot key",
+    VerdictKind.HOT_PARTITION: f"{_LAGGING}: hot partition",
+    VerdictKind.SLOW_MEMBER: f"{_LAGGING}: slow consumer",
+    VerdictKind.TOO_FEW_CONSUMERS: f"{_LAGGING}: too few consumers",
+    VerdictKind.TOO_SLOW: f"{_LAGGING}: consumers too slow",
+    VerdictKind.THROTTLED: f"{_LAGGING}: throttled",
+    VerdictKind.BROKER_OVERLOADED: f"{_LAGGING}: broker overloaded",
+    VerdictKind.ABOUT_TO_LOSE: "is about to lose unread records of {topic}",
+    VerdictKind.LOST: "has lost unread records of {topic}",
+    VerdictKind.SKIPPED: "has skipped records of {topic}",
+    VerdictKind.RECORDS_DROPPED: "has dropped records of {topic}",
+}
 
 
 class MarkerRange(Struct, frozen=True):
@@ -122,6 +155,12 @@ class Verdict(Diagnosis, frozen=True, kw_only=True):
     last_departure: Annotated[GroupMemberChange | None, "Set while no consumer reads the topic."] = None
     members: Annotated[int | None, "Members of the group; null: the coordinator is of an earlier release."] = None
     consumers_wanted: Annotated[int | None, "Members that the group needs for all its topics; null: unknown."] = None
+
+    def __post_init__(self) -> None:
+        """Derives the headline, so that it follows `kind` in copies, and exists for older coordinators."""
+        unexplained = _LAGGING if self.level is Level.WARNING else "has no diagnosis for {topic}"
+        state = _HEADLINES.get(self.kind, unexplained).format(topic=self.topic)
+        force_setattr(self, "headline", f"Group {self.group} {state}")
 
     @property
     def gravity(self) -> tuple[int, float]:

@@ -21,8 +21,6 @@ class ActiveCondition:
     command: str | None = None
     label: str = ""
     """Name for silences and webhooks, if the subject alone does not tell two alerts apart."""
-    postscript: str = ""
-    """Ends the alert's text, but belongs to neither cause nor step."""
     headline: str = ""
     """Replaces the headline of the `AlertKind`."""
 

@@ -15,15 +15,15 @@ if TYPE_CHECKING:
 @AlertKind(
     "SprawlDeliveryLate",
     Level.WARNING,
+    headline="Delay topic {name} is late",
     after=60,
     expr="sprawl_delayed_late_seconds >= 10",
-    summary="records of the delay topic $topic are $value s late: run sprawl-admin topic due $topic",
-    wording="{cause}; see `{command}`",
+    summary="Records of delay topic $topic are $value s late. Run sprawl-admin topic due $topic.",
 )
 def delivery_late(feature: DelaysFeature) -> Conditions:
-    """A [delay topic](share-groups.md#delay-topics) is 10 s late, or its target is gone or refuses records. They are
-    kept. Fix the cause that the alert names."""
+    """A [delay topic](share-groups.md#delay-topics) is 10 s late, or its target topic is missing or rejects records.
+    The records are kept. Fix the cause that the alert shows."""
     delays = feature.service
     for topic, cause in () if delays is None else delays.late().items():
         command = f"sprawl-admin topic due {topic}"
-        yield ActiveCondition(Subject.topic(topic), 1, f"delay topic {topic}: {cause}", "see its records", command)
+        yield ActiveCondition(Subject.topic(topic), 1, cause, "check the waiting records", command)

@@ -19,36 +19,39 @@ _LATE_TABLE_FACTOR: Final = 10
 @AlertKind(
     "SprawlTableLate",
     Level.WARNING,
+    headline="Table of topic {name} is lagging",
     after=60,
     expr=f"sprawl_table_lag_seconds > {_LATE_TABLE_FACTOR} * sprawl_table_target_seconds",
-    summary="records of $topic have been waiting for $value s to be in its table: see the log of $instance",
+    summary="Records of $topic have waited $value s to be written to its table. See the log of $instance.",
 )
 def table_late(feature: TablesFeature) -> Conditions:
-    """New records of a topic do not get into its [table](how-to/tables.md). Producers and consumers are not
-    affected, and the records are written later. The log of the node that leads the topic's first partition has the
-    reason: mostly the store or the schema registry does not answer.
+    """New records of a topic are not reaching its [table](how-to/tables.md). Producers and consumers are not
+    affected, and the records are written later. The log of the broker that leads the topic's first partition shows
+    the reason. Usually the object store or the schema registry is not responding.
 
     ```sh
-    sprawl-admin group describe sprawl-table-orders  # how far the table is
+    sprawl-admin group describe sprawl-table-orders  # the table's lag
     ```
 
-    - **The node has too little CPU time**: write the table on another machine. Set `sprawl.table.mode=off` on the
-      topic, and run `sprawl-admin table run orders --to s3://bucket/prefix` there.
-    - **After an unclean election, a recovery or a restore**, the table stops if it has records that the topic lost. To
-      delete their rows and continue, set `unclean.leader.election.enable=true` on the topic.
+    - **If the broker lacks CPU time**, write the table on another host. Set `sprawl.table.mode=off` on the topic, and
+      run `sprawl-admin table run orders --to s3://bucket/prefix` there.
+    - **After an unclean election, a recovery or a restore**, the table stops if it has records that the topic has lost.
+      To delete those rows and continue, set `unclean.leader.election.enable=true` on the topic.
     """
     tables = feature.service
     for topic, (seconds, target) in () if tables is None else tables.lags().items():
         if seconds > _LATE_TABLE_FACTOR * target:
-            cause = f"records of {topic} have waited for {duration_text(seconds)} to be in its table"
-            yield ActiveCondition(Subject.topic(topic), seconds, cause, "see the node's log")
+            cause = f"records of {topic} have waited for {duration_text(seconds)} to be written"
+            yield ActiveCondition(
+                Subject.topic(topic), seconds, cause, f"find the reason in the log of broker {feature.node_id}"
+            )
 
 
-@AlertKind("SprawlFormerTableKept", Level.WARNING)
+@AlertKind("SprawlFormerTableKept", Level.WARNING, headline="Table {name} of the former cluster is unused")
 def former_table_kept(feature: TablesFeature) -> Conditions:
-    """A table is from before a recovery or a restore, and belongs to no topic of the cluster. It may have records that
-    the cluster has lost, so nothing deletes it. Save what you need. Then delete its folder, and the folder of the same
-    name in `invalid`. The alert ends within five minutes. Silence it if you want to keep the table."""
+    """A table dates from before a recovery or a restore, and belongs to no current topic. It may have records that
+    the cluster has lost, so it is never deleted automatically. Save what you need, then delete its folder and the
+    folder of the same name in `invalid`. The alert ends within five minutes. To keep the table, silence the alert."""
     for name, location in feature.former.items():
         cause = f"a table of the former cluster is kept in {location}"
         yield ActiveCondition(Subject.topic(name), 1, cause, "save what you need, then delete that folder")

@@ -45,6 +45,7 @@ class TablesFeature(OptionalFeature):
         self._watching: asyncio.Task[None] | None = None
         self._begun = asyncio.Event()
         self._node = node
+        self.node_id = node.identity.node_id
         self._registry = node.registry
         self._note = metadata.events.note
         self.cluster = NodeRequests(metadata.topic_dependencies, node.groups.service.topic, node.records.partitions)

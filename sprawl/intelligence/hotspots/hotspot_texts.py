@@ -6,6 +6,7 @@ from collections.abc import Sequence
 from typing import Final
 
 from sprawl.base.contract.balancer import BalancerState, MoveRow
+from sprawl.base.contract.diagnosis import Diagnosis, Level, Subject
 from sprawl.base.contract.hotspot_labels import REASONS, SOURCES, clock_text, rate_text
 from sprawl.base.contract.hotspots import Hotspot, HotspotCause, HotspotSource, LoadMeasure, NodePeak
 
@@ -56,6 +57,20 @@ def hotspot_line(hotspot: Hotspot, now_ms: int) -> str:
         return f"{line}; no further rise is expected, by {SOURCES[course.source]}"
     peak = f"{rate_text(step.median, course.measure)} are expected at {clock_text(step.at)}"
     return f"{line}; {peak}, by {SOURCES[step.source]}"
+
+
+def diagnosis_of(hotspot: Hotspot, now_ms: int) -> Diagnosis:
+    """Leaves out keys, which are users' data. A hotspot is only a warning if its leader is short of capacity."""
+    is_hot_now = hotspot.rise.chance is None or hotspot.topic_share is not None
+    state = "is hot" if is_hot_now else f"is predicted to be hot at {clock_text(hotspot.rise.at)}"
+    return Diagnosis(
+        kind="hotspot" if is_hot_now else "predicted-hotspot",
+        level=Level.ADVICE if has_room(hotspot.leader_peak) else Level.WARNING,
+        subjects=(Subject.partition(hotspot.topic, hotspot.partition),),
+        headline=f"Partition {hotspot.name} {state}",
+        cause=f"{hotspot_line(hotspot, now_ms)}; {hotspot.proposal}",
+        step=None if hotspot.cause is None else hotspot.cause.advice,
+    )
 
 
 def advice(hotspot: Hotspot, cause: HotspotCause) -> str:

@@ -18,80 +18,84 @@ _NO_CONTROLLER_SECONDS: Final = 10.0
 @AlertKind(
     "SprawlBrokerLost",
     Level.CRITICAL,
+    headline="Broker {name} is offline",
     after=120,
     expr="sum(kafka_controller_kafkacontroller_fencedbrokercount) > 0",
-    summary="$value brokers have stopped or cannot reach the controller: start them",
+    summary="$value brokers have stopped or cannot reach the controller. Start them.",
     check=DoctorCheck.BROKERS,
 )
 def broker_lost(watch: WatchedNode) -> Conditions:
-    """A broker has stopped, hangs, or lost its network. Other replicas lead its partitions. See [a node
-    died](operations.md#a-node-died)."""
+    """A broker has stopped, hangs, or has lost its network connection. Other replicas have taken over its
+    partitions. See [a node died](operations.md#a-node-died)."""
     for broker in watch.cluster.lost():
         cause = f"broker {broker} has stopped, hangs, or cannot reach the controller"
-        step = "end its process if it hangs and start it, or remove it for good"
+        step = "restart it. If it is lost permanently, unregister it"
         yield ActiveCondition(Subject.broker(broker), broker, cause, step, f"sprawl-admin broker unregister {broker}")
 
 
 @AlertKind(
     "SprawlQuorumAtRisk",
     Level.WARNING,
+    headline="Metadata quorum has no spare voter",
     after=60,
     expr="sprawl_quorum_margin <= 0 and sprawl_quorum_voters > 1",
-    summary="the metadata quorum cannot survive the failure of another voter: start the voters that are down",
+    summary="The metadata quorum cannot survive another voter failure. Start the voters that are offline.",
     check=DoctorCheck.CONTROLLER,
 )
 def quorum_at_risk(watch: WatchedNode) -> Conditions:
-    """If one more voter of the metadata quorum fails, the cluster cannot elect leaders or create topics. Clients can
-    still write and read.
+    """If one more voter fails, the cluster cannot elect leaders or create topics. Clients can still produce and
+    consume.
 
     ```sh
     sprawl-admin quorum describe
     ```
 
-    Start the voter that `broker list` shows as fenced, or that lags. After a minute, another node becomes a voter
-    in its place, if there is one.
+    Start the voter that is lagging, or that `broker list` shows as fenced. If the cluster has another broker, it
+    replaces that voter after a minute.
     """
     margin, voters = watch.cluster.margin(), len(watch.services.quorum.voters)
     if margin is not None and margin <= 0 and voters > 1:
-        cause = f"metadata quorum of {voters}: {'no voter may fail' if margin == 0 else 'too few voters are up'}"
-        yield ActiveCondition(WHOLE_CLUSTER, margin, cause, "start the voters that are down")
+        state = "cannot survive another failure" if margin == 0 else "has no majority online"
+        cause = f"the metadata quorum of {voters} voters {state}"
+        yield ActiveCondition(WHOLE_CLUSTER, margin, cause, "start the voters that are offline")
 
 
 @AlertKind(
     "SprawlNoController",
     Level.CRITICAL,
+    headline="Controller is unreachable",
     after=60,
     expr="sum(kafka_controller_kafkacontroller_activecontrollercount) < 1",
-    summary="no node is the active controller, so metadata cannot change: start voters until a majority runs",
+    summary="There is no active controller, so metadata cannot change. Start voters until a majority is online.",
     check=DoctorCheck.CONTROLLER,
 )
 def no_controller(watch: WatchedNode) -> Conditions:
-    """This node has not reached an active controller for more than a minute.
+    """The broker has not reached an active controller for more than a minute.
 
-    - If all nodes have this alert, [a majority of the voters is
+    - If all brokers report this alert, [a majority of the voters is
       lost](operations.md#a-majority-of-the-voters-is-lost).
-    - If only this node has it, its network connection to the other nodes is broken. Other nodes lead its partitions.
-      Clients that reach only this node cannot write.
+    - If only one reports it, that broker is cut off from the others. They have taken over its partitions, and clients
+      that reach only this broker cannot produce.
     """
     seconds = watch.services.records.lifecycle.seconds_without_controller
     if seconds is None or seconds <= _NO_CONTROLLER_SECONDS:
         return
-    cause = f"this node has reached no controller for {duration_text(seconds)} and learns of no new leaders or topics"
+    cause = f"no controller has responded for {duration_text(seconds)}, so leaders and topics cannot change"
     step = (
-        "start voters until a majority runs, or repair the network between them and this node. If they have new "
-        "addresses, name these in sprawl.seeds. Only if the disks of most voters are lost for good, use "
-        "`sprawl recover-quorum`"
+        "start voters until a majority is online, or repair the network to them. If their addresses have changed, "
+        "update sprawl.seeds. Use `sprawl recover-quorum` only if the disks of most voters are lost permanently"
     )
     if len(watch.services.quorum.voters) == 1:
-        step = "start the only voter. If it is this node, check its disk or, without one, its object store"
+        step = "start the only voter. If it is running, check its disk or, if it has none, its object store"
     yield ActiveCondition(THIS_NODE, seconds, cause, step)
 
 
 @AlertKind(
     "SprawlControllerStalled",
     Level.CRITICAL,
+    headline="Controller {name} has stalled",
     expr=f"sprawl_quorum_commit_delay_seconds > {STALL_SECONDS}",
-    summary="controller $instance has stopped committing metadata changes: check the voters' disks, then restart it",
+    summary="Controller $instance has stopped committing metadata. Check the voters' disks, then restart it.",
     check=DoctorCheck.CONTROLLER,
 )
 def controller_stalled(watch: WatchedNode) -> Conditions:
@@ -109,85 +113,86 @@ def controller_stalled(watch: WatchedNode) -> Conditions:
 @AlertKind(
     "SprawlNotStarted",
     Level.CRITICAL,
+    headline="Startup is stuck",
     after=300,
     expr="sprawl_starting > 0",
-    summary="$instance does not finish its start: its page /readyz says what it waits for",
+    summary="$instance has not finished starting. Its /readyz page shows what it is waiting for.",
 )
 def not_started(watch: WatchedNode) -> Conditions:
-    """The alert, the node's log and its page `/readyz` say what the starting node waits for, and what to do. After a
-    crash, a node with much data may need minutes to read its logs."""
+    """The alert, the broker's log and its `/readyz` page show what the broker is waiting for, and what to do. After
+    a crash, a broker with a lot of data may need minutes to recover its logs."""
     if watch.start_step:
-        yield ActiveCondition(THIS_NODE, 1, f"this node does not serve clients yet: {watch.start_step}")
+        yield ActiveCondition(THIS_NODE, 1, f"clients are not served yet: {watch.start_step}")
 
 
 @AlertKind(
     "SprawlNetworkCut",
     Level.CRITICAL,
+    headline="Broker {name} is cut off from other brokers",
     expr="sprawl_broker_cut_off > 0",
-    summary="Broker $broker cannot exchange data with other brokers: check firewalls, routes and the MTU",
+    summary="Broker $broker cannot exchange data with other brokers. Check firewalls, routes and the MTU.",
 )
 def network_cut(watch: WatchedNode) -> Conditions:
-    """Two brokers both reach the controller, but not each other, or large packets between them are lost. One of them
-    has given up its leaderships, and partitions may have fewer in-sync replicas. A restart does not help. Check
-    firewalls and routes in both directions, and the MTU with `ping -M do -s 1472 OTHER_MACHINE`. The broker returns
-    by itself ([rules](inside/replication.md#broken-networks))."""
+    """Two brokers both reach the controller but not each other, or large packets between them are dropped. One of
+    them has released its leaderships, and partitions may have fewer in-sync replicas. A restart does not help. Check
+    firewalls and routes in both directions, and test the MTU with `ping -M do -s 1472 OTHER_HOST`. The broker
+    rejoins automatically ([rules](inside/replication.md#broken-networks))."""
     cuts = watch.services.network.cuts
     for broker in sorted(cuts.cut_off):
-        cause = f"broker {broker} runs, but cannot exchange data with {one_of(cuts.others(broker))}"
+        cause = f"broker {broker} is running, but cannot exchange data with {one_of(cuts.others(broker))}"
         cause += ", so other replicas lead its partitions"
-        step = "check firewalls, routes and the MTU between their machines"
+        step = "check firewalls, routes and the MTU between their hosts"
         yield ActiveCondition(Subject.broker(broker), broker, cause, step)
 
 
 @AlertKind(
     "SprawlClockWrong",
     Level.CRITICAL,
+    headline="Clock is wrong",
     after=30,
     expr="sprawl_clock_in_doubt > 0",
-    summary="the clock of $instance differs from those of the other nodes: set it, and let NTP keep it",
-    wording="{cause}; {step}{run}",
+    summary="The clock of $instance differs from those of the other brokers. Set it, and enable NTP.",
 )
 def clock_wrong(watch: WatchedNode) -> Conditions:
-    """The node's clock differs from those of most other nodes by more than a minute. Set it, for example with
-    `chronyc makestep`, and let NTP keep it. Until then this node deletes no records by age, and other replicas lead
-    its partitions. `sprawl_clock_ahead_seconds` is the difference.
+    """The broker's clock differs from those of most other brokers by more than a minute. Set it, for example with
+    `chronyc makestep`, and enable NTP. Until then, the broker suspends time-based retention, and other replicas lead
+    its partitions. `sprawl_clock_ahead_seconds` shows the difference.
 
-    On a single node, the alert means that the clock jumped ahead by more than four days. Set it right within a week:
-    after that, the node deletes records by age again. [The rules](inside/storage-design.md#wrong-clocks) cover
+    On a single broker, the alert means that the clock has jumped ahead by more than four days. Correct it within a
+    week, because time-based retention then resumes. [The rules](inside/storage-design.md#wrong-clocks) also cover
     clusters in which half of the clocks are wrong.
     """
     clock = watch.services.runtime.clock
     if not clock.in_doubt or clock.jumped_likely:
         return
     ahead = clock.ahead_ms
-    step = "set the clock, and let NTP keep it"
+    step = "set the clock, and enable NTP"
     if ahead is None:
-        cause = "the clocks of the nodes differ without a majority, or the others are down"
-        cause += ": this node deletes no records by age"
-        step = f"start or unregister nodes that are down; {step}"
+        cause = "no majority of the brokers agrees on the time, or the others are offline, so retention is suspended"
+        step = f"start or unregister the brokers that are offline; {step}"
     elif clock.memory is not None:
         cause = (
-            f"this node's clock has jumped {duration_text(ahead / 1000)} ahead. After as long a time, at most a "
-            "week, the node believes the clock and deletes records by age"
+            f"the clock has jumped {duration_text(ahead / 1000)} ahead. Retention is suspended for the same length of "
+            "time, or for at most a week"
         )
     else:
         cause = (
-            f"this node's clock is {duration_text(abs(ahead) / 1000)} {'ahead' if ahead > 0 else 'behind'}: it "
-            "deletes no records by age, and other replicas lead its partitions"
+            f"the clock is {duration_text(abs(ahead) / 1000)} {'ahead' if ahead > 0 else 'behind'}, so retention is "
+            "suspended, and other replicas lead the partitions"
         )
     yield ActiveCondition(THIS_NODE, (ahead or 0) / 1000, cause, step)
 
 
-@AlertKind("SprawlNodeUnwatched", Level.WARNING, expr=None)
+@AlertKind("SprawlNodeUnwatched", Level.WARNING, headline="Alerts are not evaluated", expr=None)
 def node_unwatched(watch: WatchedNode) -> Conditions:
-    """A node older than version 0.2.0 checks no alerts, because it runs without `--http` and without a webhook.
-    Upgrade it, or give it one of them. Only lists of alerts show this one, also for ten seconds after such a node
-    starts with `--http`."""
-    return ()  # the node that lists alerts raises it for another node
+    """A broker older than version 0.2.0 evaluates no alerts unless it runs with `--http` or a webhook. Upgrade it,
+    or configure one of them. This alert only appears in lists, and also for ten seconds after such a broker starts
+    with `--http`."""
+    return ()  # the broker that lists alerts raises it on behalf of the older one
 
 
 def unwatched_alert(node: int) -> Alert:
-    cause = "this node checks no alerts, so a full disk would go unnoticed"
+    cause = "the broker is too old to evaluate alerts, so a full disk would go unnoticed"
     return node_unwatched.kind.alert(node, ActiveCondition(THIS_NODE, 1, cause, "upgrade it, or start it with --http"))
 
 
@@ -195,12 +200,13 @@ def one_of(brokers: Sequence[int]) -> str:
     return f"broker {brokers[0]}" if len(brokers) == 1 else f"one of the brokers {', '.join(map(str, brokers))}"
 
 
-@AlertKind("SprawlSecretChangeUnfinished", Level.WARNING, after=3600)
+@AlertKind("SprawlSecretChangeUnfinished", Level.WARNING, headline="Cluster secret rotation is unfinished", after=3600)
 def secret_change_unfinished(watch: WatchedNode) -> Conditions:
-    """For an hour, this node has accepted several cluster secrets, or could not use the file of the secret. The doctor
-    names the next [step of the change](how-to/leaked-credential.md#the-clusters-secret)."""
+    """For an hour, the broker has accepted more than one cluster secret, or has been unable to use the secret file.
+    The doctor shows the next [step of the rotation](how-to/leaked-credential.md#the-clusters-secret)."""
     secret = watch.services.secret
     if secret.problem:
-        yield ActiveCondition(THIS_NODE, 1, f"the file of the secret is unusable: {secret.problem}", "correct the file")
+        yield ActiveCondition(THIS_NODE, 1, f"the secret file is unusable: {secret.problem}", "correct the file")
     elif secret.is_rotating:
-        yield ActiveCondition(THIS_NODE, 1, "the old cluster secret still counts", "follow the doctor's next step")
+        cause = "the old cluster secret is still accepted"
+        yield ActiveCondition(THIS_NODE, 1, cause, "follow the doctor's next step", "sprawl-admin cluster doctor")

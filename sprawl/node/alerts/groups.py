@@ -45,8 +45,7 @@ def _of_verdicts(name: str, kinds: Sequence[VerdictKind], state: str) -> AlertKi
         Level.WARNING,
         check=DoctorCheck.LAG,
         expr=f'sprawl_consumergroup_warning{{verdict=~"{"|".join(kinds)}"}} > 0',
-        summary=f"group $consumergroup {state} $topic ($verdict): sprawl-admin group describe shows the next step",
-        wording="{cause}; {step}{run}",
+        summary=f"Group $consumergroup {state} $topic ($verdict). sprawl-admin group describe shows the next step.",
     )
 
 
@@ -56,33 +55,36 @@ def _warnings(watch: WatchedNode, kinds: Sequence[VerdictKind]) -> Conditions:
         if verdict.kind in kinds:
             cause = verdict.cause if verdict.key is not None else verdict.full_cause
             subject = Subject.group(verdict.group, verdict.topic)
-            yield ActiveCondition(subject, verdict.behind_seconds, cause, verdict.step, verdict.command)
+            yield ActiveCondition(
+                subject, verdict.behind_seconds, cause, verdict.step, verdict.command, headline=verdict.headline
+            )
 
 
-@_of_verdicts("SprawlLagGrowing", _GROWING, "falls behind in")
+@_of_verdicts("SprawlLagGrowing", _GROWING, "is lagging on")
 def lag_growing(watch: WatchedNode) -> Conditions:
-    """A group's oldest unread record has waited longer than [its limit](how-to/consumer-behind.md#the-limit).
-    [The verdict](how-to/consumer-behind.md#verdicts) tells whether more consumers help."""
+    """The group's consumer lag, measured as the age of its oldest unread record, exceeds
+    [its limit](how-to/consumer-behind.md#the-limit). [The diagnosis](how-to/consumer-behind.md#verdicts) shows whether
+    more consumers would help."""
     return _warnings(watch, _GROWING)
 
 
-@_of_verdicts("SprawlConsumerStuck", _STUCK, "is stuck in")
+@_of_verdicts("SprawlConsumerStuck", _STUCK, "is stuck on")
 def consumer_stuck(watch: WatchedNode) -> Conditions:
-    """A group is beyond [its limit](how-to/consumer-behind.md#the-limit), and its consumers are gone, fail, hang or are
-    refused. [The verdict](how-to/consumer-behind.md#verdicts) names the cause."""
+    """The group's lag exceeds [its limit](how-to/consumer-behind.md#the-limit), and its consumers have stopped, are
+    failing, hang, or are denied access. [The diagnosis](how-to/consumer-behind.md#verdicts) shows the cause."""
     return _warnings(watch, _STUCK)
 
 
 @_of_verdicts("SprawlUnreadRecordsExpiring", _EXPIRING, "will soon lose records of")
 def unread_records_expiring(watch: WatchedNode) -> Conditions:
-    """A group will soon lose unread records by retention, by compaction, or because its offsets expire. Start its
-    consumers, [let the topic wait](how-to/consumer-behind.md#cures), or delete the group if it is not used."""
+    """The group will soon lose unread records to retention or compaction, or because its offsets expire. Start its
+    consumers, [extend the retention](how-to/consumer-behind.md#cures), or delete the group if it is unused."""
     return _warnings(watch, _EXPIRING)
 
 
 @_of_verdicts("SprawlUnreadRecordsLost", _LOST, "has lost records of")
 def unread_records_lost(watch: WatchedNode) -> Conditions:
-    """Records were deleted before a group read them, or the group jumped to the end of the log. `sprawl-admin event
-    list` has the offsets. The verdict offers [a cure](how-to/consumer-behind.md#cures). Share groups
-    raise the alert when they keep giving up records without dead letters."""
+    """Records were deleted before the group read them, or the group skipped to the end of the log. `sprawl-admin event
+    list` shows the offsets, and the diagnosis offers [a fix](how-to/consumer-behind.md#cures). Share groups also raise
+    this alert when they keep archiving records without dead letters."""
     return _warnings(watch, _LOST)

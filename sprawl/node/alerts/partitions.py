@@ -2,73 +2,75 @@
 
 from __future__ import annotations
 
-from sprawl.base.contract.diagnosis import THIS_NODE, WHOLE_CLUSTER, DoctorCheck, Level, Subject
+from typing import Final
+
+from sprawl.base.contract.diagnosis import THIS_NODE, WHOLE_CLUSTER, DoctorCheck, Level, Subject, counted
 from sprawl.base.reporting.alerts import ActiveCondition
 from sprawl.base.runtime.durations import duration_text
 from sprawl.node.alerts.brokers import one_of
 from sprawl.node.alerts.rule import AlertKind, Conditions, WatchedNode
 
+_LIST_UNDER_REPLICATED: Final = "sprawl-admin partition list --under-replicated"
+
 
 @AlertKind(
     "SprawlPartitionsLeaderless",
     Level.CRITICAL,
+    headline="Partitions are offline",
     after=30,
     expr="sum(kafka_controller_kafkacontroller_offlinepartitionscount) > 0",
-    summary="$value partitions have no leader: clients cannot write or read them; start the brokers that are down",
+    summary="$value partitions are offline, so clients cannot produce to or consume from them. Start the brokers "
+    "that are offline.",
     check=DoctorCheck.OFFLINE,
-    wording="{cause}; {step}{run}",
 )
 def leaderless(watch: WatchedNode) -> Conditions:
-    """Clients cannot write to or read these partitions. All replicas that are sure to have every record are down or
-    damaged.
+    """Clients cannot produce to or consume from these partitions, because every replica that is known to have all
+    records is offline or damaged.
 
     ```sh
     sprawl-admin partition list --offline
     ```
 
-    The column `replicas` shows the nodes of each partition. **Start one of these nodes**, preferably the one that
-    stopped last. The partitions then get a leader within seconds. If a node is running but its replica does not
-    open, its log has the reason ([damage](operations.md#a-replica-is-damaged)).
+    The `replicas` column shows the brokers of each partition. **Start one of these brokers**, preferably the one
+    that stopped last. The partitions then get a leader within seconds. If a broker is running but cannot open its
+    replica, its log shows the reason ([damage](operations.md#a-replica-is-damaged)).
 
-    If these nodes are gone for good, you can make another replica the leader. **You lose all records that this
-    replica does not have.**
+    If these brokers are lost permanently, you can elect another replica. **This loses all records that the replica
+    does not have**, so the command asks for confirmation.
 
     ```text
     sprawl-admin partition elect orders 0 --unclean
     ```
-
-    The command asks for confirmation.
     """
     if not (partitions := watch.cluster.leaderless()):
         return
     homes = [broker for broker in watch.cluster.lost() if any(broker in part.replicas for part in partitions)]
-    step = "their replicas do not open, see the logs of their brokers"
+    step = "check the logs of their brokers, which cannot open the replicas"
     if homes:
-        step = f"start {one_of(homes)}, after you have ended its process if it hangs"
-    counted = "1 partition has" if len(partitions) == 1 else f"{len(partitions)} partitions have"
-    cause = f"{counted} no leader: clients cannot write or read there"
+        step = f"start {one_of(homes)}, or restart it if it hangs"
+    cause = f"clients cannot produce to or consume from {counted(len(partitions), 'partition')} without a leader"
     yield ActiveCondition(WHOLE_CLUSTER, len(partitions), cause, step)
 
 
 @AlertKind(
     "SprawlPartitionsUnderMinIsr",
     Level.CRITICAL,
+    headline="Partitions are below min.insync.replicas",
     after=60,
     expr="kafka_server_replicamanager_underminisrpartitioncount > 0",
-    summary="$value partitions led by $instance have too few in-sync replicas, so acks=all fails: start the missing "
-    "brokers",
+    summary="$value partitions led by $instance have too few in-sync replicas, so acks=all fails. Start the "
+    "missing brokers.",
     check=DoctorCheck.UNDER_REPLICATED,
 )
 def under_min_isr(watch: WatchedNode) -> Conditions:
-    """Fewer replicas are in sync than `min.insync.replicas` requires. The broker refuses producers with `acks=all`
-    (`NOT_ENOUGH_REPLICAS`), and consumers get no new records. Nothing is lost.
+    """Fewer replicas are in sync than `min.insync.replicas` requires. The broker rejects producers that use
+    `acks=all` with `NOT_ENOUGH_REPLICAS`, and consumers get no new records. No data is lost.
 
     ```sh
     sprawl-admin partition list --under-replicated
     ```
 
-    Start the missing node. If this takes long and producers cannot wait, lower the limit for that time, and restore
-    it later:
+    Start the missing broker. If that takes too long for your producers, lower the minimum temporarily:
 
     ```sh
     sprawl-admin config alter topic orders --set min.insync.replicas=1
@@ -76,69 +78,75 @@ def under_min_isr(watch: WatchedNode) -> Conditions:
     ```
     """
     if count := watch.ailments.under_min_isr:
-        cause = f"{count} partitions led by this node have fewer in-sync replicas than min.insync.replicas"
-        yield ActiveCondition(THIS_NODE, count, f"{cause}: acks=all fails")
+        cause = f"producers with acks=all are rejected by {counted(count, 'partition')}"
+        yield ActiveCondition(THIS_NODE, count, cause, "start the missing brokers", _LIST_UNDER_REPLICATED)
 
 
 @AlertKind(
     "SprawlPartitionsUnderReplicated",
     Level.WARNING,
+    headline="Partitions are under-replicated",
     after=300,
     expr="kafka_server_replicamanager_underreplicatedpartitions > 0",
-    summary="$value partitions led by $instance have replicas out of sync: check the brokers of these replicas",
+    summary="$value partitions led by $instance are under-replicated. Check the brokers of the missing replicas.",
     check=DoctorCheck.UNDER_REPLICATED,
 )
 def under_replicated(watch: WatchedNode) -> Conditions:
-    """Partitions are under-replicated (URP): replicas have been down or out of the ISR for more than five minutes.
-    Clients are not affected.
+    """Replicas have been offline or out of the ISR for more than five minutes. Clients are not affected by these
+    under-replicated partitions (URP).
 
-    - If `broker list` shows a missing node, [it died](operations.md#a-node-died).
-    - If all nodes are active, find the node that all these partitions have in common. Its disk or network is slow,
-      or it is still catching up after a start.
-    - While the cluster moves or rebuilds replicas (`sprawl-admin partition moves`), this alert is normal.
+    - If `broker list` shows a fenced broker, see [a node died](operations.md#a-node-died).
+    - If all brokers are active, find the broker that these partitions have in common. Its disk or network is slow, or
+      it is still catching up after a restart.
+    - The alert is normal while the cluster reassigns or rebuilds replicas (`sprawl-admin partition moves`).
     """
     if count := watch.ailments.under_replicated:
-        yield ActiveCondition(THIS_NODE, count, f"{count} partitions led by this node have replicas out of sync")
+        cause = f"replicas are out of sync in {counted(count, 'partition')}"
+        yield ActiveCondition(THIS_NODE, count, cause, "check the brokers of those replicas", _LIST_UNDER_REPLICATED)
 
 
 @AlertKind(
     "SprawlReplicasOffline",
     Level.WARNING,
+    headline="Replicas are damaged",
     after=120,
     expr="kafka_server_replicamanager_offlinereplicacount > 0",
-    summary="$value replicas of $instance do not open or are damaged: see its log",
+    summary="$value replicas on $instance cannot be opened or are damaged. See its log.",
     check=DoctorCheck.DAMAGE,
 )
 def replicas_offline(watch: WatchedNode) -> Conditions:
-    """This node has replicas that do not open or are damaged. Other nodes serve these partitions. See [a replica is
-    damaged](operations.md#a-replica-is-damaged)."""
+    """The broker has replicas that are damaged or cannot be opened. Other brokers serve these partitions. See [a
+    replica is damaged](operations.md#a-replica-is-damaged)."""
     if count := watch.ailments.offline:
-        yield ActiveCondition(THIS_NODE, count, f"{count} replicas of this node cannot be opened or are damaged")
+        cause = f"the broker cannot use {counted(count, 'replica')}"
+        yield ActiveCondition(THIS_NODE, count, cause, "find the reason in the broker's log")
 
 
 @AlertKind(
     "SprawlTooFewReplicas",
     Level.WARNING,
+    headline="Topic {name} has too few replicas",
     after=60,
     expr="sum(sprawl_topics_with_too_few_replicas) > 0",
-    summary="$value topics have fewer replicas than their min.insync.replicas: lower it, or add replicas",
+    summary="$value topics have fewer replicas than their min.insync.replicas. Lower it, or add replicas.",
     check=DoctorCheck.SETTINGS,
 )
 def too_few_replicas(watch: WatchedNode) -> Conditions:
-    """The `min.insync.replicas` of a topic is higher than its number of replicas. So the broker refuses `acks=all`
-    when one node is down. See [a setting is at risk](operations.md#a-setting-is-at-risk)."""
-    for topic, (least, width) in watch.cluster.too_few_replicas().items():
-        cause = f"topic {topic} has min.insync.replicas={least}, but {width} replicas"
-        yield ActiveCondition(Subject.topic(topic), least, cause, "lower it, or add replicas")
+    """A topic's `min.insync.replicas` exceeds its replication factor, so producers with `acks=all` are rejected as
+    soon as one broker is offline. See [a setting is at risk](operations.md#a-setting-is-at-risk)."""
+    for topic, (min_isr, replicas) in watch.cluster.too_few_replicas().items():
+        cause = f"topic {topic} has min.insync.replicas={min_isr}, but {counted(replicas, 'replica')}"
+        yield ActiveCondition(Subject.topic(topic), min_isr, cause, "lower min.insync.replicas, or add replicas")
 
 
 @AlertKind(
     "SprawlTransactionLate",
     Level.WARNING,
+    headline="Hanging transaction in {name}-{part}",
     after=60,
     expr="kafka_server_replicamanager_partitionswithlatetransactionscount > 0",
-    summary="$value partitions of $instance have a hanging transaction, and read_committed consumers wait: run "
-    "sprawl-admin txn hanging",
+    summary="$value partitions on $instance have a hanging transaction, which blocks read_committed consumers. "
+    "Run sprawl-admin txn hanging.",
 )
 def transaction_late(watch: WatchedNode) -> Conditions:
     """A partition has an open transaction that the coordinator should have aborted long ago. Consumers with
@@ -149,10 +157,9 @@ def transaction_late(watch: WatchedNode) -> Conditions:
     sprawl-admin txn abort --hanging orders:0:1234  # shows the plan; --yes aborts the transaction
     ```
 
-    If `txn hanging` lists nothing, the coordinator knows the transaction but cannot write its marker. The
-    coordinator's log has the reason. See [hanging transactions](transactions.md#hanging-transactions).
+    If `txn hanging` lists nothing, the coordinator is tracking the transaction but cannot write its marker, and its
+    log shows the reason. See [hanging transactions](transactions.md#hanging-transactions).
     """
     for (topic, index), seconds in watch.transactions.late().items():
-        cause = f"{topic}-{index}: a transaction has been open for {duration_text(seconds)}"
-        cause += ", and read_committed consumers wait there"
+        cause = f"a transaction has been open for {duration_text(seconds)}, and blocks read_committed consumers"
         yield ActiveCondition(Subject.partition(topic, index), seconds, cause, "abort it", "sprawl-admin txn hanging")

@@ -11,7 +11,7 @@ from collections.abc import Callable, Iterable
 from dataclasses import KW_ONLY, dataclass
 from typing import TYPE_CHECKING, Any, TypeAlias, cast
 
-from sprawl.base.contract.alerts import Alert, alert_subject
+from sprawl.base.contract.alerts import Alert, alert_subject, on_brokers
 from sprawl.base.contract.diagnosis import THIS_NODE, DoctorCheck, Level
 from sprawl.base.reporting.alerts import ActiveCondition
 
@@ -39,22 +39,21 @@ class AlertKind:
     """The check of the doctor that finds the same problem. The doctor shows the alert below that finding."""
     expr: str | None = ""
     """The condition in PromQL. Default: the alert fires on a node. None: Prometheus gets no rule."""
-    summary: str = "see sprawl-admin alert list"
+    summary: str = "See sprawl-admin alert list."
     """The text of Prometheus' alert. `$value` is its value, and `$topic` one of its labels."""
-    wording: str = "{cause}: {step}{run}"
-    """Format of the text, if there is a step. `run` is the `command` in brackets, or empty."""
 
     def __call__(self, condition: AlertCondition | Callable[[], AlertCondition]) -> AlertRule:
         return AlertRule(self, condition)
 
     def alert(self, node: int, held: ActiveCondition) -> Alert:
-        run = f" (`{held.command}`)" if held.command else ""
-        text = self.wording.format(cause=held.cause, step=held.step, command=held.command, run=run)
         subject = held.subject
-        headline = held.headline or self.headline.format(name=subject.name, part=subject.part, value=held.value)
+        problem = held.headline or self.headline.format(name=subject.name, part=subject.part, value=held.value)
+        is_local = bool(problem) and (self.local or subject == THIS_NODE)
+        headline = on_brokers(problem, [node]) if is_local else problem
+        action = " ".join(filter(None, [held.step, held.command and f"(`{held.command}`)"]))
         return Alert(
             headline=headline,
-            local_problem=headline if self.local or subject == THIS_NODE else "",
+            local_problem=problem if is_local else "",
             kind=self.name,
             level=self.level,
             subjects=(held.subject,),
@@ -64,7 +63,7 @@ class AlertKind:
             node=node,
             subject=held.label or alert_subject(held.subject),
             value=held.value,
-            text=(text if held.step else held.cause + run) + held.postscript,
+            text=": ".join(filter(None, [headline, held.cause])) + (f". Fix: {action}" if action else ""),
         )
 
 

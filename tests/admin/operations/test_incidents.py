@@ -68,7 +68,7 @@ def test_wording_never_says_to_start_a_hung_broker() -> None:
     hung = replace(facts((2,), {"orders": (1, (1, 2, 3), (1, 3)), "single": (-1, (2,), (2,))}), hung=(2,))
     steps = [finding.remedy for finding in diagnose(hung) if finding.level is Level.CRITICAL]
     assert len(steps) == 4
-    assert all(step.startswith("see why there is no answer from broker 2") for step in steps)
+    assert all(step.startswith("investigate broker 2") for step in steps)
     incident, _ = incidents(hung)
     assert (incident.docs, len(incident.effects)) == ("docs/operations.md#a-node-hangs", 3)
 

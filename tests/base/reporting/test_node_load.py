@@ -55,11 +55,11 @@ def test_users_with_one_client_id_are_told_apart():
 @pytest.mark.parametrize(
     ("producers", "cores", "step"),
     [
-        ([SINGLE, BULK], 0.95, "raise linger.ms of client 'shop: eu', for example to 100, or add nodes"),
-        ([BULK, RARE], 0.95, "add nodes"),
-        ([RARE], 0.95, "add nodes"),
-        ([], 0.95, "add nodes"),
-        ([BULK], 0.1, "give the node a whole core, or add nodes"),
+        ([SINGLE, BULK], 0.95, "raise linger.ms of client 'shop: eu', for example to 100, or add brokers"),
+        ([BULK, RARE], 0.95, "add brokers"),
+        ([RARE], 0.95, "add brokers"),
+        ([], 0.95, "add brokers"),
+        ([BULK], 0.1, "give the broker a whole core, or add brokers"),
     ],
     ids=["small batches", "large batches", "producers are not the cause", "no producers", "a tenth of a core"],
 )

@@ -9,7 +9,7 @@ import pytest
 import yaml
 
 from sprawl.base.contract.alerts import ALERTS
-from sprawl.base.contract.diagnosis import Level
+from sprawl.base.contract.diagnosis import DoctorCheck, Level
 from sprawl.base.contract.link_findings import FindingKind, LinkFinding
 from sprawl.base.contract.tiers import KeptObjects
 from sprawl.base.contract.verdicts import VerdictKind
@@ -18,7 +18,7 @@ from sprawl.node.alerts import catalog
 from sprawl.node.alerts.tiers import TierLagging
 from tests.node.alerts.staged import alert_of, holding, node_with, verdict_of
 from tests.server.api.asked import asked
-from tools.docs.alerts import prometheus_rule, section
+from tools.docs.alerts import RULES, prometheus_rule, section
 
 DAY = 86_400
 LINKS = "service"
@@ -111,7 +111,7 @@ STOPPED = {f"{LINKS}.stopped()": {"orders": ("old", "it was deleted: at the sour
         ("DeadLettersLost", {"services.shares.dead_letters.lost_recently()": 2}, {"node": 2}),
         ("ShareGroupStuck", {"services.shares.partitions.stuck()": {("g", "t", 0): "7"}}, {"group g, t-0": 1}),
         ("StoreNotTakingRecords", {"services.tiers.service.diskless.writer.waiting_seconds": 11}, {"node": 11}),
-        ("TableLate", {"service.lags()": {"a": (700, 60), "b": (500, 60)}}, {"a": 700}),
+        ("TableLate", {"node_id": 1, "service.lags()": {"a": (700, 60), "b": (500, 60)}}, {"a": 700}),
         ("LinkLagging", {f"{LINKS}.lags()": {"old": 90.0, "new": 1.0}}, {"old": 90}),
         ("LinkStopped", STOPPED, {"orders": 1}),
         ("LinkLeftBehind", {f"{LINKS}.left_behind()": {("t", 0): ("old", "of a producer")}}, {"t-0": 1}),
@@ -136,16 +136,16 @@ def test_rule_finds_its_subjects_and_values(name, values, expected):
 @pytest.mark.parametrize(
     ("name", "values", "words"),
     [
-        ("PartitionsLeaderless", LEADERLESS, "there; start broker 3, after"),
+        ("PartitionsLeaderless", LEADERLESS, "Fix: start broker 3, or restart it"),
         ("NoController", quorum(3, seconds=75.0), "start voters"),
         ("NoController", quorum(1, seconds=75.0), "its object store"),
         ("ClockWrong", clock(400_000 * DAY), "is 400 days ahead"),
         ("ClockWrong", clock(400_000 * DAY, memory=object()), "has jumped 400 days ahead"),
-        ("ClockWrong", clock(None), "without a majority"),
+        ("ClockWrong", clock(None), "no majority"),
         ("CertificateExpiring", {"certificates()": {"SSL": -1}, "limiting_authorities()": {}}, "has expired"),
         ("CertificateExpiring", {"certificates()": {"SSL": 1}, "limiting_authorities()": {"SSL": "CN=A"}}, "CN=A"),
-        ("SizeAdvised", size(3, 4), "4 nodes are advised, 3 exist: cpu"),
-        ("BrokerLost", {"cluster.lost()": (3,)}, "for good (`sprawl-admin broker unregister 3`)"),
+        ("SizeAdvised", size(3, 4), "Cluster needs 4 brokers: the cluster has 3 brokers: cpu"),
+        ("BrokerLost", {"cluster.lost()": (3,)}, "unregister it (`sprawl-admin broker unregister 3`)"),
     ],
 )
 def test_wording_fits_the_case(name, values, words):
@@ -199,3 +199,9 @@ async def test_new_alert_is_one_file(tmp_path, monkeypatch):
     assert section(rule) == "\n### SprawlTopicExists\n\n*Warning.* Delete the topic.\n"
     (exported,) = yaml.safe_load(prometheus_rule(rule.kind))
     assert exported["expr"] == 'sprawl_alerts_firing{alertname="SprawlTopicExists"} > 0'
+
+
+def test_every_alert_has_a_short_headline():
+    """The alerts of groups take theirs from the lag diagnosis."""
+    kinds = [rule.kind for rule in RULES.values() if rule.kind.check is not DoctorCheck.LAG]
+    assert [kind.name for kind in kinds if not 0 < len(kind.headline) <= 60] == []

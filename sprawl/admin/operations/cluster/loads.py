@@ -51,18 +51,18 @@ def load_sentence(load: NodeLoad) -> str:
     if load.full is not None:
         parts.insert(0, f"load {load.full:.0%}")
     if highest := load.highest_records_per_second:
-        parts.append(f"takes about {highest:,.0f} records a second within {load.within_ms:,} ms")
+        parts.append(f"capacity about {highest:,.0f} records/s within {load.within_ms:,} ms")
     if load.paced_producers:
-        parts.append(f"paces {load.paced_producers:,} producers, so that they send larger batches")
+        parts.append(f"pacing {load.paced_producers:,} producers, so that they send larger batches")
     if load.wait_ms is not None:
-        parts.append(f"a produce request waits {load.wait_ms:,.1f} ms for its turn")
+        parts.append(f"produce queue time {load.wait_ms:,.1f} ms")
     if (batches := load.batches_per_second) is not None:
-        parts.append(f"{batches:.1f} batches a second" if 0 < batches < 1 else f"{batches:,.0f} batches a second")
+        parts.append(f"{batches:.1f} batches/s" if 0 < batches < 1 else f"{batches:,.0f} batches/s")
     if load.produce_p50_ms is not None:
         median, most = load.produce_p50_ms, load.produce_p99_ms
-        parts.append(f"once read, a produce request takes {median:,.1f} ms, 99% within {most:,.1f} ms")
+        parts.append(f"produce latency after the queue p50 {median:,.1f} ms, p99 {most:,.1f} ms")
     if load.commit_p99_ms is not None:
-        parts.append(f"99% of commits within {load.commit_p99_ms:,.1f} ms")
+        parts.append(f"offset commit p99 {load.commit_p99_ms:,.1f} ms")
     if caveat := latency_caveat(load):
         parts.append(caveat)
     clients = [
@@ -70,5 +70,5 @@ def load_sentence(load: NodeLoad) -> str:
         for client in load.clients[:3]
     ]
     if clients:
-        parts.append(f"costliest producers: {', '.join(clients)}")
+        parts.append(f"most expensive producers: {', '.join(clients)}")
     return "; ".join(parts)

@@ -1,4 +1,4 @@
-"""Turns firing alerts into findings. An alert whose problem a check has found goes below that finding."""
+"""Turns firing alerts into the doctor's results. An alert is listed under the result that explains it, if any."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from sprawl.admin.operations.doctor.kinds import (
     ProblemKind,
     listed,
 )
-from sprawl.base.contract.alerts import Alert
+from sprawl.base.contract.alerts import Alert, merge_identical
 from sprawl.base.contract.diagnosis import (
     THIS_NODE,
     DoctorCheck,
@@ -64,16 +64,21 @@ def _subject_name(alert: Alert) -> str | None:
 
 
 def _finding(alerts: Sequence[Alert]) -> Finding:
-    first = next((alert for alert in alerts if alert.step), alerts[0])
-    nodes = defaultdict[str, set[int]](set)
-    for alert in alerts:
-        nodes[alert.cause].add(alert.node)
-    causes = [f"{cause} ({brokers_named(brokers)})" for cause, brokers in nodes.items()]
+    problems = merge_identical(alerts)
+    first = next((alert for alert in problems if alert.step), problems[0])
+    causes = [
+        f"{alert.cause} ({brokers_named(alert.brokers)})" if alert.local_problem and len(problems) > 1 else alert.cause
+        for alert in problems
+    ]
     if len(causes) > NAMED_MOST:
         causes[NAMED_MOST:] = [f"and {len(causes) - NAMED_MOST} more"]
+    headline = first.headline or f"Alert {first.kind} is firing on {brokers_named(first.brokers)}"
+    if len(problems) > 1:
+        headline += f" (and {len(problems) - 1} more)"
     subjects = list(dict.fromkeys(subject for alert in alerts for subject in alert.subjects))
     kind = ProblemKind(first.kind, DoctorCheck.ALERTS, first.level, f"alerts.md#{first.kind.lower()}")
-    step = first.step or f"follow the page about {first.kind}"
+    step = first.step or f"follow the manual's section on {first.kind}"
     names = (f"node {alert.node}" if alert.is_about(THIS_NODE) else alert.subject for alert in alerts)
     title = listed(list(dict.fromkeys(names)))
-    return with_fields(kind.about(subjects, "; ".join(causes), step, first.command), subject=title, title=title)
+    finding = kind.about(subjects, "; ".join(causes), step, first.command, headline=headline)
+    return with_fields(finding, subject=title, title=title)

@@ -1,4 +1,4 @@
-"""Finds brokers that are away, and the step that brings them back."""
+"""Detects brokers that are offline or unresponsive, and the action that restores them."""
 
 from __future__ import annotations
 
@@ -20,35 +20,49 @@ from sprawl.base.contract.diagnosis import (
 )
 from sprawl.base.reporting.logs import HIDDEN
 
-BROKER_DOWN: Final = ProblemKind("broker-down", DoctorCheck.BROKERS, Level.CRITICAL, "operations.md#a-node-died")
-BROKER_SILENT: Final = ProblemKind("broker-silent", DoctorCheck.BROKERS, Level.CRITICAL, "operations.md#a-node-hangs")
-BROKER_UNTRUSTED: Final = ProblemKind(
-    "broker-untrusted", DoctorCheck.BROKERS, Level.WARNING, "security.md#certificates"
+BROKER_DOWN: Final = ProblemKind(
+    "broker-down", DoctorCheck.BROKERS, Level.CRITICAL, "operations.md#a-node-died", "Broker {names} is offline"
 )
-_WAKE: Final = "see why there is no answer from"
+BROKER_SILENT: Final = ProblemKind(
+    "broker-silent",
+    DoctorCheck.BROKERS,
+    Level.CRITICAL,
+    "operations.md#a-node-hangs",
+    "Broker {names} is not responding",
+)
+BROKER_UNTRUSTED: Final = ProblemKind(
+    "broker-untrusted",
+    DoctorCheck.BROKERS,
+    Level.WARNING,
+    "security.md#certificates",
+    "Certificate is not trusted on {title}",
+)
+_INVESTIGATE: Final = "investigate"
 
 
 def check_brokers(facts: Facts) -> Iterator[Finding]:
     for broker, reason in facts.refused_certificates.items():
-        cause = f"clients with the settings of this command refuse its certificate ({reason})"
-        step = "give the broker a valid certificate for its advertised address, from an authority that clients trust"
+        cause = f"clients with the settings of this command reject the certificate ({reason})"
+        step = "give the broker a valid certificate for its advertised address, from a CA that clients trust"
         yield BROKER_UNTRUSTED.about([Subject.broker(broker)], cause, step)
     for broker in (*facts.silent, *facts.fenced):
         subjects = [Subject.broker(broker)]
-        start = f"start broker {broker} with its data directory; if it runs"
+        start = f"start broker {broker} with its data directory. If it is running"
         if broker in facts.stopped:
-            cause = f"does not answer, and its port is closed: it has stopped. {_waiting(facts, broker)}"
+            cause = f"the broker has stopped: it does not respond, and its port is closed. {_waiting(facts, broker)}"
             yield BROKER_DOWN.about(subjects, cause, f"{start}, check its address and network")
         elif broker in facts.silent:
-            session = "" if facts.controller == NO_CONTROLLER else ", but has not lost its session yet"
-            step = f"{_WAKE} broker {broker}: end its process if it hangs and start it again, or repair its network"
-            yield BROKER_SILENT.about(subjects, f"does not answer{session}. {_waiting(facts, broker)}", step)
+            session = "" if facts.controller == NO_CONTROLLER else ", but its session has not expired yet"
+            step = f"{_INVESTIGATE} broker {broker}: restart it if it hangs, or repair its network"
+            yield BROKER_SILENT.about(
+                subjects, f"the broker does not respond{session}. {_waiting(facts, broker)}", step
+            )
         elif broker in facts.hung:
-            cause = "does not answer the controller, but its port is not closed: it hangs, starts, or is cut off"
-            step = f"{_WAKE} broker {broker}: read its log, and check its machine and network"
-            yield BROKER_SILENT.about(subjects, cause, f"{step}. If its process hangs, end it and start it again")
+            cause = "the broker is fenced, but its port is not closed, so it hangs, is starting, or is cut off"
+            step = f"{_INVESTIGATE} broker {broker}: read its log, and check its host and network"
+            yield BROKER_SILENT.about(subjects, cause, f"{step}. Restart it if it hangs")
         else:
-            cause = "registered, but not active: it has stopped, or cannot reach the controller"
+            cause = "the broker is registered, but fenced: it has stopped, or cannot reach the controller"
             cause += f". {_if_gone(facts, broker)}"
             step = f"{start}, read its log"
             command = facts.starts.get(broker) or None
@@ -56,27 +70,27 @@ def check_brokers(facts: Facts) -> Iterator[Finding]:
                 step += f". Its command was `{command}`, with a secret in place of each {HIDDEN}"
                 command = None
             elif command is not None:
-                step += ". On its machine, run"
+                step += ". On its host, run"
             yield BROKER_DOWN.about(subjects, cause, step, command)
 
 
 def _if_gone(facts: Facts, broker: int) -> str:
     if any(broker in place.replicas for place in facts.placed):
-        return "If it stays away, spare nodes get its replicas after sprawl.rebuild.grace.ms"
-    return f"It has no replicas: if it is gone for good, `sprawl-admin broker unregister {broker}` removes it"
+        return "If it stays offline, spare brokers rebuild its replicas after sprawl.rebuild.grace.ms"
+    return f"It has no replicas, so if it is lost permanently, `sprawl-admin broker unregister {broker}` removes it"
 
 
 def _waiting(facts: Facts, broker: int) -> str:
     led = sum(place.leader == broker for place in facts.placed)
     if not led:
-        return "It leads no partitions, so clients need not wait"
+        return "It leads no partitions, so clients are not affected"
     subject = "a partition" if led == 1 else f"{led} partitions"
-    waiting = f"Clients cannot write or read {subject} until it answers"
+    waiting = f"Clients cannot produce to or consume from {subject} until it responds"
     if facts.controller is None:
         return f"{waiting}, or until a controller elects another leader"
     if facts.lacks_majority or facts.controller == NO_CONTROLLER:
         return f"{waiting}: no other leader can be elected without a controller"
-    return f"{waiting}, or until another broker leads in some seconds"
+    return f"{waiting}, or until the failover in a few seconds"
 
 
 class Recovery(NamedTuple):
@@ -91,7 +105,7 @@ def bring_back(facts: Facts, missing: Collection[int]) -> Recovery:
     running = {*facts.hung, *facts.silent}.intersection(missing).difference(facts.stopped)
     slow = slow_disk_alerts(facts).keys() & (set(missing) - facts.away)
     down = set(missing) - running - slow
-    steps = (("start", down), (_WAKE, running), ("see the slow disk of", slow))
+    steps = (("start", down), (_INVESTIGATE, running), ("check the slow disk of", slow))
     step = ", and ".join(f"{verb} {brokers_named(brokers)}" for verb, brokers in steps if brokers)
     causes = BROKER_DOWN.of_brokers(down) + BROKER_SILENT.of_brokers(running) + DISK_SLOW.of_brokers(slow)
     return Recovery(step, causes if down <= facts.away else ())

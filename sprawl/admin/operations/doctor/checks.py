@@ -70,8 +70,8 @@ def diagnose(facts: Facts, *, most_lag: int | None = None) -> list[Finding]:
 
 def _nothing_found(facts: Facts, check: DoctorCheck) -> str:
     if facts.fenced and check in _OF_EACH_BROKER:
-        return f"nothing found on the active brokers; not checked: {brokers_named(facts.fenced)}"
-    return "nothing found"
+        return f"no problems found on the active brokers; not checked: {brokers_named(facts.fenced)}"
+    return "no problems found"
 
 
 def _unknown(facts: Facts, check: DoctorCheck, reason: str) -> Finding:
@@ -84,7 +84,7 @@ def _unknown(facts: Facts, check: DoctorCheck, reason: str) -> Finding:
         return kind.about([], reason, f"{step}, and check again", caused_by=caused_by)
     if check is DoctorCheck.BACKUP:
         return BACKUP_AGE.about([], reason, "read the age from the bucket", "sprawl-admin tier verify")
-    return kind.about([], reason, "check again; if this lasts, read the logs of the brokers")
+    return kind.about([], reason, "check again; if this persists, read the logs of the brokers")
 
 
 def is_well(findings: Iterable[Finding], bad: Collection[Level], checks: Collection[str] = CHECKS) -> bool:

@@ -1,4 +1,4 @@
-"""Finds a missing controller, voters that are behind, and a wrong clock of the controller."""
+"""Detects a missing controller, lagging voters, and skew of the controller's clock."""
 
 from __future__ import annotations
 
@@ -23,16 +23,36 @@ from sprawl.base.runtime.durations import duration_text
 from sprawl.node.alerts.brokers import controller_stalled
 
 NO_MAJORITY: Final = ProblemKind(
-    "no-majority", DoctorCheck.CONTROLLER, Level.CRITICAL, "operations.md#a-majority-of-the-voters-is-lost"
+    "no-majority",
+    DoctorCheck.CONTROLLER,
+    Level.CRITICAL,
+    "operations.md#a-majority-of-the-voters-is-lost",
+    "Metadata quorum has no majority",
 )
 VOTERS_BEHIND: Final = ProblemKind(
-    "voters-behind", DoctorCheck.CONTROLLER, Level.CRITICAL, "alerts.md#sprawlquorumatrisk"
+    "voters-behind",
+    DoctorCheck.CONTROLLER,
+    Level.CRITICAL,
+    "alerts.md#sprawlquorumatrisk",
+    "Metadata quorum is missing {title}",
 )
-FEW_VOTERS: Final = ProblemKind("few-voters", DoctorCheck.CONTROLLER, Level.WARNING, "alerts.md#sprawlquorumatrisk")
+FEW_VOTERS: Final = ProblemKind(
+    "few-voters",
+    DoctorCheck.CONTROLLER,
+    Level.WARNING,
+    "alerts.md#sprawlquorumatrisk",
+    "Metadata quorum has too few voters",
+)
 STALLED: Final = ProblemKind(
-    "controller-stalled", DoctorCheck.CONTROLLER, Level.CRITICAL, "alerts.md#sprawlcontrollerstalled"
+    "controller-stalled",
+    DoctorCheck.CONTROLLER,
+    Level.CRITICAL,
+    "alerts.md#sprawlcontrollerstalled",
+    "Controller {names} has stalled",
 )
-CLOCK_SKEW: Final = ProblemKind("clock-skew", DoctorCheck.CLOCKS, Level.WARNING, "operations.md#a-clock-is-wrong")
+CLOCK_SKEW: Final = ProblemKind(
+    "clock-skew", DoctorCheck.CLOCKS, Level.WARNING, "operations.md#a-clock-is-wrong", "Clock differs on {title}"
+)
 _SKEW_MS: Final = 5_000
 
 
@@ -49,32 +69,34 @@ def check_quorum(facts: Facts) -> Iterator[Finding]:
     late = [Subject.broker(node) for node in facts.late_voters]
     current = len(voters) - len(late)
     spare = current - (len(voters) // 2 + 1)
-    step, caused_by = bring_back(facts, facts.late_voters) if late else Recovery("start voters until a majority runs")
+    step, caused_by = (
+        bring_back(facts, facts.late_voters) if late else Recovery("start voters until a majority is online")
+    )
     if spare < 0:
-        cause = f"{current} of {len(voters)} voters are current: no majority"
+        cause = f"only {current} of {len(voters)} voters are up to date"
         yield NO_MAJORITY.about(late, cause, step, caused_by=caused_by)
     elif late:
         failures = f"{spare + 1} more voters fail" if spare else "one more voter fails"
-        cause = f"behind in the metadata quorum. If {failures}, the cluster cannot elect leaders"
+        cause = f"{current} of {len(voters)} voters are up to date. If {failures}, the cluster cannot elect leaders"
         level = Level.WARNING if spare else Level.CRITICAL
         yield VOTERS_BEHIND.about(late, cause, step, level=level, caused_by=caused_by)
     if len(voters) < 3 <= len(facts.active):
-        cause = f"{len(voters)} voters among {len(facts.active)} brokers: have 3"
-        step = "wait a minute, because the cluster adds voters; if it does not"
+        cause = f"only {len(voters)} of {len(facts.active)} brokers are voters, but fault tolerance needs 3"
+        step = "wait a minute for the cluster to add voters. If it does not, inspect the quorum"
         yield FEW_VOTERS.about(voters, cause, step, "sprawl-admin quorum describe")
 
 
 def _no_controller(facts: Facts, voters: Sequence[Subject]) -> Finding:
-    cause = "no controller: no leader can be elected, and metadata cannot change"
+    cause = "there is no controller, so no leader can be elected, and metadata cannot change"
     if len(voters) == 1 and not facts.away_voters:
-        step = f"start broker {voters[0].name}. If it runs, check its disk or, without one, its object store"
+        step = f"start broker {voters[0].name}. If it is running, check its disk or, if it has none, its object store"
         return NO_MAJORITY.about(voters, cause, step)
     if facts.lacks_majority:
-        cause += f". A majority of the voters does not answer: {brokers_named(facts.away_voters)}"
+        cause += f". A majority of the voters does not respond: {brokers_named(facts.away_voters)}"
     step = (
-        "start voters until a majority runs, each with its data directory, or repair the network between them. If "
-        "they have new addresses, name these in sprawl.seeds. Only if their disks are lost for good, "
-        "stop the surviving nodes, and see the plan on their machine"
+        "start voters until a majority is online, each with its data directory, or repair the network between them. If "
+        "their addresses have changed, update sprawl.seeds. Only if their disks are lost permanently, "
+        "stop the surviving brokers, and review the recovery plan on their host"
     )
     return NO_MAJORITY.about(voters, cause, step, shlex.join(["sprawl", "recover-quorum", *_recovery_options(facts)]))
 
@@ -92,6 +114,6 @@ def _recovery_options(facts: Facts) -> list[str]:
 def check_clock(facts: Facts) -> Iterator[Finding]:
     if facts.controller is not None and facts.skew_ms is not None and abs(facts.skew_ms) > _SKEW_MS:
         way = "ahead of" if facts.skew_ms > 0 else "behind"
-        cause = f"its clock is {duration_text(abs(facts.skew_ms) / 1000)} {way} this machine's"
-        step = f"synchronize the clocks of broker {facts.controller} and this machine with NTP"
+        cause = f"the controller's clock is {duration_text(abs(facts.skew_ms) / 1000)} {way} this host's"
+        step = f"synchronize the clocks of broker {facts.controller} and this host with NTP"
         yield CLOCK_SKEW.about([Subject.broker(facts.controller)], cause, step)

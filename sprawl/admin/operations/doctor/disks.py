@@ -21,9 +21,15 @@ from sprawl.base.contract.diagnosis import (
 )
 from sprawl.node.alerts.disks import disk_slow
 
-DISK_FAILED: Final = ProblemKind("disk-failed", DoctorCheck.DISK, Level.CRITICAL, "operations.md#a-disk-is-lost")
-DISK_FULL: Final = ProblemKind("disk-full", DoctorCheck.DISK, Level.CRITICAL, "operations.md#a-disk-is-full")
-DISK_SLOW: Final = ProblemKind("disk-slow", DoctorCheck.DISK, Level.WARNING, "alerts.md#sprawldiskslow")
+DISK_FAILED: Final = ProblemKind(
+    "disk-failed", DoctorCheck.DISK, Level.CRITICAL, "operations.md#a-disk-is-lost", "Disk has failed on {title}"
+)
+DISK_FULL: Final = ProblemKind(
+    "disk-full", DoctorCheck.DISK, Level.CRITICAL, "operations.md#a-disk-is-full", "Disk is full on {title}"
+)
+DISK_SLOW: Final = ProblemKind(
+    "disk-slow", DoctorCheck.DISK, Level.WARNING, "alerts.md#sprawldiskslow", "Disk is slow on {title}"
+)
 _FULL: Final = 0.05
 _FILLING: Final = 0.15
 
@@ -37,8 +43,10 @@ def check_disks(facts: Facts) -> Iterator[Finding]:
                 yield DISK_FAILED.about(subjects, "the data directory has failed", step)
             elif disk.total > 0 and 0 <= disk.usable < _FILLING * disk.total:
                 level = Level.CRITICAL if disk.usable < _FULL * disk.total else Level.WARNING
-                cause = f"{100 * disk.usable / disk.total:.1f} % free" if disk.usable else "full: writes are refused"
-                yield DISK_FULL.about(subjects, cause, *_room(disk, facts.internal_topics), level=level)
+                cause = f"only {disk.usable / disk.total:.1%} is free" if disk.usable else "writes are rejected"
+                headline = f"Disk is nearly full on broker {broker}: {disk.path}" if disk.usable else None
+                action = _room(disk, facts.internal_topics)
+                yield DISK_FULL.about(subjects, cause, *action, headline=headline, level=level)
     for broker, alert in slow_disk_alerts(facts).items():
         subject = Subject(SubjectType.DISK, str(broker), ": ".join(disk.path for disk in facts.disks.get(broker, ())))
         yield DISK_SLOW.about([subject], alert.cause, alert.step or "check this disk", level=level_of(alert))
@@ -57,6 +65,6 @@ def _room(disk: Disk, internal: Container[str]) -> tuple[str, str | None]:
         sizes[held.topic] = sizes.get(held.topic, 0) + held.size
     largest = max((name for name in sizes if name not in internal), key=sizes.__getitem__, default=None)
     if largest is None:
-        return "topics use little of the disk: delete other files, or enlarge the disk", None
+        return "delete other files or enlarge the disk, because topics use little of it", None
     size = f"{sizes[largest] / 1_000_000:,.0f} MB"
-    return f"make room: {largest} takes {size}; shorten its retention, or trim it", f"sprawl-admin topic trim {largest}"
+    return f"shorten the retention of {largest} ({size}), or trim it", f"sprawl-admin topic trim {largest}"

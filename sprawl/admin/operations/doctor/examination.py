@@ -130,14 +130,14 @@ async def facts_of(
         DoctorCheck.CONTROLLER, _quorum(cluster, {*silent, *fenced}), (None, (), None)
     )
     if skew is None:
-        unknown[DoctorCheck.CLOCKS] = unknown.get(DoctorCheck.CONTROLLER, "the controller does not tell its time")
+        unknown[DoctorCheck.CLOCKS] = unknown.get(DoctorCheck.CONTROLLER, "the controller does not report its time")
         if DoctorCheck.CONTROLLER in denied:
             denied.add(DoctorCheck.CLOCKS)
     alerts = await attempt(DoctorCheck.ALERTS, cluster.alerts(), ())
     loads = None if quick or alerts is None else await attempt(DoctorCheck.LOAD, cluster.loads(), ())
     backup = None if quick or alerts is None else await attempt(DoctorCheck.BACKUP, cluster.backup(), None)
     if backup is None and not quick and any(place.topic == TIER_TOPIC for place in placed):
-        why = "no broker serves HTTP to this machine" if alerts is None else "no broker with HTTP tells it"
+        why = "no broker serves HTTP to this host" if alerts is None else "no broker reports it over HTTP"
         unknown.setdefault(DoctorCheck.BACKUP, f"the age of the backup is unknown: {why}")
     verdicts = None if alerts is None else await attempt(DoctorCheck.LAG, cluster.verdicts(), None)
     if settings is None:
@@ -147,7 +147,7 @@ async def facts_of(
         )
     machines = await attempt(DoctorCheck.MACHINES, machines_of(cluster, brokers), {})
     if len(set(machines.values())) > 1 and (missing := _missing_for_outages(placed, settings, voters)):
-        unknown[DoctorCheck.MACHINES] = f"what stops with a machine is not known without {missing}"
+        unknown[DoctorCheck.MACHINES] = f"the effect of a host failure is unknown without {missing}"
     access, topic_acls = Settings(), list[AclEntry]()
     if not silent and (not quick or delay_targets(settings)):
         access = await attempt(DoctorCheck.SETTINGS, access_settings(cluster), access)
@@ -184,7 +184,7 @@ async def facts_of(
         skipped=(*(NOT_QUICK if quick else ()), *((DoctorCheck.LOAD, DoctorCheck.ALERTS) if alerts is None else ())),
     )
     if silent:
-        why = f"{'broker' if len(silent) == 1 else 'brokers'} {', '.join(map(str, silent))}: no answer"
+        why = f"{'broker' if len(silent) == 1 else 'brokers'} {', '.join(map(str, silent))}: no response"
         unknown.update(dict.fromkeys((DoctorCheck.ALERTS,) if quick else (*NOT_QUICK, DoctorCheck.ALERTS), why))
     if quick:
         return facts

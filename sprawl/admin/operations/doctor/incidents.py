@@ -1,8 +1,8 @@
-"""Joins findings that have one cause to one incident, by their field `caused_by`.
+"""Groups the doctor's results into incidents, by their `caused_by` field.
 
-A stopped broker leaves partitions without a leader, replicas out of sync, and a voter that is missing. These are
-separate findings, because programs ask for them. An operator needs one: what happened, what it affects, since when, and
-what to do.
+A stopped broker causes offline partitions, under-replicated partitions and a missing voter. These are separate results,
+because scripts check for them. An operator needs one incident: what happened, what it affects, since when, and what to
+do.
 """
 
 from __future__ import annotations
@@ -18,6 +18,8 @@ from sprawl.base.contract.diagnosis import (
     Incident,
     Level,
     Subject,
+    SubjectType,
+    brokers_named,
 )
 from sprawl.base.contract.events import ClusterEvent
 from sprawl.base.contract.fields import with_fields
@@ -34,7 +36,34 @@ def incidents_of(findings: Iterable[Finding], events: Iterable[ClusterEvent] = (
             root = by_id[root.caused_by[0]]
         explained.setdefault(root, []).extend([] if root is finding else [finding])
     since = _fenced_since(events)
-    return [_incident(root, effects, since) for root, effects in explained.items()]
+    return _merge_identical([_incident(root, effects, since) for root, effects in explained.items()])
+
+
+def _merge_identical(incidents: Sequence[Incident]) -> list[Incident]:
+    """Merges incidents that differ only in their broker."""
+    by_problem: dict[object, list[Incident]] = {}
+    for incident in incidents:
+        is_local = len(incident.subjects) == 1 and incident.subjects[0].type in (SubjectType.BROKER, SubjectType.DISK)
+        problem = incident.kind, incident.level, incident.cause, incident.remedy
+        by_problem.setdefault(
+            problem if is_local and incident.headline.endswith(incident.title) else incident, []
+        ).append(incident)
+    return [same[0] if len(same) == 1 else _merged(same) for same in by_problem.values()]
+
+
+def _merged(incidents: Sequence[Incident]) -> Incident:
+    first = incidents[0]
+    subjects = tuple(incident.subjects[0] for incident in incidents)
+    brokers = sorted({int(subject.name) for subject in subjects})
+    return with_fields(
+        first,
+        subjects=subjects,
+        subject=", ".join(map(str, brokers)),
+        title=brokers_named(brokers),
+        headline=first.headline.removesuffix(first.title) + brokers_named(brokers),
+        explained=tuple(finding for incident in incidents for finding in incident.explained),
+        effects=tuple(dict.fromkeys(effect for incident in incidents for effect in incident.effects)),
+    )
 
 
 def _incident(root: Finding, explained: Sequence[Finding], fenced_since: Mapping[Subject, int]) -> Incident:
@@ -49,9 +78,9 @@ def _effects(explained: Sequence[Finding]) -> Iterator[str]:
     known = [finding for finding in explained if finding.level is not Level.UNKNOWN]
     yield from (f"{finding.cause} ({finding.title})" for finding in known if finding.check is not DoctorCheck.ALERTS)
     if alerts := sorted({finding.kind for finding in known if finding.check is DoctorCheck.ALERTS}):
-        yield f"alerts that fire for this: {', '.join(alerts)}"
+        yield f"related alerts: {', '.join(alerts)}"
     if checks := [finding.check for finding in explained if finding.level is Level.UNKNOWN]:
-        yield f"not checked meanwhile: {', '.join(checks)}"
+        yield f"not checked as a result: {', '.join(checks)}"
 
 
 def _fenced_since(events: Iterable[ClusterEvent]) -> dict[Subject, int]:

@@ -1,4 +1,4 @@
-"""Declares the kinds of the doctor's findings, and writes the texts of their subjects."""
+"""Declares the kinds of the doctor's results, and formats their subjects."""
 
 from __future__ import annotations
 
@@ -14,6 +14,7 @@ from sprawl.base.contract.diagnosis import (
     ProblemId,
     Subject,
     SubjectType,
+    counted,
     some_names,
 )
 
@@ -29,7 +30,7 @@ class ProblemKind:
     page: str
     """Section of the manual, relative to `docs`."""
     headline: str = ""
-    """Template in which `{title}` lists the subjects, such as `broker 2`."""
+    """Template. `{names}` lists the subjects, and `{title}` adds the word `broker` if they are brokers."""
 
     def about(
         self,
@@ -51,7 +52,7 @@ class ProblemKind:
             kind=self.name,
             level=level,
             subjects=tuple(subjects[:NAMED_MOST]),
-            headline=headline or self.headline.format(title=title),
+            headline=headline or self.headline.format(title=title, names=subject),
             cause=cause,
             step=step,
             command=command,
@@ -69,11 +70,11 @@ class ProblemKind:
 
 
 def passed(check: DoctorCheck) -> ProblemKind:
-    return ProblemKind("passed", check, Level.OK, "")
+    return ProblemKind("passed", check, Level.OK, "", f"Check passed: {check}")
 
 
 def unchecked(check: DoctorCheck) -> ProblemKind:
-    return ProblemKind("unchecked", check, Level.UNKNOWN, "admin.md#doctor")
+    return ProblemKind("unchecked", check, Level.UNKNOWN, "admin.md#doctor", f"Could not check: {check}")
 
 
 def topics_of(names: Iterable[str]) -> list[Subject]:
@@ -107,4 +108,4 @@ def listed(names: Sequence[str]) -> str:
 
 
 def partitions_counted(placed: Collection[Placed]) -> str:
-    return "1 partition" if len(placed) == 1 else f"{len(placed)} partitions"
+    return counted(len(placed), "partition")

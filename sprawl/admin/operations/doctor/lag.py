@@ -1,4 +1,4 @@
-"""Finds groups that are behind: by their verdicts, or else by their lag."""
+"""Detects lagging groups by their lag diagnoses or, without those, by the size of their lag."""
 
 from __future__ import annotations
 
@@ -21,8 +21,10 @@ from sprawl.base.contract.diagnosis import (
 from sprawl.base.contract.verdicts import VerdictKind
 
 _PAGE: Final = "how-to/consumer-behind.md#verdicts"
-FAR_BEHIND: Final = ProblemKind("far-behind", DoctorCheck.LAG, Level.WARNING, _PAGE)
-DESERTED: Final = ProblemKind("deserted", DoctorCheck.LAG, Level.ADVICE, _PAGE)
+FAR_BEHIND: Final = ProblemKind("far-behind", DoctorCheck.LAG, Level.WARNING, _PAGE, "Group {names} is lagging")
+DESERTED: Final = ProblemKind(
+    "deserted", DoctorCheck.LAG, Level.ADVICE, _PAGE, "Groups without members have a backlog: {names}"
+)
 MOST_LAG: Final = 100_000
 """Records. A larger lag is worth a warning if the group has no verdict, as in a cluster without HTTP."""
 
@@ -39,7 +41,7 @@ def check_verdicts(facts: Facts) -> Iterator[Finding]:
             subject = Subject.group(verdict.group, verdict.topic)
             level = Level.ADVICE if is_unread or alert_subject(subject) in silenced else verdict.level
             kind = ProblemKind(verdict.kind, DoctorCheck.LAG, level, _PAGE)
-            yield kind.about([subject], verdict.cause, verdict.step, verdict.command)
+            yield kind.about([subject], verdict.cause, verdict.step, verdict.command, headline=verdict.headline)
 
 
 def check_lags(facts: Facts, limit: int | None) -> Iterator[Finding]:
@@ -48,11 +50,11 @@ def check_lags(facts: Facts, limit: int | None) -> Iterator[Finding]:
     judged = {verdict.group for verdict in facts.verdicts} if limit is None else set()
     behind = {group: lag for group, lag in sorted(facts.lags.items()) if lag > most and group not in judged}
     if deserted := [Subject.group(group) for group in behind if group in facts.deserted]:
-        cause = f"more than {most:,} records behind, and without members"
+        cause = f"the lag is more than {most:,} records, and no consumer is running"
         command = f"sprawl-admin group delete {shlex.quote(deserted[0].name)}"
         yield DESERTED.about(deserted, cause, "start its consumers, or delete it if it is not used", command)
     for group, lag in behind.items():
         if group not in facts.deserted:
-            cause = f"{lag:,} records behind; more than {most:,}"
+            cause = f"the lag is {lag:,} records, above the limit of {most:,}"
             command = f"sprawl-admin group describe {shlex.quote(group)} --members"
             yield FAR_BEHIND.about([Subject.group(group)], cause, "find the slow member", command)

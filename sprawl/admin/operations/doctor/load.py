@@ -22,9 +22,15 @@ from sprawl.base.contract.diagnosis import (
     Subject,
 )
 
-OVERLOADED: Final = ProblemKind("overloaded", DoctorCheck.LOAD, Level.WARNING, "alerts.md#sprawlnodeoverloaded")
+OVERLOADED: Final = ProblemKind(
+    "overloaded", DoctorCheck.LOAD, Level.WARNING, "alerts.md#sprawlnodeoverloaded", "Broker {names} is overloaded"
+)
 TRAFFIC_DROPPED: Final = ProblemKind(
-    "traffic-dropped", DoctorCheck.LOAD, Level.ADVICE, "monitoring.md#traffic-has-dropped"
+    "traffic-dropped",
+    DoctorCheck.LOAD,
+    Level.ADVICE,
+    "monitoring.md#traffic-has-dropped",
+    "Traffic has dropped: {names}",
 )
 
 

@@ -1,4 +1,4 @@
-"""Tells for each machine and each rack what stops if it goes."""
+"""Reports what becomes unavailable if a host or a rack fails."""
 
 from __future__ import annotations
 
@@ -26,9 +26,15 @@ from sprawl.base.contract.diagnosis import (
     brokers_named,
 )
 
-PLACE_AWAY: Final = ProblemKind("place-away", DoctorCheck.MACHINES, Level.WARNING, "operations.md#a-node-died")
+PLACE_AWAY: Final = ProblemKind(
+    "place-away", DoctorCheck.MACHINES, Level.WARNING, "operations.md#a-node-died", "All brokers of {names} are offline"
+)
 PLACE_NEEDED: Final = ProblemKind(
-    "place-needed", DoctorCheck.MACHINES, Level.WARNING, "operations.md#a-machine-or-rack-must-not-fail"
+    "place-needed",
+    DoctorCheck.MACHINES,
+    Level.WARNING,
+    "operations.md#a-machine-or-rack-must-not-fail",
+    "Cluster cannot tolerate the failure of {names}",
 )
 _PASSED: Final = passed(DoctorCheck.MACHINES)
 
@@ -38,7 +44,9 @@ def check_machines(facts: Facts) -> Iterator[Finding]:
         return
     machines, racks = _members(facts.machines), _members(facts.racks)
     if len(machines) == 1:
-        yield _PASSED.about([Subject(SubjectType.MACHINE, min(machines))], "has all brokers: all stops if it goes")
+        yield _PASSED.about(
+            [Subject(SubjectType.MACHINE, min(machines))], "no fault tolerance, because all brokers run on this host"
+        )
         return
     by_design, at_present = _outages(facts, only_in_sync=False), _outages(facts, only_in_sync=True)
     needed_for_now: list[Subject] = []
@@ -47,17 +55,17 @@ def check_machines(facts: Facts) -> Iterator[Finding]:
             place = Subject(kind, name)
             if brokers <= facts.away:
                 step, caused_by = bring_back(facts, brokers)
-                yield PLACE_AWAY.about([place], "is away: none of its brokers answers", step, caused_by=caused_by)
+                yield PLACE_AWAY.about([place], "none of its brokers responds", step, caused_by=caused_by)
             elif outage := by_design.without(brokers):
                 level = Level.ADVICE if brokers == facts.machines.keys() else Level.WARNING
                 step = _spreading(facts, outage, kind, len(places))
-                yield PLACE_NEEDED.about([place], _if_it_goes(outage), step, level=level)
+                yield PLACE_NEEDED.about([place], _effect_of_failure(outage), step, level=level)
             elif at_present.without(brokers | facts.away, set(facts.late_voters)):
                 needed_for_now.append(place)
             else:
-                yield _PASSED.about([place], _if_it_goes(outage))
+                yield _PASSED.about([place], _effect_of_failure(outage))
     if needed_for_now:
-        cause = "must keep running, because other replicas or voters are missing"
+        cause = "it must keep running, because other replicas or voters are missing"
         step, caused_by = _catch_up(facts)
         yield PLACE_NEEDED.about(needed_for_now, cause, step, caused_by=caused_by)
 
@@ -66,11 +74,11 @@ def judge_stop(facts: Facts, place: Subject, brokers: frozenset[int]) -> Finding
     """Tells whether these brokers may stop now. The facts of the check `machines` must be known."""
     outage = _outages(facts, only_in_sync=True).without(brokers | facts.away, set(facts.late_voters))
     if not outage:
-        return _PASSED.about([place], _if_it_goes(outage))
+        return _PASSED.about([place], _effect_of_failure(outage))
     step, caused_by = _catch_up(facts)
     if lasting := _outages(facts, only_in_sync=False).without(brokers):
         step, caused_by = Recovery(_spreading(facts, lasting, SubjectType.MACHINE, len(_members(facts.machines))))
-    return PLACE_NEEDED.about([place], _if_it_goes(outage), step, level=Level.CRITICAL, caused_by=caused_by)
+    return PLACE_NEEDED.about([place], _effect_of_failure(outage), step, level=Level.CRITICAL, caused_by=caused_by)
 
 
 def _members(places: Mapping[int, str]) -> dict[str, frozenset[int]]:
@@ -82,26 +90,26 @@ def _outages(facts: Facts, *, only_in_sync: bool) -> Outages:
     return Outages(facts.placed, facts.settings, facts.machines.keys(), voters, only_in_sync=only_in_sync)
 
 
-def _if_it_goes(outage: Outage) -> str:
+def _effect_of_failure(outage: Outage) -> str:
     effects = []
     if outage.controller:
         effects.append("the voters lose their majority, so no leaders are elected and no topics are created")
-    for effect, placed in (("no replica is left of", outage.offline), ("acks=all is refused in", outage.read_only)):
+    for effect, placed in (("no replica remains of", outage.offline), ("acks=all is rejected in", outage.read_only)):
         if placed:
             effects.append(f"{effect} {partitions_counted(placed)} ({subject_text(partitions_of(placed))})")
-    return f"if it goes, {'; '.join(effects) or 'nothing stops'}"
+    return f"if it fails, {'; '.join(effects) or 'the cluster stays available'}"
 
 
 def _spreading(facts: Facts, outage: Outage, kind: str, places: int) -> str:
     """Returns the step after which the cluster outlives a machine or rack. `places` is the number of these."""
-    steps = [f"add {kind}s until there are three: voters and replicas then spread by themselves"] if places < 3 else []
+    steps = [f"add {kind}s until there are three: voters and replicas then spread automatically"] if places < 3 else []
     growing = growing_topics(facts)
     stopped = [place for place in (*outage.offline, *outage.read_only) if place.topic not in growing]
     if narrow := sorted({place.topic for place in stopped if len(place.replicas) <= facts.least_in_sync(place)}):
         steps.append(f"give {listed(narrow)} three replicas (`{GROW_COMMAND}`) and min.insync.replicas=2")
     if steps:
         return "; ".join(steps)
-    wait = "wait while the cluster spreads voters and replicas; if none move, the page names the causes"
+    wait = "wait while the cluster spreads voters and replicas; if none move, see the manual for the causes"
     if empty := set(facts.active).difference(*(place.replicas for place in facts.placed)):
         return f"there are no replicas on {brokers_named(empty)}: after a drain, run `broker resume`. Otherwise {wait}"
     return wait

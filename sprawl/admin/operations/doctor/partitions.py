@@ -1,4 +1,4 @@
-"""Finds partitions without a leader, with replicas out of sync, or with a damaged log."""
+"""Detects partitions that are offline, under-replicated or damaged."""
 
 from __future__ import annotations
 
@@ -23,15 +23,29 @@ from sprawl.base.contract.diagnosis import (
 )
 
 LEADERLESS: Final = ProblemKind(
-    "leaderless", DoctorCheck.OFFLINE, Level.CRITICAL, "alerts.md#sprawlpartitionsleaderless"
+    "leaderless",
+    DoctorCheck.OFFLINE,
+    Level.CRITICAL,
+    "alerts.md#sprawlpartitionsleaderless",
+    "Partitions are offline: {names}",
 )
 OUT_OF_SYNC: Final = ProblemKind(
-    "out-of-sync", DoctorCheck.UNDER_REPLICATED, Level.CRITICAL, "alerts.md#sprawlpartitionsunderreplicated"
+    "out-of-sync",
+    DoctorCheck.UNDER_REPLICATED,
+    Level.CRITICAL,
+    "alerts.md#sprawlpartitionsunderreplicated",
+    "Partitions are under-replicated: {names}",
 )
 UNDER_MIN_ISR: Final = ProblemKind(
-    "under-min-isr", DoctorCheck.UNDER_REPLICATED, Level.CRITICAL, "alerts.md#sprawlpartitionsunderminisr"
+    "under-min-isr",
+    DoctorCheck.UNDER_REPLICATED,
+    Level.CRITICAL,
+    "alerts.md#sprawlpartitionsunderminisr",
+    "Partitions are below min.insync.replicas: {names}",
 )
-DAMAGED: Final = ProblemKind("damaged", DoctorCheck.DAMAGE, Level.CRITICAL, "operations.md#a-replica-is-damaged")
+DAMAGED: Final = ProblemKind(
+    "damaged", DoctorCheck.DAMAGE, Level.CRITICAL, "operations.md#a-replica-is-damaged", "Partition {names} is damaged"
+)
 
 
 def check_leaders(facts: Facts) -> Iterator[Finding]:
@@ -39,11 +53,11 @@ def check_leaders(facts: Facts) -> Iterator[Finding]:
     if not offline:
         return
     homes = {broker for place in offline for broker in place.replicas}
-    step = f"its replicas do not open: read the log of {brokers_named(homes)}"
+    step = f"find out why the replicas do not open, in the log of {brokers_named(homes)}"
     if facts.controller == NO_CONTROLLER:
-        step = f"bring back a controller first; if no leader follows, read the log of {brokers_named(homes)}"
+        step = f"restore the controller first; if no leader follows, read the log of {brokers_named(homes)}"
     recovery = bring_back(facts, homes & facts.away) if homes & facts.away else Recovery(step)
-    cause = f"{partitions_counted(offline)} without a leader: clients cannot write or read there"
+    cause = f"clients cannot produce to or consume from {partitions_counted(offline)} without a leader"
     yield LEADERLESS.about(partitions_of(offline), cause, recovery.step, caused_by=recovery.caused_by)
 
 
@@ -51,9 +65,9 @@ def check_replicas(facts: Facts) -> Iterator[Finding]:
     thin = [place for place in facts.placed if place.leader >= 0 and len(place.in_sync) < len(place.replicas)]
     if not thin:
         return
-    cause = f"{partitions_counted(thin)} with replicas that are not in sync"
+    cause = f"replicas are out of sync in {partitions_counted(thin)}"
     if closed := sum(len(place.in_sync) < facts.least_in_sync(place) for place in thin):
-        cause += f"; {closed} of them with fewer than min.insync.replicas: acks=all is refused"
+        cause += f"; acks=all is rejected in {closed} of them, which are below min.insync.replicas"
     recovery = _back_in_sync(facts, {node for place in thin for node in place.replicas if node not in place.in_sync})
     kind = UNDER_MIN_ISR if closed else OUT_OF_SYNC
     yield kind.about(partitions_of(thin), cause, recovery.step, caused_by=recovery.caused_by)
@@ -64,25 +78,25 @@ def _back_in_sync(facts: Facts, missing: set[int]) -> Recovery:
     named = brokers_named(missing)
     full = {broker for broker, disks in facts.disks.items() if any(disk.usable == 0 < disk.total for disk in disks)}
     if missing <= full:
-        step = f"make room on the full disk of {named}; the replicas then catch up"
+        step = f"free up space on the full disk of {named}; the replicas then catch up"
         return Recovery(step, DISK_FULL.of_brokers(missing))
     if missing <= slow_disk_alerts(facts).keys() - {*facts.fenced}:
-        step = f"see the slow disk of {named}; the replicas return when it is well"
+        step = f"check the slow disk of {named}; the replicas rejoin once it recovers"
         return Recovery(step, DISK_SLOW.of_brokers(missing))
     if missing & facts.away:
         return bring_back(facts, missing & facts.away)
-    return Recovery(f"wait until they have caught up; if they do not, look at disk and network of {named}")
+    return Recovery(f"wait until they have caught up; if they do not, check the disk and network of {named}")
 
 
 def check_damage(facts: Facts) -> Iterator[Finding]:
     for place in facts.damaged:
         leader = f"broker {place.leader}"
-        cause = f"damaged on {leader}: clients can read only the records before the damage, and cannot write"
+        cause = f"the log on {leader} is damaged: clients cannot produce, and can only read up to the damage"
         if len(place.replicas) > 1:
             step = f"wait for the repair from another replica; if it does not happen, read the log of {leader}"
             yield DAMAGED.about(partitions_of([place]), cause, step)
         else:
-            step = f"to see what is lost before you give it up, stop {leader}, and on its machine run"
+            step = f"to review the loss before you accept it, stop {leader}, and run on its host"
             command = f"sprawl accept-loss --data-dir {shlex.quote(_directory(facts, place))}"
             yield DAMAGED.about(partitions_of([place]), f"{cause}. It has no other replica", step, command)
 

@@ -1,4 +1,4 @@
-"""Names the next step of a change of the cluster's secret."""
+"""Reports the next step of a rotation of the cluster secret."""
 
 from __future__ import annotations
 
@@ -10,11 +10,21 @@ from sprawl.base.contract.diagnosis import DoctorCheck, Finding, Level, Subject,
 from sprawl.base.contract.secret_rotation import NodeSecrets, SecretRotation
 
 _PAGE: Final = "how-to/leaked-credential.md#the-clusters-secret"
-SECRET_UNUSABLE: Final = ProblemKind("secret-unusable", DoctorCheck.SETTINGS, Level.WARNING, _PAGE)
-SECRET_TO_ADD: Final = ProblemKind("secret-to-add", DoctorCheck.SETTINGS, Level.WARNING, _PAGE)
-SECRET_WAITING: Final = ProblemKind("secret-waiting", DoctorCheck.SETTINGS, Level.WARNING, _PAGE)
-SECRET_TO_REMOVE: Final = ProblemKind("secret-to-remove", DoctorCheck.SETTINGS, Level.WARNING, _PAGE)
-SECRET_CHANGED: Final = ProblemKind("secret-changed", DoctorCheck.SETTINGS, Level.OK, _PAGE)
+SECRET_UNUSABLE: Final = ProblemKind(
+    "secret-unusable", DoctorCheck.SETTINGS, Level.WARNING, _PAGE, "Secret file is unusable on {title}"
+)
+SECRET_TO_ADD: Final = ProblemKind(
+    "secret-to-add", DoctorCheck.SETTINGS, Level.WARNING, _PAGE, "New cluster secret is missing on {title}"
+)
+SECRET_WAITING: Final = ProblemKind(
+    "secret-waiting", DoctorCheck.SETTINGS, Level.WARNING, _PAGE, "Cluster secret rotation is in progress"
+)
+SECRET_TO_REMOVE: Final = ProblemKind(
+    "secret-to-remove", DoctorCheck.SETTINGS, Level.WARNING, _PAGE, "Old cluster secret is still accepted on {title}"
+)
+SECRET_CHANGED: Final = ProblemKind(
+    "secret-changed", DoctorCheck.SETTINGS, Level.OK, _PAGE, "Cluster secret was rotated"
+)
 
 
 def check_secret(rotation: SecretRotation | None) -> Iterator[Finding]:

@@ -27,18 +27,40 @@ from sprawl.cluster.metadata.image import FORMER_REPLICAS
 
 GROW_COMMAND: Final = "sprawl-admin topic grow --yes"
 _PAGE: Final = "operations.md#a-setting-is-at-risk"
-ONE_REPLICA: Final = ProblemKind("one-replica", DoctorCheck.SETTINGS, Level.ADVICE, _PAGE)
-UNCLEAN_ELECTION: Final = ProblemKind("unclean-election", DoctorCheck.SETTINGS, Level.ADVICE, _PAGE)
-NO_SPARE_REPLICA: Final = ProblemKind("no-spare-replica", DoctorCheck.SETTINGS, Level.WARNING, _PAGE)
-ONE_COPY: Final = ProblemKind("one-copy", DoctorCheck.SETTINGS, Level.ADVICE, _PAGE)
-ACL_BYPASSED: Final = ProblemKind("acl-bypassed", DoctorCheck.SETTINGS, Level.WARNING, _PAGE)
-NO_AUTHORIZER: Final = ProblemKind("no-authorizer", DoctorCheck.SETTINGS, Level.WARNING, "security.md#permissions")
-HOST_RULES_BLIND: Final = ProblemKind(
-    "host-rules-blind", DoctorCheck.SETTINGS, Level.WARNING, "how-to/load-balancer.md#the-addresses-of-clients"
+ONE_REPLICA: Final = ProblemKind(
+    "one-replica", DoctorCheck.SETTINGS, Level.ADVICE, _PAGE, "Topics have only one replica: {names}"
 )
-FEATURE_LOW: Final = ProblemKind("feature-low", DoctorCheck.SETTINGS, Level.ADVICE, _PAGE)
+UNCLEAN_ELECTION: Final = ProblemKind(
+    "unclean-election", DoctorCheck.SETTINGS, Level.ADVICE, _PAGE, "Topic {names} allows unclean leader elections"
+)
+NO_SPARE_REPLICA: Final = ProblemKind(
+    "no-spare-replica", DoctorCheck.SETTINGS, Level.WARNING, _PAGE, "Topic {names} has no spare replica"
+)
+ONE_COPY: Final = ProblemKind(
+    "one-copy", DoctorCheck.SETTINGS, Level.ADVICE, _PAGE, "Acknowledged records may have only one copy: {names}"
+)
+ACL_BYPASSED: Final = ProblemKind(
+    "acl-bypassed", DoctorCheck.SETTINGS, Level.WARNING, _PAGE, "Delay topic {names} bypasses an ACL"
+)
+NO_AUTHORIZER: Final = ProblemKind(
+    "no-authorizer", DoctorCheck.SETTINGS, Level.WARNING, "security.md#permissions", "Authorization is disabled"
+)
+HOST_RULES_BLIND: Final = ProblemKind(
+    "host-rules-blind",
+    DoctorCheck.SETTINGS,
+    Level.WARNING,
+    "how-to/load-balancer.md#the-addresses-of-clients",
+    "Rules by client address have no effect",
+)
+FEATURE_LOW: Final = ProblemKind(
+    "feature-low", DoctorCheck.SETTINGS, Level.ADVICE, _PAGE, "Feature levels can be raised: {names}"
+)
 SHRUNK: Final = ProblemKind(
-    "shrunk", DoctorCheck.SETTINGS, Level.ADVICE, "operations.md#a-majority-of-the-voters-is-lost"
+    "shrunk",
+    DoctorCheck.SETTINGS,
+    Level.ADVICE,
+    "operations.md#a-majority-of-the-voters-is-lost",
+    "Topics have lost replicas: {names}",
 )
 
 
@@ -74,7 +96,7 @@ def _missing_replicas(facts: Facts) -> Iterator[Finding]:
     wanted = max(former.values())
     step = "wait while the cluster adds replicas on the new machines"
     if len({facts.machines.get(broker) for broker in facts.active}) < wanted:
-        step = f"add machines until there are {wanted}, with empty data directories: the topics then grow by themselves"
+        step = f"add machines until there are {wanted}, with empty data directories: the topics then grow automatically"
     is_below_minimum = any(
         len(place.replicas) < int(facts.settings[place.topic].get("min.insync.replicas", "1"))
         for place in facts.placed
@@ -101,7 +123,7 @@ def _topic_settings(facts: Facts) -> Iterator[Finding]:
     is_one_machine = len(set(facts.machines.values())) == 1
     alone = sorted(topic for topic, width in widths.items() if width == 1 and len(facts.active) > 1)
     internal = facts.internal_topics
-    cause = "only one replica: its records are lost if the broker's disk fails"
+    cause = "with only one replica, records are lost if the broker's disk fails"
     if names := [topic for topic in alone if topic in internal]:
         step = "wait: the cluster adds replicas to internal topics"
         yield ONE_REPLICA.about(topics_of(names), cause, step, level=Level.WARNING)
@@ -171,9 +193,9 @@ def _bypassed_acls(facts: Facts) -> Iterator[Finding]:
 
 def _missing_authorizer(facts: Facts) -> Iterator[Finding]:
     if facts.access.has_logins and not facts.access.checked:
-        cause = "clients log in, but there is no authorizer: each user may read and delete everything"
+        cause = "clients authenticate, but there is no authorizer, so any user may read and delete everything"
         step = (
-            "restart the nodes with authorizer.class.name=StandardAuthorizer and super.users (in the Helm chart: "
+            "restart the brokers with authorizer.class.name=StandardAuthorizer and super.users (in the Helm chart: "
             "authorizer=true). Add allow.everyone.if.no.acl.found=true until all applications have their ACLs"
         )
         yield NO_AUTHORIZER.about([], cause, step)
