@@ -4,6 +4,7 @@ The product's constructors have no such defaults. A test of a check passes its o
 """
 
 from functools import partial
+from types import SimpleNamespace
 
 from sprawl.base.objects.deletion import without_history
 from sprawl.broker.coordinators.led_partitions import LedPartitions
@@ -41,7 +42,8 @@ check_produce = partial(append.check_produce, settings_of=_nothing)
 topic_handlers = partial(TopicHandlers, check_may_grow=_may_grow)
 lake = partial(Lake, confirm=without_history)
 lake_table = partial(LakeTable, confirm=without_history)
-tier_bucket = partial(TierBucket, confirm=without_history, trash_ms=lambda: 0)
+open_fence = SimpleNamespace(confirm=without_history, verify=without_history, segment_tag="")
+tier_bucket = partial(TierBucket, fence=open_fence, trash_ms=lambda: 0)
 cleaner = partial(
     Cleaner,
     unwritten=_nothing,

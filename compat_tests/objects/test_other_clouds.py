@@ -71,7 +71,7 @@ def test_the_contract_holds_and_the_probe_passes(url: str, real: RealPlace) -> N
             whole_parts = pattern(2 * PART)
             await store.put_stream("whole-parts", pieces(whole_parts))
             assert await store.get("whole-parts") == whole_parts
-            await probe(store, "cluster", now_ms=0, trial="trial")
+            await probe(store, "trial")
         finally:
             await store.close()
 

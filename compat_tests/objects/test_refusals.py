@@ -57,7 +57,7 @@ def refused(real: RealPlace, bucket: str, error: type[StoreError], words: str) -
     async def scenario(runtime: Runtime) -> None:
         with pytest.raises(error, match=words):
             async with asyncio.timeout(5), opened(bucket, runtime) as store:
-                await probe(store, "cluster-a", now_ms=1, trial="x")
+                await probe(store, "x")
 
     real.run(scenario)
 
@@ -135,7 +135,7 @@ def test_credentials_from_a_profile(
 
     async def scenario(runtime: Runtime) -> None:
         async with opened(bucket, runtime) as store:
-            await probe(store, "cluster-a", now_ms=1, trial="x")
+            await probe(store, "x")
 
     real.run(scenario)
 
@@ -208,7 +208,7 @@ def test_a_prefix_of_another_cluster(real: RealPlace, endpoint: str, bucket: str
 
     async def scenario(runtime: Runtime) -> None:
         async with opened(bucket, runtime) as store:
-            await probe(store, "cluster-b", now_ms=1, trial="x")
+            await probe(store, "x")
 
     real.run(scenario)
     refused(real, bucket, ForeignBucket, "belongs to the cluster cluster-b")
@@ -222,7 +222,7 @@ def test_unreachable_s3_endpoint_is_named_in_error(
     async def scenario(runtime: Runtime) -> None:
         async with opened(bucket, runtime, Policy(deadline=4.0)) as store:
             with pytest.raises(StoreUnavailable, match=r"http://127.0.0.1:9.*AWS_ENDPOINT_URL"):
-                await probe(store, "cluster-a", now_ms=1, trial="x")
+                await probe(store, "x")
 
     real.run(scenario)
 

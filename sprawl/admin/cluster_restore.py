@@ -17,6 +17,7 @@ from sprawl.admin.operations.groups.restored_groups import RestoredGroups, resto
 from sprawl.base.config.identity import LOCK_FILE, STATE_FILE
 from sprawl.base.contract.restore import RestoredPartitionRow, RestoredStateRow, RestoreReport, SplitTransactions
 from sprawl.base.objects.errors import Corrupt
+from sprawl.base.objects.marker import marker_etag
 from sprawl.base.objects.store import ObjectStore
 from sprawl.base.runtime import Runtime
 from sprawl.base.runtime.durations import moment_text
@@ -26,9 +27,10 @@ from sprawl.broker.tiers.backup.backup_pages import Progress, list_backed
 from sprawl.broker.tiers.backup.backup_reading import Backup, owner_of, read_backup
 from sprawl.broker.tiers.catalog.manifest import BadSegment
 from sprawl.broker.tiers.catalog.segments import MANIFEST, object_name
+from sprawl.broker.tiers.restore.bucket_writers import find_writer
 from sprawl.broker.tiers.restore.restorable import open_damaged_pages, read_manifest, read_restorable
 from sprawl.broker.tiers.restore.restore import Damage, RestoredPartition, RestorePlan, leave_out
-from sprawl.broker.tiers.restore.restore_adoption import adopt, inherit, marker_etag
+from sprawl.broker.tiers.restore.restore_adoption import adopt, inherit
 from sprawl.broker.tiers.restore.restore_directory import Restored, build_directory, restored_settings
 from sprawl.broker.tiers.restore.restore_moment import (
     RestoreMoment,
@@ -64,6 +66,8 @@ class RestoreRequest:
     accept_loss: bool
     execute: bool
     newest_offsets: bool = False
+    force: bool = False
+    """Takes the bucket even if its cluster is still writing to it."""
 
 
 async def restore(
@@ -72,8 +76,13 @@ async def restore(
     """Plans the restore, and may carry it out. Raises `ClusterRefusedError`, `BadBackup`, `StoreError`, `OSError`."""
     _refuse_if_used(runtime, request.data_dir)
     etag = await marker_etag(store)
-    if etag is None:
-        await owner_of(store)  # refuses a place that no cluster uses
+    owner = await owner_of(store)
+    if request.execute and not request.force and (broker := await find_writer(store, runtime, owner)):
+        raise ClusterRefusedError(
+            f"the cluster {owner} is still running: broker {broker} has just written to {store.url}. Stop that cluster "
+            "first. To rehearse a restore, use a copy of the bucket. To take the bucket anyway, add --force",
+            CONFLICT,
+        )
     recovery_id, now_ms = new_recovery_id(runtime.token_bytes), runtime.clock.wall_ms()
     backup = _with_unused_ids(await read_backup(store, request.cluster_id), recovery_id)
     metadata = _metadata_of(backup.cluster) + ClusterRecovery(

@@ -20,6 +20,7 @@ from sprawl.base.security.cluster_secrets import ClusterSecrets
 from sprawl.base.wire.client import ClientError
 from sprawl.base.wire.peers import CONNECT_SECONDS, REFUSED_COOL_DOWN
 from sprawl.broker.tiers.bucket.former_objects import former_backup
+from sprawl.broker.tiers.restore.bucket_writers import find_writer
 from sprawl.cluster.controller.survivors import PartitionFate, SurvivingPartition
 from sprawl.cluster.metadata.cluster_state import STATE_TOPICS
 from sprawl.cluster.metadata.voters import Address, ReplicaKey
@@ -31,14 +32,28 @@ from sprawl_protocol.identifiers import text_of
 
 
 def recover_quorum(
-    config: BrokerConfig, kept: Collection[int], say: Callable[[str], None], *, execute: bool, accept_loss: bool
+    config: BrokerConfig,
+    kept: Collection[int],
+    say: Callable[[str], None],
+    *,
+    execute: bool,
+    accept_loss: bool,
+    force: bool,
 ) -> None:
     """Raises `RecoveryRefusedError`, `ConfigError`, `OSError`, `ApiError`."""
     directories = directories_of_machine(config)
     with private_files(), closing(RealRuntime()) as runtime:
         run(
             recover_nodes(
-                config, runtime, directories, kept, say, open_store_here, execute=execute, accept_loss=accept_loss
+                config,
+                runtime,
+                directories,
+                kept,
+                say,
+                open_store_here,
+                execute=execute,
+                accept_loss=accept_loss,
+                force=force,
             )
         )
 
@@ -53,6 +68,7 @@ async def recover_nodes(
     *,
     execute: bool,
     accept_loss: bool,
+    force: bool = False,
 ) -> RecoveryPlan | None:
     """Raises as `recover_quorum`."""
     async with stopped_nodes(runtime, directories) as nodes, AsyncExitStack() as opened:
@@ -77,14 +93,21 @@ async def recover_nodes(
                 "use stay in the bucket"
             )
         if execute:
-            await _execute(runtime, plan, say)
+            await _execute(runtime, plan, say, force=force)
         else:
             say("Nothing has changed yet: add --yes.")
         return plan
 
 
-async def _execute(runtime: Runtime, plan: RecoveryPlan, say: Callable[[str], None]) -> None:
+async def _execute(runtime: Runtime, plan: RecoveryPlan, say: Callable[[str], None], *, force: bool) -> None:
     try:
+        if plan.bucket is not None and not force:
+            store = plan.bucket.store
+            if broker := await find_writer(store, runtime, plan.image.cluster_id, plan.kept):
+                raise RecoveryRefusedError(
+                    f"the cluster is still running: broker {broker} has just written to {store.url}. Let this machine "
+                    "rejoin it, or stop it first. To take the bucket anyway, add --force"
+                )
         recovery_id = await recover(runtime, plan)
     except StoreError as problem:
         raise RecoveryRefusedError(f"the bucket cannot be written, and no node has changed: {problem}") from problem

@@ -17,7 +17,7 @@ from sprawl.admin.operations.errors import CONFLICT, NOT_FOUND, REFUSED, UNHEALT
 from sprawl.admin.operations.groups.restored_groups import restore_groups
 from sprawl.base.contract.tiers import TrashReason
 from sprawl.base.objects.deletion import without_history
-from sprawl.base.objects.probe import MARKER, read_marker
+from sprawl.base.objects.marker import MARKER, read_marker
 from sprawl.base.objects.store import ObjectStore
 from sprawl.base.runtime.real import RealRuntime
 from sprawl.broker.groups.offsets import CommittedOffset

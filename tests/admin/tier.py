@@ -11,8 +11,8 @@ from uuid import UUID
 
 from crc32c import crc32c
 
+from sprawl.base.objects.marker import MARKER, Marker
 from sprawl.base.objects.opening import open_store
-from sprawl.base.objects.probe import MARKER, Marker
 from sprawl.base.objects.store import ObjectStore
 from sprawl.base.runtime.real import RealRuntime
 from sprawl.broker.groups.offsets import CommittedOffset

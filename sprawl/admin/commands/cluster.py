@@ -163,6 +163,9 @@ def cluster_restore(
     newest_offsets: Annotated[
         bool, Option("--newest-offsets", help="Rewind no group, even if results of its work are lost.")
     ] = False,
+    force: Annotated[
+        bool, Option("--force", help="Take the bucket without checking that its cluster has stopped.")
+    ] = False,
     yes: Yes = False,
     output: OutputOption = None,
 ) -> None:
@@ -185,6 +188,7 @@ def cluster_restore(
         accept_loss,
         yes,
         newest_offsets,
+        force,
     )
     with byte_progress("finding segments") as update:
 

@@ -122,6 +122,9 @@ class NodeBackup:
     trash_bytes: Mapping[UUID, int] | None = None
     """By topic; None if unknown."""
     cache_bytes: Mapping[UUID, int] | None = None
+    no_bucket: str = ""
+    """Why the broker's store is not the cluster's bucket. The broker then has no backup."""
+    no_bucket_step: str = ""
 
     @property
     def is_overdue(self) -> bool:

@@ -1,27 +1,22 @@
-"""Checks an object store once at start, so that a wrong setting or an unfit store is reported then.
+"""Tests an object store before a broker uses it, so that a wrong setting or an unsuitable store is reported early.
 
-In: a store, the cluster's id. Out: nothing, or an error of `sprawl.base.objects.errors` with the next step: wrong
-credentials, no such bucket, a missing right, a wrong clock, a store without conditional writes or multipart uploads, or
-the bucket of another cluster. Leaves only the marker that names the cluster. Writes nothing before it knows that it may
-delete, and nothing into another cluster's bucket. Every other user of conditional writes calls `check_conditions`.
+Failures are errors of `errors.py` with a next step: wrong credentials, no such bucket, a missing permission, a wrong
+clock, or a store without conditional writes or multipart uploads. The probe writes only after it has checked that it
+may delete, and leaves nothing behind. Every other user of conditional writes calls `check_conditions`.
 """
 
 from __future__ import annotations
 
 import asyncio
 import contextlib
-import json
 from collections.abc import AsyncIterator, Awaitable, Iterable, Sequence
-from dataclasses import dataclass, replace
-from typing import Final, Self, TypeVar
+from typing import Final, TypeVar
 
-from sprawl.base.objects.contract import Content, ObjectInfo
+from sprawl.base.objects.contract import ObjectInfo
 from sprawl.base.objects.errors import (
-    MALFORMED_JSON,
     OTHER_STORE,
     UNRELIABLE_LISTINGS,
     Corrupt,
-    ForeignBucket,
     NotFound,
     PreconditionFailed,
     StoreError,
@@ -30,10 +25,7 @@ from sprawl.base.objects.errors import (
 )
 from sprawl.base.objects.store import ObjectStore
 
-MARKER: Final = "cluster.json"
 TRIALS: Final = "probe/"
-_FORMAT: Final = 1
-_REMEMBERED: Final = 32
 _RACED_NAMES: Final = ("a-b", "a/b", "b")
 """A store that lists directory by directory returns the first two in the opposite order."""
 _WRITERS: Final = 4
@@ -41,69 +33,11 @@ _WRITERS: Final = 4
 R = TypeVar("R")
 
 
-@dataclass(frozen=True, slots=True)
-class Marker:
-    """Names the cluster that uses a bucket and prefix."""
-
-    cluster_id: str
-    created_ms: int
-    former: tuple[str, ...] = ()
-    """Clusters that this one was restored from, the latest first; and earlier recoveries."""
-    recovery: str = ""
-    """Id of the cluster's last recovery or restore. Nodes that a recovery has given up have the same cluster id."""
-
-    def follows(self, other: Marker) -> bool:
-        if other.cluster_id != self.cluster_id:
-            return other.cluster_id in self.former
-        return other.recovery != self.recovery and other.recovery in ("", *self.former)
-
-    def pack(self) -> bytes:
-        fields = {
-            "format": _FORMAT,
-            "cluster_id": self.cluster_id,
-            "created_ms": self.created_ms,
-            "former": self.former[:_REMEMBERED],
-            "recovery": self.recovery,
-        }
-        return json.dumps(fields, indent=1).encode() + b"\n"
-
-    @classmethod
-    def parse(cls, raw: Content, where: str) -> Self:
-        try:
-            fields = json.loads(raw)
-            if fields["format"] != _FORMAT:
-                raise Unsupported(
-                    f"{MARKER} in {where} is of format {fields['format']}, this node knows {_FORMAT}",
-                    "A newer Sprawl wrote it: update this node",
-                )
-            return cls(
-                str(fields["cluster_id"]),
-                int(fields["created_ms"]),
-                tuple(map(str, fields.get("former", ()))),
-                str(fields.get("recovery", "")),
-            )
-        except MALFORMED_JSON as error:
-            raise Corrupt(
-                f"{MARKER} in {where} cannot be read", "Choose another prefix, or repair the file by hand"
-            ) from error
-
-
-async def read_marker(store: ObjectStore) -> Marker | None:
-    """Returns None if no cluster has used this bucket and prefix."""
-    try:
-        return Marker.parse(await store.get(MARKER), store.url)
-    except NotFound:
-        return None
-
-
-async def probe(
-    store: ObjectStore, cluster_id: str, *, now_ms: int, trial: str, former: tuple[str, ...] = (), recovery: str = ""
-) -> None:
-    """`trial`: a random word, a new one for each call. `former`, `recovery`: see `Marker`."""
+async def probe(store: ObjectStore, trial: str) -> None:
+    """`trial`: a random word, a new one for each call."""
     key = f"{TRIALS}{trial}"
     await store.list(limit=1)  # a request whose refusals name their cause: credentials, bucket, clock
     await store.delete(key)  # no such object exists, but the store checks the right to delete
-    await _claim(store, Marker(cluster_id, now_ms, former, recovery))
     await _try_out(store, key)
     await check_conditions(store, trial)
 
@@ -204,60 +138,6 @@ async def refuse_same_place(first: ObjectStore, second: ObjectStore, trial: str)
         f"{second.url} is the tier's own place, and a copy there would protect nothing",
         "Name another place: sprawl.tier.replica.url",
     )
-
-
-async def _claim(store: ObjectStore, own: Marker) -> None:
-    etag = await _marker_etag(store)
-    found = await read_marker(store)
-    if found is None or own.follows(found):
-        if found is not None and found.cluster_id == own.cluster_id:
-            own = replace(own, former=tuple(dict.fromkeys((*own.former, *found.former))))
-        with contextlib.suppress(PreconditionFailed):  # another node was first; the marker names its cluster
-            await store.put(MARKER, own.pack(), if_absent=etag is None, if_match=etag)
-        found = await read_marker(store)
-    if found is None or found.cluster_id != own.cluster_id:
-        raise _foreign(store, "nobody" if found is None else found.cluster_id, own.cluster_id)
-    _refuse_other_recovery(store, found, own.recovery)
-
-
-def check_owner(store: ObjectStore, found: Marker, cluster_id: str, recovery: str) -> None:
-    """Raises `ForeignBucket` if a restore or a recovery has taken the bucket from a running node."""
-    if found.cluster_id != cluster_id:
-        raise ForeignBucket(
-            f"{store.url} belongs to the cluster {found.cluster_id} now, this node is of {cluster_id}",
-            "A new cluster was restored from it: stop this one",
-        )
-    _refuse_other_recovery(store, found, recovery)
-
-
-def _refuse_other_recovery(store: ObjectStore, found: Marker, recovery: str) -> None:
-    if found.recovery != recovery:
-        raise ForeignBucket(
-            f"{store.url} belongs to the nodes of recovery {found.recovery or 'none'}, and this node is not among them",
-            "`sprawl recover-quorum` has run elsewhere: stop this node, and let it join with an empty directory",
-        )
-
-
-async def refuse_other_cluster(store: ObjectStore, cluster_id: str) -> None:
-    """Raises `ForeignBucket` if another cluster uses this bucket and prefix, `StoreError`."""
-    found = await read_marker(store)
-    if found is not None and found.cluster_id != cluster_id:
-        raise _foreign(store, found.cluster_id, cluster_id)
-
-
-def _foreign(store: ObjectStore, owner: str, cluster_id: str) -> ForeignBucket:
-    return ForeignBucket(
-        f"{store.url} belongs to the cluster {owner}, this node is of {cluster_id}",
-        "Choose another bucket or prefix (sprawl.tier.url); to continue with that cluster's data, use "
-        "`sprawl-admin cluster restore`",
-    )
-
-
-async def _marker_etag(store: ObjectStore) -> str | None:
-    try:
-        return (await store.head(MARKER)).etag
-    except NotFound:
-        return None
 
 
 async def _try_out(store: ObjectStore, key: str) -> None:

@@ -63,6 +63,16 @@ class PartitionCatalog(Protocol):
         Recent records count also after DeleteRecords: their producers may repeat them to the next leader."""
 
 
+class JournalFence(Protocol):
+    """Checks that the store is the cluster's bucket. See `tiers/bucket/fence.py`."""
+
+    losses: int
+
+    async def verify(self, *, cached: bool = False) -> None: ...
+
+    async def confirm(self) -> None: ...
+
+
 class FormerJournals(Protocol):
     """Keeps the journals of a former cluster, after a recovery or a restore. See `tiers/bucket/former_objects.py`."""
 

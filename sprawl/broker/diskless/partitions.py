@@ -9,7 +9,8 @@ moves and restarts take the same way:
 3. Copy the records behind the tier's end into this node's journal.
 4. When they are stored, name the new section in `__sprawl_tier`. Only then serve clients.
 
-If this node's own journal is sealed, it begins another one and takes over its partitions again.
+If this node's own journal is sealed, or it loses the bucket, it begins another journal and takes over its
+partitions again.
 """
 
 from __future__ import annotations
@@ -18,13 +19,14 @@ import asyncio
 import logging
 from asyncio.tasks import sleep
 from collections.abc import Awaitable, Callable, Coroutine
+from contextlib import suppress
 from dataclasses import dataclass
+from functools import partial
 from itertools import count
 from typing import Any, Final
 from uuid import UUID
 
 from sprawl.base.config.topics import TopicConfig
-from sprawl.base.objects.deletion import ConfirmHistory
 from sprawl.base.objects.errors import ForeignBucket, StoreError
 from sprawl.base.objects.store import ObjectStore
 from sprawl.base.runtime import Runtime
@@ -32,7 +34,13 @@ from sprawl.base.runtime.pauses import pause_after
 from sprawl.base.runtime.tasks import cancel_all
 from sprawl.base.runtime.turns import in_turns
 from sprawl.base.wire.client import ClientError
-from sprawl.broker.diskless.catalog import FormerJournals, LeaderReplaced, PartitionCatalog, PartitionStanding
+from sprawl.broker.diskless.catalog import (
+    FormerJournals,
+    JournalFence,
+    LeaderReplaced,
+    PartitionCatalog,
+    PartitionStanding,
+)
 from sprawl.broker.diskless.objects import BadJournalObject, JournalPart
 from sprawl.broker.diskless.replica import DisklessReplica
 from sprawl.broker.diskless.sections import JournalSection
@@ -136,14 +144,15 @@ class DisklessPartitions:
         delete_seconds: float,
         sweep_seconds: float,
         former: FormerJournals,
-        confirm: ConfirmHistory,
+        fence: JournalFence,
         others: JournalNames | None = None,
     ) -> None:
         """`delete_seconds`: time for which unneeded objects stay. `sweep_seconds`: time between two deletions of former
         journals, and the age at which these may be deleted. `others` returns journals that no partition names, and that
         are needed. It raises `StoreError`."""
         self._broker = broker
-        self._confirm = confirm
+        self._fence = fence
+        self._confirm = fence.confirm
         self._runtime = runtime
         self._logs = logs
         self._store = store
@@ -180,7 +189,15 @@ class DisklessPartitions:
     def _new_writer(self) -> JournalWriter:
         digits = self._former.recovery_id() + self._runtime.token_bytes(4).hex()
         journal = f"{self._broker.node_id}-{self._broker.epoch()}-{digits}"
-        return JournalWriter(journal, self._store, self._runtime, self._limits, self._broker.until_sure)
+        is_in_bucket = partial(self._has_same_bucket, self._fence.losses)
+        return JournalWriter(journal, self._store, self._runtime, self._limits, self._broker.until_sure, is_in_bucket)
+
+    async def _has_same_bucket(self, losses: int) -> bool:
+        """A journal ends with the first loss of the bucket, because the bucket may lack any of its later objects."""
+        if self._fence.losses == losses:
+            with suppress(ForeignBucket):
+                await self._fence.verify(cached=True)
+        return self._fence.losses == losses
 
     async def run(self) -> None:
         """Ends with the node."""
@@ -277,7 +294,7 @@ class DisklessPartitions:
         return due
 
     async def sweep(self) -> None:
-        """Deletes former journals. Ends with the node. Raises `ForeignBucket`."""
+        """Deletes former journals. Ends with the node."""
         while True:
             await sleep(self._sweep_seconds)
             before, now_ms, grace_ms = self._image(), self._runtime.clock.expiry_ms(), int(self._sweep_seconds * 1000)
@@ -298,8 +315,6 @@ class DisklessPartitions:
                 deleted = await sweep(self._store, journals, named, owner_of, now_ms, grace_ms, self._confirm)
                 if deleted:
                     log_.info("deleted %d objects of former journals", deleted)
-            except ForeignBucket:
-                raise
             except StoreError as problem:
                 log_.warning("former journals not deleted, retrying: %s", problem)
 
@@ -460,6 +475,7 @@ class DisklessPartitions:
                 journal, _, number = standing.section.rpartition("/")
                 until = await self._end_of(key, standing)
                 await self._tails.read(journal, until, int(number), tail.take)
+                await self._fence.verify()  # a journal looks empty in another store
             section = await tail.finish()
             await self._catalog.name_section(key, epoch, section.name, standing.section)
         except BaseException:
@@ -516,9 +532,15 @@ class DisklessPartitions:
         """Seals a journal once for all its partitions."""
         sealing = self._seals.get(journal)
         if sealing is None:
-            sealing = self._seals[journal] = self._spawn(seal(self._store, journal), f"seal {journal}")
+            sealing = self._seals[journal] = self._spawn(self._seal(journal), f"seal {journal}")
             sealing.add_done_callback(lambda _: self._seals.pop(journal, None))
         return await asyncio.shield(sealing)
+
+    async def _seal(self, journal: str) -> int:
+        await self._fence.verify(cached=True)
+        end = await seal(self._store, journal)
+        await self._fence.verify()
+        return end
 
     async def _note_start(self, key: TopicIdPartition, leader_epoch: int, offset: int) -> None:
         """Raises `ApiError`."""

@@ -50,8 +50,9 @@ from sprawl.base.objects.errors import (
     StoreError,
     StoreUnavailable,
 )
+from sprawl.base.objects.marker import can_change_silently, read_marker, refuse_other_cluster
 from sprawl.base.objects.opening import OpenStore, open_store
-from sprawl.base.objects.probe import check_conditions, read_marker, refuse_other_cluster
+from sprawl.base.objects.probe import check_conditions
 from sprawl.base.objects.store import ObjectStore
 from sprawl.base.objects.urls import BadUrl
 from sprawl.base.runtime import Runtime, SmallState
@@ -125,7 +126,7 @@ class StoredNode:
         """Etag of `current.json`."""
         self._files = ""
         journal = f"{node_id}-0-{runtime.token_bytes(8).hex()}"
-        self.writer = JournalWriter(journal, store, runtime, limits, _no_wait)
+        self.writer = JournalWriter(journal, store, runtime, limits, _no_wait, self._has_state)
 
     # -- starting -------------------------------------------------------------------------------------------------
 
@@ -188,6 +189,12 @@ class StoredNode:
         if not files.exists(secret):
             files.write_atomic(secret, new_secret(self._runtime))
         return identity.cluster_id
+
+    async def _has_state(self) -> bool:
+        """Raises `NotFound` while a directory is unmounted, so that the journal waits for its return."""
+        if can_change_silently(self._store):
+            await self._store.head(_CURRENT)
+        return True
 
     async def _read_current(self) -> _Current | None:
         try:

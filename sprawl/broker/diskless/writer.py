@@ -105,8 +105,11 @@ class JournalWriter:
         runtime: Runtime,
         limits: JournalLimits,
         until_sure: Callable[[], Awaitable[None]],
+        is_in_bucket: Callable[[], Awaitable[bool]],
     ) -> None:
-        """`until_sure` returns when no other node can lead this node's partitions yet."""
+        """`until_sure` returns when no other node can lead this node's partitions yet. `is_in_bucket` returns whether
+        the store is still the cluster's bucket, or raises `StoreError`."""
+        self._is_in_bucket = is_in_bucket
         self.journal = journal
         self.sealed = asyncio.Event()
         self.unstored_bytes = 0
@@ -286,20 +289,21 @@ class JournalWriter:
     # -- storing them -------------------------------------------------------------------------------------------
 
     async def _store_object(self, wanted: _Object) -> bool:
-        """Puts the object until it is stored. Returns False if its number has a seal."""
+        """Puts the object until it is stored. Returns False if its number has a seal, or the bucket is lost."""
         clock, tries = self._runtime.clock, 0
         began, key = clock.monotonic(), key_of(self.journal, wanted.header.number)
         try:
             while True:
                 try:
-                    await self._put_soon(key, wanted)
-                    break
-                except PreconditionFailed:
-                    own = await self._is_own(key, wanted)
-                    if own is not None:
+                    try:
+                        await self._put_soon(key, wanted)
+                    except PreconditionFailed:
+                        own = await self._is_own(key, wanted)
                         if not own:
                             return False
-                        break
+                    if not await self._is_in_bucket():
+                        return False
+                    break
                 except StoreError as problem:
                     self._note_failure(problem, began)
                 tries += 1
@@ -340,12 +344,9 @@ class JournalWriter:
         finally:
             await cancel_all(puts)
 
-    async def _is_own(self, key: str, wanted: _Object) -> bool | None:
-        """Returns whether the object that is there has the bytes of this one; None if that is not known."""
-        try:
-            return bytes(await self._store.get(key)) == wanted.data
-        except StoreError:
-            return None
+    async def _is_own(self, key: str, wanted: _Object) -> bool:
+        """Returns whether the object under this key has the wanted bytes. Raises `StoreError`."""
+        return bytes(await self._store.get(key)) == wanted.data
 
     def _note_failure(self, problem: StoreError, began: float) -> None:
         if self.failing_since is None:
@@ -365,7 +366,7 @@ class JournalWriter:
             wanted, putting = self._under_way[0]
             if not await asyncio.shield(putting):
                 log_.warning(
-                    "journal %s: ended by another node at object %d",
+                    "journal %s: ended at object %d, by another node or by the loss of the bucket",
                     self.journal,
                     wanted.header.number,
                 )
@@ -423,7 +424,9 @@ class JournalWriter:
             for _ in gone:
                 self._kept.popleft()  # at once, because new objects join the last of them
             try:
+                await confirm()
                 await raise_start(self._store, self.journal, gone[-1].end)
+                await confirm()
             except BaseException:
                 self._kept.extendleft(reversed(gone))
                 raise

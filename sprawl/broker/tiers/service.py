@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from asyncio.tasks import sleep
 from collections.abc import Callable, Mapping
 from dataclasses import replace
 from typing import Final
@@ -20,9 +19,9 @@ from sprawl.base.config.identity import Identity
 from sprawl.base.contract.loads import NodeBackup
 from sprawl.base.contract.topics import StoreUse
 from sprawl.base.objects.directory import Directory
-from sprawl.base.objects.errors import ForeignBucket, StoreError, StoreUnavailable
+from sprawl.base.objects.errors import ForeignBucket, NoSuchBucket, StoreError
+from sprawl.base.objects.marker import MARKER
 from sprawl.base.objects.opening import OpenStore, open_store
-from sprawl.base.objects.probe import MARKER, probe
 from sprawl.base.objects.store import ObjectStore
 from sprawl.base.objects.urls import BadUrl
 from sprawl.base.runtime import Runtime
@@ -38,6 +37,7 @@ from sprawl.broker.tiers.backup.backup_age import BackupAges
 from sprawl.broker.tiers.bucket.bucket import TierBucket
 from sprawl.broker.tiers.bucket.fence import BucketFence
 from sprawl.broker.tiers.bucket.former_objects import FormerObjects
+from sprawl.broker.tiers.bucket_admin import BucketAdmin
 from sprawl.broker.tiers.catalog.catalog import SegmentState
 from sprawl.broker.tiers.catalog.catalogs import Catalogs
 from sprawl.broker.tiers.catalog.condensing import Condensing
@@ -66,7 +66,7 @@ from sprawl.broker.tiers.upload.uploads import Uploads
 from sprawl.cluster.calls.node_calls import NodeCalls
 from sprawl.cluster.controller.lifecycle import BrokerLifecycle
 from sprawl.cluster.metadata.image import ConfigKind, TopicIdPartition
-from sprawl.cluster.metadata.recoveries import last_recovery_id, recoveries_of
+from sprawl.cluster.metadata.recoveries import last_recovery_id
 from sprawl.storage.cleanup.cleaner import CleanerSettings
 from sprawl.storage.files.directory_stamps import DirectoryStamps
 from sprawl.storage.log.log import Log
@@ -75,9 +75,6 @@ from sprawl_protocol.errors import ApiError, ErrorCode
 
 log = logging.getLogger("sprawl.tiers.service")
 
-_PROBE_PAUSE: Final = 15.0
-_SHORT_PROBE_PAUSE: Final = 2.0
-"""Diskless topics wait for a store that is back."""
 _LAST_BACKUP_SECONDS: Final = 2.0
 _LEAST_BACKUP_SECONDS: Final = 0.25
 _LOST_MARKER_SECONDS: Final = 86_400.0
@@ -137,14 +134,13 @@ class TierService:
         self.catalogs = Catalogs()
         self._topic = TierTopic(dependencies, self.catalogs, surely_leading)
         self._owned_partitions = OwnedPartitions(quorum, self._topic, self.catalogs, runtime.clock)
-        self._contents = Catalogued(self.catalogs)
+        self._contents = Catalogued(self.catalogs, lambda: self.fence.segment_tag)
         self._readers = Readers()
         self._store = store
         self._stamps = stamps if config.sprawl_tier_url and not config.sprawl_diskless_node else None
-        self.fence = BucketFence(store, quorum, self._stamps, runtime.clock)
+        self.fence = BucketFence(store, quorum, calls, self._stamps, runtime)
+        self._calls = calls
         self._rehearsals = RestoreRehearsals(store, runtime, quorum)
-        self._refusal = ""
-        """The reason why the store has failed the test of the start, such as the backup of another cluster."""
         self._trash_keeper: TrashKeeper | None = None
         self._cache: ChunkCache | None = None
         self._fetching: TierFetching | None = None
@@ -171,9 +167,9 @@ class TierService:
         )
         self.former: dict[str, FormerObjects] = {}
         """By the URL of each region's store."""
+        self.admin: BucketAdmin | None = None
+        """None before `start`."""
         self._started = 0.0
-        self._probed_store = asyncio.Event()
-        """Set while the store has all features that the tier needs, and is this cluster's."""
 
     async def start(self, opened: OpenStore | None = None) -> None:
         """Call it before partitions open. Sends no request to the store yet. Raises `ConfigError`, `OSError`.
@@ -189,16 +185,17 @@ class TierService:
         )
         if self.second_region is not None:
             second = await _opened("sprawl.tier.replica.url", config.sprawl_tier_replica_url, runtime, opened)
-            fence = BucketFence(second, self._quorum, self._stamps, runtime.clock)
+            fence = BucketFence(second, self._quorum, self._calls, self._stamps, runtime, self.fence)
             bucket = self._bucket(second, self.second_region.counters, fence, lambda: 0)  # the first has the trash
-            self.second_region.open(self._store, bucket, fence, self._backups)
+            self.second_region.open(self._store, bucket, self._backups)
+        fences = [self.fence] if self.second_region is None else [self.fence, self.second_region.fence]
+        self.admin = BucketAdmin(fences, self._quorum, self._calls, runtime, self.catalogs, self._partitions)
         self._quorum.subscribe(lambda before, after: self._topic.image_changed())
         self._started = runtime.clock.monotonic()
 
     @property
     def usable(self) -> bool:
-        """Returns True if the store has answered, and is fit for the tier."""
-        return self._probed_store.is_set()
+        return self.fence.usable
 
     @property
     def is_loading(self) -> bool:
@@ -210,7 +207,7 @@ class TierService:
         """Call it after `start`, when the broker is registered. `others`: see `DisklessPartitions`."""
         config = self._config
         catalog = JournalCatalog(
-            self._identity.node_id, self._topic, self.catalogs, self._runtime, self.cold, self._probed_store
+            self._identity.node_id, self._topic, self.catalogs, self._runtime, self.cold, self.fence.opened
         )
         self.diskless = DisklessPartitions(
             BrokerStanding(
@@ -230,7 +227,7 @@ class TierService:
             config.sprawl_tier_delete_grace_ms / 1000,
             config.sprawl_tier_orphan_grace_ms / 1000,
             self._former_in(self._store),
-            self.fence.confirm,
+            self.fence,
             others,
         )
 
@@ -258,23 +255,27 @@ class TierService:
 
     @property
     def backup_age(self) -> float:
-        """Seconds since this node's sections of the backup were last up to date; -1 if they never were."""
-        return self.counters.backup_age(self._runtime.clock.monotonic())
+        """Seconds since this node's sections of the backup were last up to date; -1 if there is no backup."""
+        return self.counters.backup_age(self._runtime.clock.monotonic()) if self.usable else -1.0
 
     @property
     def backup(self) -> NodeBackup:
-        return self._ages.of_node(self.backup_age)
+        backup, problem = self._ages.of_node(self.backup_age), self.fence.problem
+        if isinstance(problem, ForeignBucket | NoSuchBucket):
+            return replace(backup, unknown="it has no bucket", no_bucket=problem.what, no_bucket_step=problem.do)
+        return backup
 
     @property
     def report(self) -> NodeBackup:
         """Adds to `backup` what this node has seen in the bucket."""
         now, worked_at = self._runtime.clock.monotonic(), self._rehearsals.worked_at
-        problems = (self._refusal,) if self._refusal else self._rehearsals.problems
+        problem = self.fence.problem
+        problems = (str(problem),) if problem else self._rehearsals.problems
         if now - self.fence.marker_lost_at < _LOST_MARKER_SECONDS:
             problems += (f"another program has deleted {MARKER}, and the cluster has written it again",)
         return replace(
             self.backup,
-            rehearsed_seconds=None if worked_at is None or self._refusal else now - worked_at,
+            rehearsed_seconds=None if worked_at is None or problem else now - worked_at,
             problems=problems,
             trash_bytes=None if self._trash_keeper is None else self._trash_keeper.bytes_by_topic,
             cache_bytes=None if self._cache is None else dict(self._cache.bytes_by_topic),
@@ -317,15 +318,15 @@ class TierService:
 
     def _found_damaged(self, key: TopicIdPartition, segment: TierSegment, what: str) -> None:
         """Notes damage if this node leads the partition, because its leader repairs it."""
-        if key in self._led() and self.damages.found(key, segment.id, segment.base_offset, what):
+        if self.usable and key in self._led() and self.damages.found(key, segment.id, segment.base_offset, what):
             log.error("%s-%d, offsets %d to %d in the tier: %s", *key, segment.base_offset, segment.end_offset, what)
 
     def tiered_until(self, log: Log) -> int:
-        """Returns the offset up to which the tier has the same records as this log; -1 if it has none."""
+        """Returns the offset up to which the bucket has the records of this log; -1 if it has none or is not usable."""
         catalog = self.catalogs[(log.topic_id, log.partition)]
         end = catalog.end_offset
-        if end < 0:
-            return end
+        if end < 0 or not self.usable or catalog.is_abandoned(self.fence.segment_tag):
+            return -1
         split = divergence(catalog.epochs(), end, log.epochs.entries, log.local_start_offset, log.log_end_offset)
         return end if split is None else split
 
@@ -341,12 +342,10 @@ class TierService:
             tasks.create_task(turn_pages_on(self._quorum, self.catalogs, size, _LOOKS_FOR_PAGES * look_ms / 1000))
             if self.diskless is not None:
                 tasks.create_task(self.diskless.run())
-            while True:
-                await self._probed()
-                await self._work()
+            await self.fence.run(self._work)
 
     async def _work(self) -> None:
-        """Returns if the bucket has become another cluster's."""
+        """Runs while the store is usable."""
         config = self._config
         bucket = self._bucket(self._store, self.counters, self.fence, lambda: self._present().sprawl_tier_trash_ms)
         self._trash_keeper = TrashKeeper(
@@ -373,10 +372,8 @@ class TierService:
                     tasks.create_task(self._hot_segment_cache.run())
                 if self.second_region is not None:
                     tasks.create_task(self.second_region.run())
-        except* ForeignBucket as lost:
-            self._probed_store.clear()
+        finally:
             self._first_backups = self._uploading = self._trash_keeper = None
-            log.error("cloud tier: uploads and deletions stopped: %s", lost.exceptions[0])
 
     async def back_up_schemas(self) -> None:
         """Lets new schemas reach the bucket before the first records of diskless topics that name them."""
@@ -386,16 +383,16 @@ class TierService:
     async def upload_before_stop(self) -> None:
         """Brings the bucket up to date while this node still leads, for at most 8 seconds."""
         uploading, backups = self._uploading, self._first_backups
-        if uploading is None or backups is None or self._ages.target_seconds is None:
+        if uploading is None or backups is None:
             return
-        await uploading.upload_before_stop()
+        if self._ages.target_seconds is not None:
+            await uploading.upload_before_stop()
         try:
             async with asyncio.timeout(_LAST_BACKUP_SECONDS):
                 await self._ages.look()
-                backups.renew_own_section()
                 self.fence.stamp_soon()
-                await backups.round()
-        except (TimeoutError, ForeignBucket) as problem:
+                await backups.last_round()
+        except TimeoutError as problem:
             log.warning("stopping without a last backup of metadata and offsets: %r", problem)
 
     async def stop(self) -> None:
@@ -403,33 +400,6 @@ class TierService:
             await self._fetching.stop()
         if self.second_region is not None:
             await self.second_region.close()
-
-    async def _probed(self) -> None:
-        """Returns when the store is usable. Until then nothing is uploaded, and nothing leaves the disk."""
-        while True:
-            trial = self._runtime.token_bytes(8).hex()
-            now_ms = self._runtime.clock.wall_ms()
-            image = self._quorum.image
-            former = tuple(id_ for each in reversed(recoveries_of(image)) for id_ in (each.id, *each.replaced))
-            try:
-                await self.fence.before_claim()
-                await probe(
-                    self._store,
-                    self._identity.cluster_id,
-                    now_ms=now_ms,
-                    trial=trial,
-                    former=former[1:],
-                    recovery=last_recovery_id(image),
-                )
-                await self.fence.confirm()
-                self._probed_store.set()
-                self._refusal = ""
-                return
-            except StoreError as problem:
-                self._refusal = str(problem)
-                log.error("cloud tier: the store is not usable, retrying: %s", problem)
-                pause = _SHORT_PROBE_PAUSE if isinstance(problem, StoreUnavailable) else _PROBE_PAUSE
-                await sleep(pause * (0.5 + self._runtime.rng.random()))
 
     def _condensing(self) -> Condensing:
         interval = self._config.log_retention_check_interval_ms / 1000
@@ -449,7 +419,7 @@ class TierService:
             counters,
             grace_ms,
             self._former_in(store),
-            fence.confirm,
+            fence,
             trash_ms,
         )
 

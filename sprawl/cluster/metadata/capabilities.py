@@ -40,6 +40,7 @@ class Capability(Enum):
     CATALOG_PAGES = "0.6.0", "sprawl.tier.pages", 1, "would delete the segments that only a page lists"
     START_OFFSETS = "0.7.0", "sprawl.start.offsets", 1, "would let a paused group skip records where it has no commit"
     ENCODED_PROPOSALS = "0.7.0", "sprawl.encoded.proposals", 1, "may leave orphaned records in the metadata log"
+    BUCKET_IDS = "0.7.0", "sprawl.bucket.ids", 1, "would take any store for the cluster's bucket"
 
     def __init__(self, release: str, feature: str, level: int, older_behaviour: str) -> None:
         self.release = release

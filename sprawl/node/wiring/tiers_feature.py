@@ -88,7 +88,7 @@ class TiersFeature(NodeFeature):
             cause = f"the cluster has topics in the cloud tier, such as {tiered[0]}"
             raise ConfigError("remote.log.storage.system.enable", "false", f"{cause}. {step}")
         if urls and url not in urls:
-            from sprawl.base.objects.probe import read_marker
+            from sprawl.base.objects.marker import read_marker
 
             try:
                 marker = await read_marker(store)

@@ -13,9 +13,10 @@ from functools import partial
 from typing import Final
 from uuid import UUID
 
+from sprawl.base.contract.buckets import Region
 from sprawl.base.contract.diagnosis import some_names
-from sprawl.base.objects.errors import NotFound
-from sprawl.base.objects.probe import Marker, read_marker, refuse_other_cluster
+from sprawl.base.objects.errors import ForeignBucket, NotFound
+from sprawl.base.objects.marker import Marker, read_marker, refuse_other_cluster
 from sprawl.base.objects.store import ObjectStore
 from sprawl.base.runtime import Runtime
 from sprawl.broker.tiers.backup.backup import (
@@ -38,6 +39,7 @@ from sprawl.broker.tiers.restore.catalog_repair import better_chain, chain_of, c
 from sprawl.broker.tiers.restore.restorable import Restorable, read_restorable
 from sprawl.broker.tiers.restore.restore_adoption import inherit, uncover_journals
 from sprawl.broker.tiers.upload.backups import cluster_body
+from sprawl.cluster.metadata.buckets import bucket_binding
 from sprawl.cluster.metadata.cluster_state import STATE_TOPICS, AfterRestore
 from sprawl.cluster.metadata.deleted_topics import find_kept
 from sprawl.cluster.metadata.image import MetadataImage, TopicIdPartition
@@ -56,11 +58,14 @@ class SurvivingBucket:
     """The listed objects of segments, and sound pages."""
 
     @classmethod
-    async def read(cls, store: ObjectStore, cluster_id: str) -> SurvivingBucket:
+    async def read(cls, store: ObjectStore, image: MetadataImage) -> SurvivingBucket:
         """Raises `StoreError`, `BadBackup`."""
+        cluster_id, binding = image.cluster_id, bucket_binding(image, Region.FIRST)
         await refuse_other_cluster(store, cluster_id)
-        backup, listed = await list_backed(store, await read_backup(store, cluster_id))
         marker = await read_marker(store) or Marker(cluster_id, 0)
+        if binding is not None and marker.bucket_id not in ("", binding.id):
+            raise ForeignBucket(f"{store.url} is bucket {marker.bucket_id}, but the survivors' bucket is {binding.id}")
+        backup, listed = await list_backed(store, await read_backup(store, cluster_id))
         return cls(store, marker, await read_restorable(store, backup, listed, deep=False), set(listed))
 
     @property

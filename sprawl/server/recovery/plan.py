@@ -138,7 +138,7 @@ async def plan_recovery(
     if open_bucket is None:
         return await plan_with(None, [_NO_URL] if TIER_TOPIC in image.topics else [])
     try:
-        bucket = await SurvivingBucket.read(await open_bucket(), image.cluster_id)
+        bucket = await SurvivingBucket.read(await open_bucket(), image)
         return await plan_with(bucket, list(bucket.obstacles(image, heard_ms)))
     except (StoreError, BadUrl, BadBackup, BadSegment) as problem:
         return await plan_with(None, [f"the bucket cannot be read, and may have more than this machine: {problem}"])

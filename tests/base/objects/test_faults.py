@@ -384,7 +384,7 @@ def test_a_cancelled_probe_ends_at_once_on_a_disk_that_fails(syncs: int, monkeyp
     async def scenario(runtime: Runtime) -> None:
         store = ObjectStore(Directory("/data/bucket", runtime), runtime)
         files = type(runtime.files)
-        probing = asyncio.create_task(probe(store, "cluster-1", now_ms=0, trial="trial"))
+        probing = asyncio.create_task(probe(store, "trial"))
         sync_dir, left, cancelled = files.sync_dir, syncs, 0.0
 
         def gone(self: object, path: str) -> None:

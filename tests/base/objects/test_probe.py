@@ -11,8 +11,9 @@ import pytest
 from sprawl.base.objects.contract import Condition, ObjectInfo, Page
 from sprawl.base.objects.directory import Directory
 from sprawl.base.objects.errors import AccessDenied, Corrupt, ForeignBucket, NoSuchBucket, Unsupported
+from sprawl.base.objects.marker import MARKER, read_marker
 from sprawl.base.objects.opening import open_store_here
-from sprawl.base.objects.probe import MARKER, check_conditions, probe, read_marker, refuse_same_place
+from sprawl.base.objects.probe import check_conditions, probe, refuse_same_place
 from sprawl.base.objects.store import ObjectStore, Policy
 from sprawl.base.objects.urls import BadUrl, BucketAt, DirectoryAt, parse_url
 from sprawl.base.runtime import Buffer, Runtime
@@ -33,8 +34,8 @@ def test_a_new_place_is_marked_and_stays_the_clusters(place: Place) -> None:
     async def scenario(runtime: Runtime) -> None:
         store = directory(place, runtime)
         assert await read_marker(store) is None
-        await probe(store, "cluster-a", now_ms=5, trial="one")
-        await probe(store, "cluster-a", now_ms=6, trial="two")
+        await probe(store, "one")
+        await probe(store, "two")
         marker = await read_marker(store)
         assert marker is not None
         assert (marker.cluster_id, marker.created_ms) == ("cluster-a", 5)
@@ -46,9 +47,9 @@ def test_a_new_place_is_marked_and_stays_the_clusters(place: Place) -> None:
 def test_a_place_of_another_cluster_is_named_and_not_touched(place: Place) -> None:
     async def scenario(runtime: Runtime) -> None:
         store = directory(place, runtime)
-        await probe(store, "cluster-a", now_ms=5, trial="one")
+        await probe(store, "one")
         with pytest.raises(ForeignBucket, match="belongs to the cluster cluster-a, this node is of cluster-b"):
-            await probe(store, "cluster-b", now_ms=6, trial="two")
+            await probe(store, "two")
         assert await keys(store) == [MARKER]
 
     place.run(scenario)
@@ -60,7 +61,7 @@ def test_a_marker_that_cannot_be_read_is_no_free_place(place: Place, content: by
         store = directory(place, runtime)
         await store.put(MARKER, content)
         with pytest.raises(Corrupt, match=MARKER):
-            await probe(store, "cluster-a", now_ms=6, trial="two")
+            await probe(store, "two")
         assert await store.get(MARKER) == content
 
     place.run(scenario)
@@ -92,7 +93,7 @@ def test_a_store_that_lets_several_simultaneous_puts_win_is_refused(
         store = ObjectStore(ComparesBeforeItWrites(runtime, lets_pass), runtime)
         reason = f"4 of 4 simultaneous puts with {header}.*Use a store with conditional writes"
         for check in (
-            probe(store, "cluster-a", now_ms=1, trial="x"),
+            probe(store, "x"),
             open_table_store("s3://bucket/tables", runtime, lambda *_: given(store)),
         ):
             with pytest.raises(Unsupported, match=reason):
@@ -114,7 +115,7 @@ def test_a_store_that_lists_in_no_order_is_refused() -> None:
 
     async def story(runtime: Runtime) -> None:
         with pytest.raises(Unsupported, match="lists its objects in no order"):
-            await probe(ObjectStore(NoOrder(Bucket(), runtime), runtime), "cluster-a", now_ms=1, trial="x")
+            await probe(ObjectStore(NoOrder(Bucket(), runtime), runtime), "x")
 
     with Simulation(1) as world:
         world.run(story(world.driver.runtime))
@@ -144,7 +145,7 @@ def test_a_marker_of_a_later_format_asks_for_an_update(place: Place) -> None:
         store = directory(place, runtime)
         await store.put(MARKER, b'{"format": 2}')
         with pytest.raises(Unsupported, match="update this node"):
-            await probe(store, "cluster-a", now_ms=6, trial="two")
+            await probe(store, "two")
 
     place.run(scenario)
 
@@ -152,7 +153,7 @@ def test_a_marker_of_a_later_format_asks_for_an_update(place: Place) -> None:
 def test_a_directory_whose_parent_is_missing_is_not_made(place: Place) -> None:
     async def scenario(runtime: Runtime) -> None:
         with pytest.raises(NoSuchBucket, match=r"not-mounted.*Create or mount it"):
-            await probe(directory(place, runtime, "not-mounted/bucket"), "cluster-a", now_ms=6, trial="two")
+            await probe(directory(place, runtime, "not-mounted/bucket"), "two")
         assert not runtime.files.exists(f"{place.directory}/not-mounted")
 
     place.run(scenario)
@@ -174,7 +175,7 @@ def test_a_file_where_the_directory_should_be(real: RealPlace, monkeypatch: pyte
     async def scenario(runtime: Runtime) -> None:
         runtime.files.write_atomic(f"{real.directory}/bucket", b"a file")
         with pytest.raises(NoSuchBucket, match="is a file"):
-            await probe(directory(real, runtime), "cluster-a", now_ms=6, trial="two")
+            await probe(directory(real, runtime), "two")
 
     real.run(scenario)
 
@@ -186,7 +187,7 @@ def test_a_directory_without_rights(real: RealPlace, monkeypatch: pytest.MonkeyP
 
         monkeypatch.setattr(type(runtime.files), "make_dirs", lambda _, path: refuse(path))
         with pytest.raises(AccessDenied, match="chown"):
-            await probe(directory(real, runtime), "cluster-a", now_ms=6, trial="two")
+            await probe(directory(real, runtime), "two")
 
     real.run(scenario)
 
@@ -198,7 +199,7 @@ def test_a_bucket_that_is_not_there(real: RealPlace, moto_endpoint: str, monkeyp
         store = await open_store_here("s3://never-made/prefix", runtime, Policy(deadline=5.0))
         try:
             with pytest.raises(NoSuchBucket, match=r"no bucket never-made .*aws s3 mb s3://never-made"):
-                await probe(store, "cluster-a", now_ms=1, trial="x")
+                await probe(store, "x")
         finally:
             await store.close()
 
@@ -217,7 +218,7 @@ def test_two_prefixes_of_a_bucket_are_two_places(
         for name in ("a", "b"):
             store = await open_store_here(f"s3://{bucket}/{name}", runtime)
             try:
-                await probe(store, f"cluster-{name}", now_ms=1, trial="x")
+                await probe(store, "x")
                 assert await keys(store) == [MARKER]
             finally:
                 await store.close()

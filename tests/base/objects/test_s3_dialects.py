@@ -15,8 +15,9 @@ from sprawl.base.objects.errors import (
     StoreUnavailable,
     Unsupported,
 )
+from sprawl.base.objects.marker import MARKER
 from sprawl.base.objects.opening import open_store_here
-from sprawl.base.objects.probe import MARKER, probe
+from sprawl.base.objects.probe import probe
 from sprawl.base.objects.s3 import S3
 from sprawl.base.objects.store import ObjectStore, Policy
 from sprawl.base.runtime import Runtime
@@ -74,7 +75,7 @@ def test_a_store_that_passes_the_probe_takes_large_objects(
 ) -> None:
     async def run(runtime: Runtime) -> None:
         async with opened(dialect, runtime, monkeypatch) as (server, store):
-            await probe(store, "cluster-a", now_ms=1, trial="x")
+            await probe(store, "x")
             assert await keys(store) == [MARKER]
             assert server.uploads == {}
             assert {"CompleteMultipartUpload", "DeleteObjects"} <= set(server.asked)
@@ -91,7 +92,7 @@ def test_a_store_without_conditional_puts_is_named_at_the_start(
     async def run(runtime: Runtime) -> None:
         async with opened(dialect, runtime, monkeypatch) as (server, store):
             with pytest.raises(Unsupported, match=r"Backblaze B2 and Google Cloud Storage"):
-                await probe(store, "cluster-a", now_ms=1, trial="x")
+                await probe(store, "x")
             assert [key for key in server.objects if "probe/" in key] == []
 
     real.run(run)

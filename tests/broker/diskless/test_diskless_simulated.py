@@ -13,7 +13,7 @@ from sprawl.admin.cluster_restore import RestoreRequest, restore
 from sprawl.admin.operations.errors import ClusterRefusedError
 from sprawl.base.contract.restore import RestoredPartitionRow
 from sprawl.base.contract.tiers import Trouble
-from sprawl.base.objects.probe import MARKER, Marker
+from sprawl.base.objects.marker import MARKER, Marker
 from sprawl.base.wire.client import ClientError
 from sprawl.broker.diskless.catalog import PartitionStanding
 from sprawl.broker.diskless.objects import ROOT, number_in

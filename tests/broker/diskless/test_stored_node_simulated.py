@@ -13,7 +13,7 @@ import pytest
 
 from sprawl.base.config.definitions import ConfigError
 from sprawl.base.objects.errors import StoreUnavailable
-from sprawl.base.objects.probe import MARKER, Marker
+from sprawl.base.objects.marker import MARKER, Marker
 from sprawl.base.objects.store import ObjectStore
 from sprawl.broker.diskless import stored_node
 from sprawl.broker.diskless.sections import JournalSection

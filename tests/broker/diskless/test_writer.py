@@ -55,7 +55,10 @@ def tell(story: Callable[[Log, JournalWriter, Gated, Bucket], Awaitable[None]]) 
         async def sure() -> None:
             return None
 
-        writer = JournalWriter("1-2-ab", ObjectStore(gated, runtime), runtime, LIMITS, sure)
+        async def is_in_bucket() -> bool:
+            return True
+
+        writer = JournalWriter("1-2-ab", ObjectStore(gated, runtime), runtime, LIMITS, sure, is_in_bucket)
         writer.begin(1, log)
         running = asyncio.create_task(writer.run())
         await story(log, writer, gated, bucket)

@@ -13,7 +13,7 @@ from crc32c import crc32c
 
 from sprawl.admin.operations.cluster.events import parsed_event
 from sprawl.base.objects.errors import StoreError
-from sprawl.base.objects.probe import Marker
+from sprawl.base.objects.marker import Marker
 from sprawl.broker.diskless.objects import BadJournalObject, JournalHeader, JournalPart
 from sprawl.broker.events.event_log import event_in
 from sprawl.broker.tiers.backup.backup import (

@@ -64,7 +64,7 @@ MUTANTS: Final = (
     ),
     Mutant(
         "takeover-without-a-seal",
-        "sprawl.broker.diskless.partitions:DisklessPartitions._sealed",
+        "sprawl.broker.diskless.partitions:DisklessPartitions._seal",
         "seal(self._store, journal)",
         "__import__('sprawl.broker.diskless.tails', fromlist=['x'])._probable_end(self._store, journal, 0, 0)",
         kinds=(FaultKind.PAUSE,),
@@ -72,7 +72,7 @@ MUTANTS: Final = (
     ),
     Mutant(
         "seal-in-the-own-journal",
-        "sprawl.broker.diskless.partitions:DisklessPartitions._sealed",
+        "sprawl.broker.diskless.partitions:DisklessPartitions._seal",
         "seal(self._store, journal)",
         "seal(self._store, self.writer.journal)",
         kinds=_OF_JOURNALS,

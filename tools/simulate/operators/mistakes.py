@@ -9,7 +9,7 @@ from contextlib import suppress
 from functools import partial
 from typing import Final
 
-from sprawl.base.objects.probe import MARKER
+from sprawl.base.objects.marker import MARKER
 from sprawl.base.objects.store import ObjectStore
 from sprawl.base.wire.client import ClientError
 from sprawl.broker.tiers.backup.backup import BadBackup

@@ -77,6 +77,11 @@ class Section:
     time_ms: int
     body: Mapping[str, Any]
 
+    @property
+    def is_from_restore(self) -> bool:
+        """Returns True if a restore wrote the section, and no broker has replaced it. For `CLUSTER` and `NODE` only."""
+        return self.epoch == 0
+
     def is_of(self, topic_id: UUID) -> bool:
         """Returns False if the section copies another topic. Older versions did not name the topic."""
         return not isinstance(self.body, Mapping) or self.body.get(TOPIC_ID) in (None, str(topic_id))
@@ -318,10 +323,13 @@ class NodeBody:
     extents: tuple[LogExtent, ...]
     complete: Completeness | None = None
     """For the logs in `extents`. None: unknown, as in a second region and in backups up to version 0.3.0."""
+    renewal_ms: int | None = None
+    """Time within which the broker writes the section again. 0: it has shut down. None up to version 0.6.0."""
 
     def to_json(self) -> dict[str, Any]:
         logs = [[str(each.key[0]), each.key[1], each.leader_epoch, each.start, each.committed] for each in self.extents]
-        return {"logs": logs} | ({} if self.complete is None else {"complete": self.complete.to_json()})
+        renewal = {} if self.renewal_ms is None else {"renewal": self.renewal_ms}
+        return {"logs": logs, **renewal} | ({} if self.complete is None else {"complete": self.complete.to_json()})
 
     @classmethod
     def from_json(cls, fields: Mapping[str, Any]) -> Self:
@@ -331,6 +339,7 @@ class NodeBody:
                 for topic_id, partition, epoch, start, committed in fields["logs"]
             ),
             Completeness.from_json(fields["complete"]) if "complete" in fields else None,
+            int(fields["renewal"]) if "renewal" in fields else None,
         )
 
 

@@ -12,7 +12,7 @@ from operator import attrgetter
 from typing import Any, Final, TypeVar
 
 from sprawl.base.objects.errors import MALFORMED_JSON, Corrupt, NotFound
-from sprawl.base.objects.probe import read_marker
+from sprawl.base.objects.marker import read_marker
 from sprawl.base.objects.store import ObjectStore
 from sprawl.base.objects.streaming import list_all
 from sprawl.broker.tiers.backup.backup import (

@@ -7,10 +7,10 @@ from collections.abc import Callable, Sequence
 from typing import Any
 
 from sprawl.base.contract.tiers import TrashReason
-from sprawl.base.objects.deletion import ConfirmHistory
 from sprawl.base.objects.store import ObjectStore
 from sprawl.base.runtime import Runtime
 from sprawl.broker.tiers.backup.backup_references import BackupReferences
+from sprawl.broker.tiers.bucket.fence import BucketFence
 from sprawl.broker.tiers.bucket.former_objects import FormerObjects
 from sprawl.broker.tiers.bucket.trash import SegmentTrash
 from sprawl.broker.tiers.catalog.catalog import Entry, SegmentState
@@ -37,11 +37,12 @@ class TierBucket:
         counters: TierCounters,
         delete_grace_ms: int,
         former: FormerObjects,
-        confirm: ConfirmHistory,
+        fence: BucketFence,
         trash_ms: Callable[[], int],
     ) -> None:
-        self.confirm = confirm
-        self.trash = SegmentTrash(store, runtime, confirm, node_id, trash_ms)
+        self.fence = fence
+        self.confirm = fence.confirm
+        self.trash = SegmentTrash(store, runtime, fence.confirm, node_id, trash_ms)
         self.former = former
         self.pages = PageReader(former.first)
         """Reads the pages of the catalogs, which a second region may still lack."""
@@ -59,6 +60,13 @@ class TierBucket:
     async def write(self, kind: RecordKind, key: TopicIdPartition, leader_epoch: int, **fields: Any) -> str | None:
         """Writes a record of this node. Returns and raises as `TierTopic.write`. `fields`: see `TierRecord.now`."""
         return await self.topic.write(TierRecord.now(self.runtime, self.node_id, kind, key, leader_epoch, **fields))
+
+    async def verify_stored(self, *keys: str) -> None:
+        """Checks that objects which were just put are in the cluster's bucket, and not in a store that had replaced
+        it. Raises `StoreError`."""
+        await self.fence.verify()
+        for key in keys:
+            await self.store.head(key)
 
     async def state_of(self, name: SegmentName) -> SegmentState | None:
         """Returns None if neither the catalog nor a page of it has the segment. Raises `StoreError`."""
@@ -93,10 +101,10 @@ class TierBucket:
             None if await self.references.of([SegmentName.of(key, member.segment) for member in members]) else members
         )
 
-    async def discard_segment(self, name: str, reason: TrashReason) -> None:
+    async def discard_segment(self, name: str, reason: TrashReason, newest_record_ms: int = -1) -> None:
         """Moves a segment to the trash. Raises `StoreError`."""
         if await self._give_up(name):
-            await self.trash.discard(name, reason)
+            await self.trash.discard(name, reason, newest_record_ms)
 
     async def erase_segment(self, name: str) -> None:
         """Deletes a segment for good, because a user has ordered that. Raises `StoreError`."""

@@ -1,11 +1,12 @@
-"""Asks a bucket whether this node's history is the present one. Uploads, backups and deletions wait for the answer.
+"""Lets a broker use a store only while it is the cluster's bucket, and the broker's data directory is current.
 
-    evidence in the bucket         tells that                                    this node
-    cluster.json                   a restore or a recovery has the bucket now    leaves the bucket alone
-    the directory's stamp          the directory is an old copy                  stops for good
-    the backup, without a stamp    the cluster began anew under the same id      leaves the bucket alone
+    evidence in the store          means that                                    the broker
+    cluster.json                   it is another bucket (`identity.py`)          leaves the store alone
+    the directory's stamp          the directory is an old copy                  stops permanently
+    the backup, without a stamp    the cluster began anew under the same ID      leaves the store alone
 
-A stamp is replaced only if it is the one that was read. So of two copies of a directory, only one goes on.
+A stamp is replaced conditionally, so only one of two copies of a directory continues. A mount can change at any moment,
+so a write counts only if the store passes `verify` afterwards.
 """
 
 from __future__ import annotations
@@ -13,29 +14,53 @@ from __future__ import annotations
 import asyncio
 import logging
 import math
-from collections.abc import Collection
+from asyncio.tasks import sleep
+from collections.abc import Awaitable, Callable, Coroutine
+from contextlib import suppress
+from dataclasses import replace
 from typing import Final
 
 import msgspec
 
+from sprawl.base.contract.buckets import BIND_BUCKET, BindBucket, Region
 from sprawl.base.contract.stamps import DirectoryStamp
-from sprawl.base.objects.errors import ForeignBucket, NotFound, PreconditionFailed, StoreError, StoreUnavailable
-from sprawl.base.objects.probe import MARKER, Marker, check_owner, read_marker
+from sprawl.base.objects.errors import (
+    ForeignBucket,
+    NoSuchBucket,
+    NotFound,
+    PreconditionFailed,
+    StoreError,
+    StoreUnavailable,
+)
+from sprawl.base.objects.marker import MARKER, Marker, can_change_silently, marker_etag, read_marker, write_marker
+from sprawl.base.objects.probe import probe, refuse_same_place
 from sprawl.base.objects.store import ObjectStore
-from sprawl.base.runtime import Clock
+from sprawl.base.runtime import Runtime
+from sprawl.base.runtime.pauses import set_within
+from sprawl.base.runtime.tasks import cancel_all, until_first_ends
+from sprawl.base.wire.client import ClientError
 from sprawl.broker.tiers.backup.backup_reading import backed_cluster, newest_backed_cluster
-from sprawl.cluster.metadata.image import TIER_TOPIC
-from sprawl.cluster.metadata.recoveries import QUORUM_OFFSETS_SKIPPED, last_recovery_id
+from sprawl.broker.tiers.bucket.identity import BackupTrace, ExpectedBucket
+from sprawl.cluster.calls.node_calls import NodeCalls
+from sprawl.cluster.metadata.buckets import BucketBinding, bucket_binding
+from sprawl.cluster.metadata.capabilities import Capability, brokers_without
+from sprawl.cluster.metadata.image import TIER_TOPIC, MetadataImage
+from sprawl.cluster.metadata.recoveries import QUORUM_OFFSETS_SKIPPED, last_recovery_id, recoveries_of
 from sprawl.cluster.raft.quorum import MetadataQuorum
 from sprawl.storage.files.directory_stamps import DirectoryStamps
+from sprawl_protocol.errors import ApiError
 
 log = logging.getLogger("sprawl.tiers.fence")
 
 STAMPS: Final = "stamps/"
 _VALID_SECONDS: Final = 1.0
-"""Time for which an answer counts, from its arrival. Deletions come in bursts."""
+"""Time for which a check remains valid, because deletions and journal objects come in bursts."""
 _STAMP_SECONDS: Final = 5.0
-"""Least time between two stamps, because each costs a write."""
+"""Minimum time between two stamps, because each costs a write."""
+_BIND_SECONDS: Final = 10.0
+_RETRY_SECONDS: Final = 15.0
+_SHORT_RETRY_SECONDS: Final = 2.0
+"""After an outage, because producers of diskless topics are waiting."""
 _START_SECONDS: Final = 3.0
 _OTHER_HISTORY: Final = (
     "If the cluster has lost its disks, use `sprawl-admin cluster restore`, or choose another prefix (sprawl.tier.url)"
@@ -43,7 +68,7 @@ _OTHER_HISTORY: Final = (
 
 
 async def compare_stamp_at_start(store: ObjectStore, stamps: DirectoryStamps) -> None:
-    """Stops an old copy. A node whose bucket is away starts anyway, and compares before its first upload."""
+    """Stops an old copy. If the store is unreachable, the broker starts, and compares before its first upload."""
     try:
         async with asyncio.timeout(_START_SECONDS):
             stamp, _ = await _read_stamp(store, stamps.directory_id)
@@ -70,73 +95,256 @@ async def _read_stamp(store: ObjectStore, directory_id: str) -> tuple[DirectoryS
 
 class BucketFence:
     def __init__(
-        self, store: ObjectStore, quorum: MetadataQuorum, stamps: DirectoryStamps | None, clock: Clock
+        self,
+        store: ObjectStore,
+        quorum: MetadataQuorum,
+        calls: NodeCalls,
+        stamps: DirectoryStamps | None,
+        runtime: Runtime,
+        first: BucketFence | None = None,
     ) -> None:
-        """`stamps` is None if the directory cannot be older than the bucket, because one contains the other."""
-        self._store = store
-        self._quorum = quorum
-        self._stamps = stamps
-        self._clock = clock
-        self._turn = asyncio.Lock()
-        self._confirmed_at = -math.inf
-        self._stamped_at = -math.inf
-        self._has_confirmed = False
-        self._marker: Marker | None = None
+        """`stamps` is None if the directory cannot be older than the bucket, because one contains the other.
+
+        `first` is the fence of the first region, if this one guards the second."""
+        self.store = store
+        self.region = Region.FIRST if first is None else Region.SECOND
+        self.opened = asyncio.Event()
+        """Set while the store is the cluster's bucket, and has all features that the tier needs."""
+        self.problem: StoreError | None = None
+        """Why the store is not usable. None while it is, and before the first check ends."""
+        self.losses = 0
+        """How often the store has turned out not to be the cluster's bucket after it was opened."""
+        self.segment_tag = ""
+        """See `BucketBinding`. Changes only while the fence is closed."""
         self.marker_lost_at = -math.inf
-        """Monotonic time at which this node found that another program had deleted the marker."""
+        """Monotonic time at which the broker detected that another program had deleted the marker."""
+        self._quorum = quorum
+        self._calls = calls
+        self._stamps = stamps
+        self._runtime = runtime
+        self._clock = runtime.clock
+        self._first = first
+        self._marker: Marker | None = None
+        self._stamping = asyncio.Lock()
+        self._lost = asyncio.Event()
+        self._retry = asyncio.Event()
+        self._refresh = asyncio.Event()
+        self._valid_seconds = 0.0 if can_change_silently(store) else _VALID_SECONDS
+        self._verified_at = self._compared_at = self._stamped_at = -math.inf
+        self._has_confirmed = False
+        quorum.subscribe(self._image_changed)
 
-    async def before_claim(self, former: Collection[str] = ()) -> None:
-        """Refuses a bucket that has lost its marker, but has the backup of another cluster.
+    @property
+    def usable(self) -> bool:
+        return self.opened.is_set()
 
-        `former`: clusters that this one was restored from. Raises `ForeignBucket`, `StoreError`."""
-        await self._store.list(limit=1)  # a request whose refusals name their cause
-        if await read_marker(self._store) is not None:
-            return
-        owner = await newest_backed_cluster(self._store)
-        if owner not in ("", self._quorum.image.cluster_id, *former):
-            raise ForeignBucket(
-                f"{self._store.url} has no {MARKER}, but the backup of cluster {owner}",
-                "Choose another bucket or prefix (sprawl.tier.url), or use `sprawl-admin cluster restore`",
-            )
-        if owner:
-            await self._compare_backup()
-            self.marker_lost_at = self._clock.monotonic()
-            log.error("%s in %s was deleted; writing it again. Look for a lifecycle rule", MARKER, self._store.url)
+    @property
+    def binding(self) -> BucketBinding | None:
+        return bucket_binding(self._quorum.image, self.region)
+
+    async def run(self, work: Callable[[], Coroutine[object, object, None]]) -> None:
+        """Runs `work` whenever the store is usable, and cancels it when it no longer is. Ends with the node."""
+        while True:
+            await self._open()
+            parts = (work(), self._lost.wait(), self._bind_later(), self._keep_verified())
+            tasks = [asyncio.create_task(part, name=f"bucket of the {self.region} region") for part in parts]
+            try:
+                await until_first_ends(*tasks)
+            finally:
+                self.opened.clear()  # the second region also closes with the first
+                await cancel_all(tasks)
+
+    async def verify(self, *, cached: bool = False) -> None:
+        """Checks that the store is still the cluster's bucket. Raises `ForeignBucket` if not, and `StoreError`.
+
+        With `cached`, a check of a remote store counts for a second, and is renewed in the background."""
+        if not self.usable:
+            raise StoreUnavailable(f"{self.store.url} is not usable: {self.problem or 'it has not been checked yet'}")
+        age = self._clock.monotonic() - self._verified_at
+        if not cached or age >= self._valid_seconds:
+            await self._closing_on_loss(self._check_marker())
+        elif age >= self._valid_seconds / 2:
+            self._refresh.set()
 
     async def confirm(self) -> None:
-        """Implements `ConfirmHistory`."""
-        async with self._turn:
-            if self._clock.monotonic() - self._confirmed_at < _VALID_SECONDS:
-                return
-            await self._compare_marker()
-            if self._stamps is not None:
-                try:
-                    await self._compare_stamp(self._stamps)
-                except PreconditionFailed:  # a copy has written, or an own put has arrived late
-                    await self._compare_stamp(self._stamps)
-            self._confirmed_at = self._clock.monotonic()
-            self._has_confirmed = True
+        """Checks the store and the data directory. Implements `ConfirmHistory`."""
+        async with self._stamping:
+            await self.verify(cached=True)
+            if self._clock.monotonic() - self._compared_at >= _VALID_SECONDS:
+                await self._closing_on_loss(self._check_directory())
 
     def stamp_soon(self) -> None:
-        """Lets the next `confirm` leave a stamp, however young the last one is."""
-        self._confirmed_at = self._stamped_at = -math.inf
+        """Makes the next `confirm` write a stamp, however recent the last one is."""
+        self._compared_at = self._stamped_at = -math.inf
 
-    async def _compare_marker(self) -> None:
-        marker = await read_marker(self._store)
-        if marker is None:
-            if self._marker is None:
-                raise StoreUnavailable(f"{self._store.url} has no {MARKER} yet")
-            await self.before_claim()
-            await self._store.put(MARKER, self._marker.pack(), if_absent=True)
-            marker = self._marker
+    def retry_now(self) -> None:
+        self._retry.set()
+
+    async def bind(self, request: BindBucket) -> None:
+        """Returns once this request or a competing one has taken effect. Raises `StoreUnavailable`."""
+        before = self.binding
+        try:
+            if request.replaces == ("" if before is None else before.id):
+                async with asyncio.timeout(_BIND_SECONDS):
+                    await self._calls.ask_controller(BIND_BUCKET, request)
+                    await self._quorum.until(lambda image: bucket_binding(image, self.region) != before)
+        except (ApiError, ClientError, TimeoutError) as problem:
+            raise StoreUnavailable(
+                f"the controller has not recorded the ID of {self.store.url}: {str(problem) or 'timed out'}",
+                "Check the metadata quorum",
+            ) from problem
+
+    def expected(self) -> ExpectedBucket:
         image = self._quorum.image
-        check_owner(self._store, marker, image.cluster_id, last_recovery_id(image))
-        self._marker = marker
+        if self._first is None:
+            recoveries = [
+                id_ for recovery in reversed(recoveries_of(image)) for id_ in (recovery.id, *recovery.replaced)
+            ]
+            former = tuple(recoveries[1:])
+        else:  # only the first region's marker lists the clusters that this one was restored from
+            former = self._first.former
+        own = Marker(image.cluster_id, self._clock.wall_ms(), former, last_recovery_id(image))
+        return ExpectedBucket(self.region, own, self.binding, self._first is None and TIER_TOPIC in image.topics)
+
+    @property
+    def former(self) -> tuple[str, ...]:
+        return () if self._marker is None else self._marker.former
+
+    # -- opening and closing ----------------------------------------------------------------------------------------
+
+    async def _open(self) -> None:
+        """Returns once the store is usable. Writes nothing to a store that is not the cluster's bucket."""
+        while True:
+            self._retry.clear()
+            try:
+                await self._claim()
+                binding = self.binding
+                await self._check_marker()
+                if binding == self.binding:
+                    break
+                continue
+            except StoreError as problem:
+                log.error("the store of the %s region is not usable, retrying: %s", self.region, problem)
+                self.problem = problem
+            pause = _SHORT_RETRY_SECONDS if isinstance(self.problem, StoreUnavailable) else _RETRY_SECONDS
+            await set_within(self._retry, pause * (0.5 + self._runtime.rng.random()))
+        self.segment_tag = "" if binding is None else binding.segment_tag
+        self.problem = None
+        self._lost.clear()
+        self.opened.set()
+
+    async def _claim(self) -> None:
+        await self.store.list(limit=1)  # the errors of a listing have a cause: credentials, bucket or clock
+        await self._accept(self.expected(), await read_marker(self.store))
+        if self._first is not None:
+            await refuse_same_place(self._first.store, self.store, self._runtime.token_bytes(8).hex())
+        await probe(self.store, self._runtime.token_bytes(8).hex())
+        await self._check_marker()
+        await self._check_directory()
+        if self.binding is None and _supports_ids(self._quorum.image):
+            await self._bind_first()
+
+    async def _bind_first(self) -> None:
+        """Writes the ID to the store before the metadata, so that a crash in between leaves no ID without a bucket."""
+        etag = await marker_etag(self.store)
+        marker = await self._accept(self.expected(), await read_marker(self.store))
+        if self.binding is not None:
+            return None
+        first = None if self._first is None else self._first.binding
+        if not marker.bucket_id or (first is not None and marker.bucket_id == first.id):  # as in a copy of the first
+            marker = replace(marker, bucket_id=self._runtime.token_bytes(16).hex())
+            try:
+                await write_marker(self.store, marker, etag)
+            except PreconditionFailed:
+                return await self._bind_first()
+        await self.bind(BindBucket(self.region, marker.bucket_id))
+
+    async def _bind_later(self) -> None:
+        """Binds the cluster when its last older broker has been upgraded. Never returns."""
+        while True:
+            await self._quorum.until(lambda image: bucket_binding(image, self.region) is None and _supports_ids(image))
+            try:
+                await self._closing_on_loss(self._bind_first())
+            except StoreError as problem:
+                log.warning("the cluster is not bound to %s yet, retrying: %s", self.store.url, problem)
+                await sleep(_SHORT_RETRY_SECONDS)
+
+    async def _keep_verified(self) -> None:
+        while True:
+            await self._refresh.wait()
+            try:
+                await self.verify()
+            except StoreError as problem:
+                log.debug("%s not verified in the background: %s", self.store.url, problem)
+            self._refresh.clear()
+
+    async def _closing_on_loss(self, check: Awaitable[None]) -> None:
+        try:
+            await check
+        except (ForeignBucket, NoSuchBucket) as problem:
+            self._close(problem)
+            raise
+
+    def _image_changed(self, before: MetadataImage, after: MetadataImage) -> None:
+        binding = None if before.notes_version == after.notes_version else bucket_binding(after, self.region)
+        if binding is None or binding == bucket_binding(before, self.region):
+            return
+        if binding.is_reset:
+            self._close(StoreUnavailable("the cluster has started over, and its new bucket has not been checked yet"))
+        self._refresh.set()
+        self.retry_now()
+
+    def _close(self, problem: StoreError) -> None:
+        if self.usable:
+            log.error("uploads and deletions in the %s region stopped: %s", self.region, problem)
+            self.problem = problem
+            self.losses += 1
+            self.opened.clear()
+            self._lost.set()
+
+    # -- checks -----------------------------------------------------------------------------------------------------
+
+    async def _check_marker(self) -> None:
+        """Also writes a marker that is missing or outdated."""
+        expected = self.expected()  # before the read, because an ID reaches the store before the metadata
+        marker = await read_marker(self.store)
+        while await self._accept(expected, marker) != marker:
+            etag = await marker_etag(self.store)
+            marker = await read_marker(self.store)
+            if (wanted := await self._accept(expected, marker)) != marker:
+                with suppress(PreconditionFailed):  # another broker was first
+                    await write_marker(self.store, wanted, etag)
+                marker = await read_marker(self.store)
+        self._marker, self._verified_at = marker, self._clock.monotonic()
+
+    async def _accept(self, expected: ExpectedBucket, marker: Marker | None) -> Marker:
+        """Returns and raises as `ExpectedBucket.accept`."""
+        trace = BackupTrace()
+        if expected.needs_trace(marker):
+            backed = await backed_cluster(self.store, expected.own.cluster_id)
+            offset = -1 if backed is None else backed.metadata_offset or 0
+            trace = BackupTrace(await newest_backed_cluster(self.store), offset)
+        wanted = expected.accept(self.store.url, marker, trace)
+        if marker is None and trace.owner:
+            await self._compare_backup()
+            self.marker_lost_at = self._clock.monotonic()
+            log.error("%s in %s was deleted; writing it again. Check for a lifecycle rule", MARKER, self.store.url)
+            return replace(wanted, former=tuple(dict.fromkeys((*wanted.former, *self.former))))
+        return wanted
+
+    async def _check_directory(self) -> None:
+        if self._stamps is not None:
+            try:
+                await self._compare_stamp(self._stamps)
+            except PreconditionFailed:  # a copy has written, or an own put has arrived late
+                await self._compare_stamp(self._stamps)
+        self._compared_at = self._clock.monotonic()
+        self._has_confirmed = True
 
     async def _compare_stamp(self, stamps: DirectoryStamps) -> None:
-        known, etag = await _read_stamp(self._store, stamps.directory_id)
-        if not stamps.check(known, self._store.url):
-            raise ForeignBucket(f"{self._store.url} knows a newer state of this data directory")
+        known, etag = await _read_stamp(self.store, stamps.directory_id)
+        if not stamps.check(known, self.store.url):
+            raise ForeignBucket(f"{self.store.url} has a newer stamp of the broker's data directory")
         if known is None:
             await self._compare_backup()
         if self._clock.monotonic() - self._stamped_at < _STAMP_SECONDS:
@@ -144,13 +352,13 @@ class BucketFence:
         await stamps.advance()
         if stamps.newest not in (None, known):
             packed = msgspec.json.encode(stamps.newest)
-            await self._store.put(STAMPS + stamps.directory_id, packed, if_absent=etag is None, if_match=etag)
+            await self.store.put(STAMPS + stamps.directory_id, packed, if_absent=etag is None, if_match=etag)
             self._stamped_at = self._clock.monotonic()
 
     async def _compare_backup(self) -> None:
-        """Judges a directory that the bucket does not know: a new one, or one of a version up to 0.5.0."""
-        quorum, url = self._quorum, self._store.url
-        backed = await backed_cluster(self._store, quorum.image.cluster_id)
+        """Checks a directory without a stamp in the bucket: a new one, or one of a version up to 0.5.0."""
+        quorum, url = self._quorum, self.store.url
+        backed = await backed_cluster(self.store, quorum.image.cluster_id)
         image = quorum.image
         if backed is None or image.offset - (backed.metadata_offset or 0) > QUORUM_OFFSETS_SKIPPED // 2:
             return  # `recover-quorum` has compared them
@@ -159,7 +367,7 @@ class BucketFence:
         known_end = quorum.epoch_start if is_only_voter and not self._has_confirmed else image.offset + 1
         is_behind = (backed.metadata_offset or -1) >= known_end
         if is_behind and not is_only_voter:
-            raise StoreUnavailable(f"the backup in {url} has newer metadata than this node", _OTHER_HISTORY)
+            raise StoreUnavailable(f"the backup in {url} has newer metadata than the broker", _OTHER_HISTORY)
         if any(topic.name == TIER_TOPIC and topic.id not in image.topics_by_id for topic in backed.topics):
             raise ForeignBucket(f"{url} has the records of an earlier cluster with the same id", _OTHER_HISTORY)
         if is_behind:
@@ -167,3 +375,7 @@ class BucketFence:
             if self._stamps is not None and TIER_TOPIC in image.topics:
                 self._stamps.on_stale(evidence)
             raise ForeignBucket(evidence, _OTHER_HISTORY)
+
+
+def _supports_ids(image: MetadataImage) -> bool:
+    return not brokers_without(image, Capability.BUCKET_IDS)

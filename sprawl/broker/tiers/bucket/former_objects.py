@@ -23,7 +23,7 @@ import msgspec
 
 from sprawl.base.contract.tiers import KeptObjects
 from sprawl.base.objects.errors import Corrupt, NotFound, StoreError
-from sprawl.base.objects.probe import Marker
+from sprawl.base.objects.marker import Marker
 from sprawl.base.objects.store import ObjectStore
 from sprawl.base.runtime.turns import in_turns
 from sprawl.broker.diskless import objects as journals

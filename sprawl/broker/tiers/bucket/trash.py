@@ -124,9 +124,11 @@ class SegmentTrash:
         if note is not None and self._last_expired.get(note.key) == note:
             del self._last_expired[note.key]
 
-    async def discard(self, name: str, reason: TrashReason) -> None:
-        """Moves a segment to the trash. A repetition keeps the first note. Raises `StoreError`."""
-        note = await self._note_of(name, reason) if self.longest_ms() else None
+    async def discard(self, name: str, reason: TrashReason, newest_record_ms: int = -1) -> None:
+        """Moves a segment to the trash. A repetition keeps the first note. Raises `StoreError`.
+
+        Pass `newest_record_ms` if the segment may have the last copy of records, so that their age counts too."""
+        note = await self._note_of(name, reason, newest_record_ms) if self.longest_ms() else None
         if note is None:
             await self.erase(name)
             return
@@ -142,7 +144,7 @@ class SegmentTrash:
         await delete_objects(self._store, [_in_trash(name) + _NOTE], self._confirm)
         self.forget(name)
 
-    async def _note_of(self, name: str, reason: TrashReason) -> TrashNote | None:
+    async def _note_of(self, name: str, reason: TrashReason, newest_record_ms: int) -> TrashNote | None:
         """Returns None if the bucket has no records of the segment."""
         try:
             stored = await self._store.head(name + LOG)
@@ -152,7 +154,7 @@ class SegmentTrash:
         assert parsed is not None, "the name of a segment"
         topic_id, partition, segment_id = parsed
         now_ms = self._runtime.clock.agreed_ms()
-        stay_ms = abs(now_ms - stored.modified_ms)
+        stay_ms = max(abs(now_ms - stored.modified_ms), now_ms - newest_record_ms if newest_record_ms > 0 else 0)
         if reason is TrashReason.RETENTION and (earlier := self._last_expired.get((topic_id, partition))):
             stay_ms = max(stay_ms, earlier.until_ms - now_ms)
         note = TrashNote(

@@ -166,6 +166,10 @@ class Catalog:
     def size_bytes(self) -> int:
         return sum(entry.segment.size for entry in self._chain)
 
+    def is_abandoned(self, segment_tag: str) -> bool:
+        """Returns True if the chain lists segments of a bucket that `tier reset` has abandoned."""
+        return bool(segment_tag) and not all(entry.segment.id.endswith(segment_tag) for entry in self._chain)
+
     def get(self, segment_id: str) -> Entry | None:
         return self._entries.get(segment_id)
 

@@ -15,12 +15,10 @@ from typing import Final
 
 from sprawl.base.config.broker import BrokerConfig
 from sprawl.base.config.definitions import ConfigError
-from sprawl.base.objects.errors import ForeignBucket, StoreError
-from sprawl.base.objects.probe import probe, read_marker, refuse_same_place
+from sprawl.base.objects.errors import StoreError
 from sprawl.base.objects.store import ObjectStore
 from sprawl.base.runtime import Runtime
 from sprawl.broker.tiers.bucket.bucket import TierBucket
-from sprawl.broker.tiers.bucket.fence import BucketFence
 from sprawl.broker.tiers.catalog.catalogs import Catalogs
 from sprawl.broker.tiers.catalog.counters import TierCounters
 from sprawl.broker.tiers.catalog.owned_partitions import OwnedPartitions
@@ -32,7 +30,6 @@ from sprawl_protocol.errors import ApiError
 
 log = logging.getLogger("sprawl.tiers.second_region")
 
-_PROBE_PAUSE: Final = 15.0
 _OWNERSHIP_PAUSE: Final = 5.0
 _ERRORS: Final = (StoreError, ApiError, TimeoutError)
 
@@ -43,8 +40,6 @@ class SecondRegion:
         self._runtime = runtime
         self._owned_partitions = owned
         self.counters = TierCounters()
-        self.usable = False
-        """The store answered, and has all features that the tier needs."""
         self._mirror = Mirror(catalogs)
         self._second: ObjectStore | None = None
 
@@ -52,14 +47,12 @@ class SecondRegion:
         self,
         first: ObjectStore,
         second: TierBucket,
-        fence: BucketFence,
         backups: Callable[[TierBucket, Mirror], Backups],
     ) -> None:
         """Call it before `run`. Raises `ConfigError` if both stores are the same."""
         config = self._config
-        self._first, self._second, self._cluster_id = first, second.store, second.cluster_id
-        self._fence = fence
-        self._recovery_id = second.former.recovery_id
+        self._second = second.store
+        self.fence = second.fence
         if first.url == second.store.url:
             raise ConfigError(
                 "sprawl.tier.replica.url", config.sprawl_tier_replica_url, "must differ from sprawl.tier.url."
@@ -67,6 +60,10 @@ class SecondRegion:
         self._mirroring = Mirroring(first, second, self._mirror, config.sprawl_tier_replica_bytes_per_second)
         self._backups = backups(second, self._mirror)
         self._orphaned_objects = OrphanedObjects(second, config.sprawl_tier_orphan_grace_ms)
+
+    @property
+    def usable(self) -> bool:
+        return self._second is not None and self.fence.usable
 
     @property
     def store(self) -> ObjectStore:
@@ -82,9 +79,7 @@ class SecondRegion:
         """Ends with the first region's work."""
         async with asyncio.TaskGroup() as tasks:
             tasks.create_task(self._follow_ownership())
-            while True:
-                await self._probed()
-                await self._work()
+            await self.fence.run(self._work)
 
     async def close(self) -> None:
         if self._second is not None:
@@ -95,40 +90,11 @@ class SecondRegion:
             self._mirror.answer_for(key for owned in self._owned_partitions.now() for key in owned.keys)
             await sleep(_OWNERSHIP_PAUSE)
 
-    async def _probed(self) -> None:
-        """Returns when the store is usable. Takes it over from a cluster that this one was restored from."""
-        assert self._second is not None, "opened"
-        while True:
-            try:
-                own = await read_marker(self._first)
-                former = () if own is None else own.former
-                await self._fence.before_claim(former)
-                await probe(
-                    self._second,
-                    self._cluster_id,
-                    now_ms=self._runtime.clock.wall_ms(),
-                    trial=self._runtime.token_bytes(8).hex(),
-                    former=former,
-                    recovery=self._recovery_id(),
-                )
-                await refuse_same_place(self._first, self._second, self._runtime.token_bytes(8).hex())
-                await self._fence.confirm()
-                self.usable = True
-                return
-            except StoreError as problem:
-                log.error("second region: the store is not usable, retrying: %s", problem)
-                await sleep(_PROBE_PAUSE * (0.5 + self._runtime.rng.random()))
-
     async def _work(self) -> None:
-        """Returns if the bucket has become another cluster's."""
-        try:
-            async with asyncio.TaskGroup() as tasks:
-                tasks.create_task(self._mirroring.run())
-                tasks.create_task(self._backups.run())
-                tasks.create_task(self._check_regularly())
-        except* ForeignBucket as lost:
-            self.usable = False
-            log.error("second region: copying stopped: %s", lost.exceptions[0])
+        async with asyncio.TaskGroup() as tasks:
+            tasks.create_task(self._mirroring.run())
+            tasks.create_task(self._backups.run())
+            tasks.create_task(self._check_regularly())
 
     async def _check_regularly(self) -> None:
         """From time to time looks for objects that were lost there, and deletes those that no record names."""

@@ -16,7 +16,7 @@ from typing import Final
 from crc32c import crc32c
 
 from sprawl.base.objects.errors import Corrupt, NotFound, StoreError
-from sprawl.base.objects.probe import MARKER
+from sprawl.base.objects.marker import MARKER
 from sprawl.base.objects.store import ObjectStore
 from sprawl.base.runtime import Runtime
 from sprawl.broker.tiers.backup.backup import CLUSTER, BadBackup, section_key

@@ -1,22 +1,26 @@
-"""Hands a bucket over to the cluster that was restored from it.
+"""Hands a bucket over to the cluster that was restored from it, or back to the former cluster.
 
-In: the plan, and the new cluster's id. First writes a backup of the new cluster, so that it can be restored before it
-has written one itself. Then replaces the marker `cluster.json`, if it is still the one that was read. Nodes of the
-former cluster stop when they read the new marker. The former cluster's backup stays.
+A restore first writes a backup of the new cluster, so that this can be restored before it has written one itself. It
+then replaces the marker conditionally, which stops the uploads of the former cluster. The former backup stays. Until
+the restored cluster opens the bucket, the former one can reclaim it.
 """
 
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import replace
+from functools import partial
 from uuid import UUID
 
-from sprawl.base.objects.errors import NotFound, PreconditionFailed
-from sprawl.base.objects.probe import MARKER, Marker, read_marker
+from sprawl.base.objects.deletion import delete_objects, without_history
+from sprawl.base.objects.errors import Corrupt, ForeignBucket, PreconditionFailed
+from sprawl.base.objects.marker import MARKER, Marker, marker_etag, read_marker, write_marker
 from sprawl.base.objects.store import ObjectStore
+from sprawl.base.objects.streaming import list_all
 from sprawl.broker.diskless.objects import journal_in, start_key
 from sprawl.broker.diskless.tails import LeftRecords, list_journals
 from sprawl.broker.tiers.backup.backup import (
+    BACKUP,
     CLUSTER,
     GROUPS,
     NODE,
@@ -41,22 +45,6 @@ from sprawl.broker.tiers.restore.restore import OFFSETS_TOPIC, RestorePlan
 from sprawl.cluster.metadata.image import SCHEMAS_TOPIC, TopicIdPartition
 
 
-async def marker_etag(store: ObjectStore) -> str | None:
-    """Returns the etag of the marker that names the present cluster; None if it is gone. Raises `StoreError`."""
-    await store.list(limit=1)  # S3 gives a reason if it refuses a list, but none if it refuses a lookup
-    try:
-        return (await store.head(MARKER)).etag
-    except NotFound:
-        return None
-
-
-async def _lineage(store: ObjectStore, plan: RestorePlan) -> tuple[str, ...]:
-    """Returns the clusters that the new one comes from. It may take over their second regions."""
-    marker = await read_marker(store)
-    former = () if marker is None else (marker.cluster_id, *marker.former)
-    return tuple(dict.fromkeys((plan.backup.cluster_id, *former)))
-
-
 async def adopt(
     store: ObjectStore,
     plan: RestorePlan,
@@ -72,15 +60,48 @@ async def adopt(
     await uncover_journals(store, (each.left for topic in plan.topics for each in topic.partitions if each.left))
     for section in _sections(plan, cluster_id, node_id, groups, now_ms):
         await store.put(section_key(cluster_id, section.name), section.pack())
-    former = await _lineage(store, plan)
+    owner = await read_marker(store) or Marker(plan.backup.cluster_id, 0)
+    former = tuple(dict.fromkeys((plan.backup.cluster_id, owner.cluster_id, *owner.former)))
     try:
-        await store.put(
-            MARKER, Marker(cluster_id, now_ms, former, recovery_id).pack(), if_absent=etag is None, if_match=etag
-        )
+        await write_marker(store, Marker(cluster_id, now_ms, former, recovery_id, owner.bucket_id, True), etag)
     except PreconditionFailed:
         raise BadBackup(
             f"{MARKER} in {store.url} was changed by another restore at the same time. Check that cluster first"
         ) from None
+
+
+async def reclaim_bucket(store: ObjectStore, own: Marker, *, execute: bool) -> str:
+    """Undoes `adopt` for the cluster of `own`, and returns the ID of the restored cluster.
+
+    Raises `ForeignBucket` if that cluster has used the bucket, and `StoreError`."""
+    etag, marker = await marker_etag(store), await read_marker(store)
+    if marker is None or own.cluster_id not in marker.former or marker.bucket_id not in ("", own.bucket_id):
+        raise ForeignBucket(
+            f"no restore has taken {store.url} from this cluster", "See its state with `sprawl-admin tier status`"
+        )
+    sections = [listed.key async for listed in list_all(store, BACKUP)]
+    position = marker.former.index(own.cluster_id)
+    successors = (marker.cluster_id, *marker.former[:position])
+    unused = [key for key in sections if key.split("/")[1] in successors]
+    written = [key for key in unused if key.rpartition("/")[2].startswith((CLUSTER, NODE))]
+    # Version 0.6.0 neither sets nor clears `is_pending`, so the backups count too.
+    is_used = bool(marker.bucket_id) and not marker.is_pending
+    if is_used or not all([await _is_from_restore(store, key) for key in written]):
+        raise ForeignBucket(
+            f"the restored cluster {marker.cluster_id} has been started, and may have changed {store.url}",
+            "Continue with that cluster, or give this one an empty bucket with `sprawl-admin tier reset`",
+        )
+    if execute:
+        await write_marker(store, replace(own, former=marker.former[position + 1 :]), etag)
+        await delete_objects(store, unused, without_history)  # or they would count as the newest backup
+    return marker.cluster_id
+
+
+async def _is_from_restore(store: ObjectStore, key: str) -> bool:
+    try:
+        return (await store.in_thread(partial(Section.parse, await store.get(key), key))).is_from_restore
+    except BadBackup as problem:
+        raise Corrupt(str(problem)) from problem
 
 
 async def inherit(

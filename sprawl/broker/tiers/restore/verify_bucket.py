@@ -18,7 +18,7 @@ from typing import Final
 
 from sprawl.base.contract.tiers import KeptObjects, TierFinding, Trouble
 from sprawl.base.objects.contract import ListedObject
-from sprawl.base.objects.probe import Marker, read_marker
+from sprawl.base.objects.marker import Marker, read_marker
 from sprawl.base.objects.store import ObjectStore
 from sprawl.base.objects.streaming import list_all
 from sprawl.base.runtime import Runtime

@@ -8,8 +8,8 @@ local retention waits for it. The steps of a round:
    tier, cut the tier's part, if the topic allows such elections. Otherwise change nothing until an operator has
    decided.
 2. If the log begins in the tier, move its start to the tier's start.
-3. Begin to delete segments that are past retention or below the log's start, and unfinished uploads. Move their
-   objects to the trash after the grace time, then end their records.
+3. Begin to delete segments that are past retention or below the log's start, and unfinished uploads. After the
+   grace time, a separate task moves their objects to the trash (`delete_objects`), so that no upload waits for that.
 4. Upload closed segments that are ripe (`is_ripe`) and below the last stable offset, because their transactions are
    decided then. Several are uploaded at once and published in order (`ordered_uploads.py`); only one after a failure.
    Upload the beginning of the active segment, too, before the backup gets too old (`backup/backup_age.py`). The segment
@@ -68,8 +68,10 @@ _DELETION_PAUSE: Final = 60.0
 """Seconds after a failed deletion of objects. Uploads go on meanwhile, because the disk waits for them only."""
 _PAGES_AT_ONCE: Final = 4
 _PAGES_A_ROUND: Final = 8
-_DELETED_A_ROUND: Final = 500
-"""Segments. Uploads of the partition wait for the end of the round."""
+_DELETING_AT_ONCE: Final = 4
+"""Partitions at a time, so that uploads have most of the store's request slots."""
+_DELETED_A_TURN: Final = 100
+"""Segments, after which other partitions get their turn."""
 _PART_OF_AGE: Final = 0.9
 """Part of `sprawl.tier.backup.age.ms` after which an upload begins. The rest is for the upload itself."""
 _STOP_UPLOAD_SECONDS: Final = 5.0
@@ -129,6 +131,7 @@ class ArchiverDependencies:
     joining: asyncio.Lock = field(default_factory=asyncio.Lock)
     """Lets one partition join segments at a time, so that uploads of new records have the other slots."""
     paging: asyncio.Semaphore = field(default_factory=lambda: asyncio.Semaphore(_PAGES_AT_ONCE))
+    deleting: asyncio.Semaphore = field(default_factory=lambda: asyncio.Semaphore(_DELETING_AT_ONCE))
 
 
 class Archiver:
@@ -162,7 +165,7 @@ class Archiver:
     @property
     def due(self) -> bool:
         """Returns True if a round has work. Called often, so it is cheap also for a large tier."""
-        partition, now_ms = self.partition, self._clock.expiry_ms()
+        partition = self.partition
         if not partition.replica.established or self._clock.monotonic() < self._not_before:
             return False
         catalog = self._catalog
@@ -179,7 +182,7 @@ class Archiver:
             or self._may_compact()
             or self._may_join()
             or self._has_unnoted_trim
-            or any(self._is_deletable(entry) or self._is_due(entry, now_ms) for entry in catalog.unfinished)
+            or any(map(self._is_deletable, catalog.unfinished))
         )
 
     async def round(self) -> None:
@@ -246,6 +249,9 @@ class Archiver:
     async def _reconcile(self, epoch: int) -> None:
         """Call it after the claim, when all segments of former leaders are known."""
         catalog, here = self._catalog, self.partition.log
+        if catalog.is_abandoned(self._bucket.fence.segment_tag):
+            log.warning("%s: uploading again from offset %d to the new bucket", self.partition, here.local_start_offset)
+            await self._write(epoch, RecordKind.CUT, offset=0)
         if not catalog.chain:
             return
         split = divergence(
@@ -350,16 +356,27 @@ class Archiver:
         for entry in [*itertools.takewhile(self._is_deletable, catalog.chain), *catalog.unfinished]:
             if self._is_deletable(entry):
                 await self._write(epoch, RecordKind.DELETE_STARTED, segment_id=entry.segment.id)
+
+    @property
+    def has_objects_to_delete(self) -> bool:
+        if self._claimed != self.partition.leader_epoch:
+            return False
+        now_ms = self._clock.expiry_ms()
+        return any(self._is_due(entry, now_ms) for entry in self._catalog.unfinished)
+
+    async def delete_objects(self) -> None:
+        """Runs concurrently with the rounds. Raises nothing, except when it is cancelled."""
+        epoch = self._claimed
         try:
-            await self._delete_objects(epoch)
-        except StoreError as problem:
-            self._next_deletion = self._clock.monotonic() + _DELETION_PAUSE
-            log.warning(
-                "%s: old segments not deleted from the tier, retrying in %.0f s: %s",
-                self.partition,
-                _DELETION_PAUSE,
-                problem,
-            )
+            async with self._dependencies.deleting:
+                await self._delete_objects(epoch)
+        except Superseded:
+            log.debug("%s: deletions left to the next leader", self.partition)
+        except ROUND_ERRORS as problem:
+            pause = _DELETION_PAUSE if isinstance(problem, StoreError) else _LEAST_PAUSE
+            self._next_deletion = self._clock.monotonic() + pause
+            cause = str(problem) or repr(problem)
+            log.warning("%s: old segments not deleted, retrying in %.0f s: %s", self.partition, pause, cause)
 
     async def _delete_objects(self, epoch: int) -> None:
         """Deletes the objects of segments whose grace time has passed. Raises `StoreError`, and as `_write`."""
@@ -367,7 +384,7 @@ class Archiver:
         due = [entry for entry in self._catalog.unfinished if self._is_due(entry, now_ms)]
         deleted = 0
         for entry in due:
-            if deleted >= _DELETED_A_ROUND:
+            if deleted >= _DELETED_A_TURN or not self._leads(epoch):
                 return
             if (members := await self._bucket.released_segments(self._key, entry)) is not None:
                 for member in members:
@@ -380,8 +397,11 @@ class Archiver:
         name = object_name(*self._key, entry.segment)
         if must_be_erased(self.partition.config, self._catalog, entry.end_offset):
             await self._bucket.erase_segment(name)
-        else:
-            await self._bucket.discard_segment(name, self._reason_for(entry))
+            return
+        reason = self._reason_for(entry)
+        was_compacted = self.partition.config.compacts or entry.segment.base_offset < self._catalog.compacted_until
+        has_successor = reason is TrashReason.REPLACED and not was_compacted
+        await self._bucket.discard_segment(name, reason, -1 if has_successor else entry.segment.max_timestamp)
 
     def _reason_for(self, entry: Entry) -> TrashReason:
         if self._is_given_up:
@@ -609,6 +629,7 @@ class Archivers:
         self._interval = interval
         self._archivers: dict[TopicIdPartition, Archiver] = {}
         self._rounds: dict[TopicIdPartition, asyncio.Task[None]] = {}
+        self._deletions: dict[TopicIdPartition, asyncio.Task[None]] = {}
         self._is_stopping = False
 
     async def run(self) -> None:
@@ -618,7 +639,7 @@ class Archivers:
                 self.look()
                 await sleep(self._interval)
         finally:
-            await cancel_all(self._rounds.values())
+            await cancel_all([*self._rounds.values(), *self._deletions.values()])
 
     def look(self) -> None:
         led = {
@@ -634,13 +655,16 @@ class Archivers:
                 archiver = self._archivers[key] = Archiver(partition, self._dependencies)
             if not self._is_stopping and key not in self._rounds and archiver.due:
                 task = self._rounds[key] = asyncio.create_task(archiver.round(), name=f"tier {partition}")
-                task.add_done_callback(partial(self._ended, key))
+                task.add_done_callback(partial(self._ended, self._rounds, key))
+            if not self._is_stopping and key not in self._deletions and archiver.has_objects_to_delete:
+                task = self._deletions[key] = asyncio.create_task(archiver.delete_objects(), name=f"trash {partition}")
+                task.add_done_callback(partial(self._ended, self._deletions, key))
 
     async def upload_before_stop(self) -> None:
         """Ends all rounds, and uploads the newest records of as many partitions as the time allows, the smallest
         first."""
         self._is_stopping = True
-        await cancel_all(self._rounds.values())
+        await cancel_all([*self._rounds.values(), *self._deletions.values()])
         self.look()
         sizes = {archiver: archiver.waiting_bytes async for archiver in in_turns(list(self._archivers.values()))}
         stored = {archiver: list[TierSegment]() for archiver in sorted(sizes, key=sizes.__getitem__) if sizes[archiver]}
@@ -652,8 +676,10 @@ class Archivers:
             )
         await _each_within(_STOP_RECORD_SECONDS, stored, Archiver.announce)
 
-    def _ended(self, key: TopicIdPartition, task: asyncio.Task[None]) -> None:
-        self._rounds.pop(key, None)
+    def _ended(
+        self, running: dict[TopicIdPartition, asyncio.Task[None]], key: TopicIdPartition, task: asyncio.Task[None]
+    ) -> None:
+        running.pop(key, None)
         if not task.cancelled() and task.exception() is not None:
             log.critical("%s: archiver failed; this is a bug, please report it", key, exc_info=task.exception())
 

@@ -1,10 +1,8 @@
-"""Keeps the cluster's backup in a bucket up to date: each node puts its sections when their content has changed.
+"""Keeps the cluster's backup in a bucket up to date. Each broker writes its sections when their content has changed.
 
-In: metadata, catalogs, logs and groups. Out: objects. Only a writer of the same cluster may replace a section, if its
-epoch is not older and the section is still the one that it saw last. So a leader that was replaced, and does not know
-it yet, cannot overwrite its successor's section. Each round first checks that the bucket still belongs to this cluster.
-After a restore elsewhere it does not, and `ForeignBucket` ends the tier's work here. Other errors are tried again in
-the next round.
+A writer replaces a section only if its own epoch is not older, and the section is unchanged since it last saw it. So a
+deposed leader cannot overwrite its successor's section. Each round begins with the checks of `bucket/fence.py`, and
+errors are retried in the next round.
 """
 
 from __future__ import annotations
@@ -24,7 +22,6 @@ from crc32c import crc32c
 
 from sprawl.base.objects.errors import (
     Corrupt,
-    ForeignBucket,
     NotFound,
     PreconditionFailed,
     StoreError,
@@ -140,7 +137,8 @@ def _besides_topics(image: MetadataImage) -> tuple[object, ...]:
 def _besides_commits(node: NodeBody, offsets: TopicImage | None) -> tuple[object, ...]:
     """Leaves out the extents of `__consumer_offsets`, which repeated commits move. They can wait for a minute."""
     offsets_id = None if offsets is None else offsets.id
-    return node.complete, [(log.key, log.leader_epoch) if log.key[0] == offsets_id else log for log in node.extents]
+    extents = [(log.key, log.leader_epoch) if log.key[0] == offsets_id else log for log in node.extents]
+    return node.complete, node.renewal_ms, extents
 
 
 def _has_more_partitions(image: MetadataImage, before: MetadataImage) -> bool:
@@ -210,6 +208,9 @@ class Backups:
         """`interval`: seconds between two rounds. `surely_leading`: see `Replica`. `ages` is None for a second
         region, which gets segments later."""
         self._ages = ages
+        target = None if ages is None else ages.target_seconds
+        self._statement_ms = _STATEMENT_MS if target is None else min(_STATEMENT_MS, round(target * 1000) // 4)
+        self._is_stopping = False
         self._complete: Completeness | None = None
         """The statement in this node's section."""
         self._extents: dict[TopicIdPartition, LogExtent] = {}
@@ -237,7 +238,7 @@ class Backups:
         """False while the section of the schemas is large, or cannot be written."""
 
     async def run(self) -> None:
-        """Ends with the node. Raises `ForeignBucket`."""
+        """Ends with the node."""
         left = min(_SOON_SECONDS, self._interval)  # the backup's age is unknown until the first round
         while True:
             pause = _SOON_SECONDS
@@ -266,7 +267,6 @@ class Backups:
         return False
 
     async def round(self, *, topics_only: bool = False) -> None:
-        """Raises `ForeignBucket`."""
         async with self._in_round:
             await self._round(topics_only=topics_only)
 
@@ -283,8 +283,6 @@ class Backups:
             self._seen = image
             if not topics_only:
                 self._bucket.counters.last_backup = began
-        except ForeignBucket:
-            raise
         except (StoreError, BadBackup) as problem:
             self._note_error(problem)
 
@@ -344,9 +342,11 @@ class Backups:
             if self._surely_leading():
                 self._sure_ms = self._runtime.clock.agreed_ms()
             node, last = self._node(), self._put.get(self._own_section)
-            is_old = node.complete is None and last is not None and self._sure_ms - last.time_ms >= _STATEMENT_MS
+            # A new statement normally comes first, but not while uploads are stuck.
+            max_age_ms = self._statement_ms + (0 if node.complete is None else self._interval * 1000)
+            is_old = last is not None and self._sure_ms - last.time_ms >= max_age_ms
             if is_old or self._bucket.counters.backups > written:
-                self.renew_own_section()
+                self._renew_own_section()
             elif self._last_node is not None and _besides_commits(node, offsets) == _besides_commits(
                 self._last_node, offsets
             ):
@@ -362,7 +362,13 @@ class Backups:
             elif (records := get_records()) or section_key(self._cluster_id, due.name) in there:  # most have no group
                 yield replace(due, body=GroupsBody(tuple(records)).to_json)
 
-    def renew_own_section(self) -> None:
+    async def last_round(self) -> None:
+        """Also records the shutdown, so that a restore need not wait for further writes."""
+        self._is_stopping = True
+        self._renew_own_section()
+        await self.round()
+
+    def _renew_own_section(self) -> None:
         """Lets this node's section be written also without a change, because its time shows that no record came."""
         if (last := self._put.get(self._own_section)) is not None:
             self._put[self._own_section] = replace(last, crc32c=None)
@@ -398,7 +404,8 @@ class Backups:
                 self._extents[key] = LogExtent(key, partition.leader_epoch, start, partition.high_watermark)
             elif partition.replica.in_doubt and key in last:
                 self._extents[key] = last[key]
-        return NodeBody(tuple(self._extents.values()), self._completeness())
+        renewal_ms = 0 if self._is_stopping else self._statement_ms + round(2 * self._interval * 1000)
+        return NodeBody(tuple(self._extents.values()), self._completeness(), renewal_ms)
 
     def _completeness(self) -> Completeness | None:
         """Repeats the last statement while the new one says little more, so that an idle node writes seldom."""
@@ -410,9 +417,8 @@ class Backups:
             return None
         until_ms = min(self._sure_ms, clock.agreed_ms() - math.ceil(part.age_seconds * 1000))
         target_ms = -1 if part.target_seconds is None else round(part.target_seconds * 1000)
-        step_ms = _STATEMENT_MS if target_ms < 0 else min(_STATEMENT_MS, target_ms // 4)
         last = self._complete
-        if last is None or last.topics != self._ages.covered or not 0 <= until_ms - last.until_ms < step_ms:
+        if last is None or last.topics != self._ages.covered or not 0 <= until_ms - last.until_ms < self._statement_ms:
             self._complete = Completeness(until_ms, self._ages.covered, target_ms)
         return self._complete
 
@@ -486,6 +492,7 @@ class Backups:
                 raise PreconditionFailed(f"{key} was written in epoch {section.epoch}, this node is in {due.epoch}")
             return _Put(info.etag, due.epoch, await self._runtime.in_thread(partial(history_of, section)))
         except NotFound:
+            await self._bucket.fence.verify()  # a section in the wrong store would pass for proof of its identity
             return _Put(None, due.epoch)
         except FutureBackup:
             raise
@@ -511,8 +518,9 @@ class BucketContents(Protocol):
 
 
 class Catalogued:
-    def __init__(self, catalogs: Catalogs) -> None:
+    def __init__(self, catalogs: Catalogs, segment_tag: Callable[[], str]) -> None:
         self._catalogs = catalogs
+        self._segment_tag = segment_tag
         self._versions: dict[TopicIdPartition, int] = {}
         self._changes = count(1)
         catalogs.when_changed(self._note_change)
@@ -524,7 +532,8 @@ class Catalogued:
         return self._versions.get(key, 0)
 
     def in_bucket(self, key: TopicIdPartition) -> list[Entry]:
-        return self._catalogs[key].chain
+        catalog = self._catalogs[key]
+        return [] if catalog.is_abandoned(self._segment_tag()) else catalog.chain
 
     def _note_change(self, key: TopicIdPartition) -> None:
         if key in self._catalogs:

@@ -50,8 +50,9 @@ class Uploads:
         self.chunk_bytes = chunk_bytes
 
     def new_id(self) -> str:
-        """See `bucket/former_objects.py`."""
-        return self._bucket.former.recovery_id() + self._runtime.token_bytes(16).hex()
+        """Returns an ID that begins with that of the last recovery, and ends with the bucket's segment tag."""
+        tag = self._bucket.fence.segment_tag
+        return self._bucket.former.recovery_id() + self._runtime.token_bytes(16).hex()[len(tag) :] + tag
 
     async def copy(self, partition: Partition, part: ClosedPart, leader_epoch: int, turn: Turn) -> bool:
         """Publishes a part of the log on the disk. Raises as `publish`."""
@@ -126,6 +127,7 @@ class Uploads:
             raise BadSegment(f"the store has other bytes of {name + LOG}: {info.size} of {manifest.segment.size}")
         packed = await self._runtime.in_thread(manifest.pack)
         await self._bucket.store.put(name + MANIFEST, packed, if_absent=True)
+        await self._bucket.verify_stored(name + LOG, name + MANIFEST)
         return replace(manifest.segment, manifest_crc32c=crc32c(packed))
 
     async def _finish(

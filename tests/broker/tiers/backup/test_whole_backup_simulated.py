@@ -9,7 +9,7 @@ from unittest import mock
 import pytest
 
 from sprawl.base.config.definitions import ConfigError
-from sprawl.base.objects.probe import MARKER
+from sprawl.base.objects.marker import MARKER
 from sprawl.broker.tiers.catalog.segments import LOG
 from sprawl.broker.tiers.restore.rehearsal import rehearse_restore
 from sprawl.cluster.metadata.image import ConfigKind

@@ -7,7 +7,8 @@ import asyncio
 import pytest
 
 from sprawl.base.config.identity import new_secret
-from sprawl.base.objects.probe import MARKER, TRIALS
+from sprawl.base.objects.marker import MARKER
+from sprawl.base.objects.probe import TRIALS
 from sprawl.broker.tiers.bucket.fence import STAMPS
 from sprawl.storage.files.directory_stamps import STAMPS_FILE
 from tests.broker.tiers.restore.test_restore_simulated import write

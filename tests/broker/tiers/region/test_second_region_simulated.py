@@ -6,7 +6,7 @@ import asyncio
 
 import pytest
 
-from sprawl.base.objects.probe import MARKER, Marker
+from sprawl.base.objects.marker import MARKER, Marker
 from sprawl.base.objects.store import ObjectStore
 from sprawl.base.objects.streaming import list_all
 from sprawl.broker.tiers.backup.backup_reading import read_backup

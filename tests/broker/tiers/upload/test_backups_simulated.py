@@ -9,7 +9,7 @@ from unittest import mock
 import pytest
 
 from sprawl.base.objects.contract import ListedObject
-from sprawl.base.objects.probe import MARKER, Marker
+from sprawl.base.objects.marker import MARKER, Marker
 from sprawl.base.objects.store import ObjectStore
 from sprawl.broker.tiers.backup.backup import Section
 from sprawl.broker.tiers.backup.backup_reading import Backup, read_backup

@@ -1,0 +1,98 @@
+"""Decides whether a store is the cluster's bucket, from its marker and the cluster's metadata. No I/O.
+
+    the store has                                        outcome
+    this cluster's marker with the bound ID              accepted
+    the marker of a cluster that this one succeeds       taken over, if the ID fits
+    no marker or no ID, but a backup from after binding  accepted, and the marker is written again
+    nothing, and the cluster never had a bucket          claimed
+    anything else                                        rejected
+
+A lifecycle rule may delete the marker, and version 0.6.0 writes it without the ID. The backup proves the identity then,
+because brokers create it only in a store that they have just verified. A cluster is unbound while an older broker is
+registered, and then accepts any store with its own marker or backup.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, replace
+
+from sprawl.base.contract.buckets import Region
+from sprawl.base.objects.errors import ForeignBucket
+from sprawl.base.objects.marker import MARKER, Marker, owned_by_other_cluster
+from sprawl.cluster.metadata.buckets import BucketBinding
+
+
+@dataclass(frozen=True, slots=True)
+class BackupTrace:
+    """What the backups in a store reveal about its owner."""
+
+    owner: str = ""
+    """The cluster with the newest backup; empty if there is none."""
+    metadata_offset: int = -1
+    """Of this cluster's backup; -1 if there is none."""
+
+
+@dataclass(frozen=True, slots=True)
+class ExpectedBucket:
+    """The bucket that the cluster's metadata describes."""
+
+    region: Region
+    own: Marker
+    """Without a bucket ID."""
+    binding: BucketBinding | None
+    was_used: bool
+    """True if the cluster has written to a bucket of this region, even if it is not bound yet."""
+
+    def needs_trace(self, marker: Marker | None) -> bool:
+        return marker is None or (self.binding is not None and not marker.bucket_id)
+
+    def accept(self, url: str, marker: Marker | None, trace: BackupTrace) -> Marker:
+        """Returns the marker that the store should have. Raises `ForeignBucket` if it is not the cluster's bucket."""
+        wanted = self._without_marker(url, trace) if marker is None else self._with_marker(url, marker)
+        if self.binding is None:
+            return wanted
+        if wanted.bucket_id and wanted.bucket_id != self.binding.id:
+            raise self._wrong(f"{url} is bucket {wanted.bucket_id}, but the cluster's bucket is {self.binding.id}")
+        if not wanted.bucket_id and trace.metadata_offset < self.binding.offset:
+            lacks = f"has no {MARKER}" if marker is None else "has no bucket ID"
+            raise self._wrong(f"{url} {lacks}, so it is not the cluster's bucket {self.binding.id}")
+        return replace(wanted, bucket_id=self.binding.id)
+
+    def _without_marker(self, url: str, trace: BackupTrace) -> Marker:
+        if trace.owner not in ("", self.own.cluster_id, *self.own.former):
+            raise ForeignBucket(
+                f"{url} has no {MARKER}, but the backup of cluster {trace.owner}",
+                f"Choose another bucket or prefix ({self.region.setting}), or use `sprawl-admin cluster restore`",
+            )
+        if self.binding is None and self.was_used and not trace.owner:
+            raise self._wrong(f"{url} has no {MARKER}, although the cluster already has a bucket")
+        return self.own
+
+    def _with_marker(self, url: str, marker: Marker) -> Marker:
+        own = self.own
+        if own.follows(marker):
+            inherited = marker.former if marker.cluster_id == own.cluster_id else ()
+            return replace(own, former=tuple(dict.fromkeys((*own.former, *inherited))), bucket_id=marker.bucket_id)
+        if own.cluster_id in marker.former:
+            raise ForeignBucket(
+                f"{url} belongs to the cluster {marker.cluster_id} now, which was restored from it",
+                f"Stop this cluster. If the restored one was never started, run `{self._command('reclaim')}` instead",
+            )
+        if marker.cluster_id != own.cluster_id:
+            raise owned_by_other_cluster(url, marker.cluster_id, own.cluster_id)
+        if marker.recovery != own.recovery:
+            raise ForeignBucket(
+                f"{url} belongs to the brokers of recovery {marker.recovery or 'none'}",
+                "`sprawl recover-quorum` has run elsewhere: stop the broker, and let it join with an empty directory",
+            )
+        return replace(marker, is_pending=False)
+
+    def _wrong(self, cause: str) -> ForeignBucket:
+        return ForeignBucket(
+            cause,
+            f"Correct {self.region.setting} or the mount, so that all brokers share the same bucket. If the bucket is "
+            f"lost, start over with `{self._command('reset')}`",
+        )
+
+    def _command(self, name: str) -> str:
+        return f"sprawl-admin tier {name}" + " --second-region" * (self.region is Region.SECOND)
