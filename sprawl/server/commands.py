@@ -325,6 +325,9 @@ def recover_quorum(
     accept_loss: Annotated[
         bool, Option("--accept-loss", help="Go on even if the bucket has more than the recovery can use.")
     ] = False,
+    force: Annotated[
+        bool, Option("--force", help="Take the bucket without checking that the other brokers have stopped.")
+    ] = False,
     secret_file: Annotated[
         Path | None, Option(help="The cluster's secret, to check that no lost node runs.", metavar="FILE")
     ] = None,
@@ -346,7 +349,7 @@ def recover_quorum(
         fail(f"--keep {keep}: must be ids of nodes, such as 101,102.", USAGE)
     settings = _load(config, set_, data_dir=_text(data_dir), secret_file=_text(secret_file)).config
     try:
-        run(settings, set(map(int, kept)), click.echo, execute=yes, accept_loss=accept_loss)
+        run(settings, set(map(int, kept)), click.echo, execute=yes, accept_loss=accept_loss, force=force)
     except (RecoveryRefusedError, ConfigError, OSError, ApiError) as problem:
         fail(str(problem), FAILED)
 

@@ -14,6 +14,7 @@ from sprawl.base.wire.dispatch import Handler
 from sprawl.node.listeners import Listeners
 from sprawl.node.services import Services
 from sprawl.server.api.acls import AclRoutes, QuotaRoutes
+from sprawl.server.api.buckets import BucketRoutes
 from sprawl.server.api.clusters import ClusterRoutes
 from sprawl.server.api.configs import ConfigRoutes
 from sprawl.server.api.connectors import ConnectorRoutes
@@ -61,6 +62,7 @@ ROUTES: Final[tuple[type[HttpRoutes], ...]] = (
     HistoryRoutes,
     LoadRoutes,
     BackupRoutes,
+    BucketRoutes,
     DiskRoutes,
     AlertRoutes,
     *(resolve_name(routes) for manifest in INSTALLED_FEATURES for routes in manifest.routes),

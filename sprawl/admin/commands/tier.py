@@ -1,4 +1,4 @@
-"""`sprawl-admin tier ...`: lists, verifies, undeletes and releases the contents of the cloud tier."""
+"""`sprawl-admin tier ...`: inspects the cloud tier, undeletes its records, and manages its bucket."""
 
 from __future__ import annotations
 
@@ -26,9 +26,10 @@ from sprawl.admin.options import (
     show,
     show_rows,
 )
-from sprawl.admin.output import Cells, flat_rows, for_people
+from sprawl.admin.output import Cells, flat_rows, for_people, show_one
 from sprawl.admin.session import run
 from sprawl.admin.target import Target
+from sprawl.base.contract.buckets import BucketChange, BucketOrder, BucketStatus, Region
 from sprawl.base.contract.tiers import BucketSummary, TierFinding, TrashReason
 from sprawl.base.contract.topics import TopicTiers
 from sprawl.base.runtime.durations import moment_text
@@ -46,6 +47,8 @@ _KEEPING_ALL: Final = {
     "retention.bytes": "-1",
     "max.message.bytes": str(2**31 - 1),
 }
+_CHANGE_SECONDS: Final = 90.0
+_SecondRegion = Annotated[bool, Option("--second-region", help="Change the bucket of sprawl.tier.replica.url.")]
 _From = Annotated[
     str, Option("--from", help="The bucket's URL or directory. Default: from the cluster.", metavar="URL")
 ]
@@ -58,6 +61,84 @@ def tier_list(where: Target, output: OutputOption = None, watch: Watch = None) -
     Example: `sprawl-admin tier list`
     """
     listed(where, list_tiered, output, watch)
+
+
+@app.command("status")
+def tier_status(where: NodeTarget, output: OutputOption = None) -> None:
+    """Show whether each broker has the cluster's bucket. Exit code 7: a broker lacks it, or does not answer.
+
+    Example: `sprawl-admin tier status`
+    """
+    rows = run(where, lambda session: session.http("GET", "/v1/bucket", answer=list[BucketStatus]))
+    show_rows(rows, output, columns=_status_cells if for_people(output) else None)
+    if not rows:
+        click.echo("the cluster has no cloud tier, and so no backup: start the brokers with --bucket", err=True)
+    for row in rows:
+        if row.problem:
+            click.echo(f"broker {row.broker}: {row.problem}" + (f". {row.step}" if row.step else ""), err=True)
+    if not all(row.usable for row in rows):
+        raise CommandExit(UNHEALTHY)
+
+
+@app.command("reset")
+def tier_reset(
+    where: NodeTarget, second_region: _SecondRegion = False, yes: Yes = False, output: OutputOption = None
+) -> None:
+    """Abandon a lost bucket, and start over with the empty store that the brokers have now.
+
+    The plan lists the offsets that are uploaded again from disk, and those that are lost.
+
+    Example: `sprawl-admin tier reset --yes`
+    """
+    change = _change_bucket(where, "reset", second_region=second_region, execute=yes)
+    show(change, output, change.partitions, facts={})
+    if second_region:
+        effect = "all segments are copied again from the first region"
+    else:
+        lost = sum(row.lost_offsets or 0 for row in change.partitions)
+        size = sum(row.upload_bytes or 0 for row in change.partitions)
+        effect = f"{lost:,} offsets are lost, and {size:,} bytes are uploaded again"
+    outcome = f"started over with {change.url}" if yes else f"nothing was changed; --yes starts over with {change.url}"
+    click.echo(f"{outcome}: {effect}", err=True)
+
+
+@app.command("reclaim")
+def tier_reclaim(
+    where: NodeTarget, second_region: _SecondRegion = False, yes: Yes = False, output: OutputOption = None
+) -> None:
+    """Take the bucket back after a `cluster restore --yes` whose new cluster was never started.
+
+    Example: `sprawl-admin tier reclaim --yes`
+    """
+    change = _change_bucket(where, "reclaim", second_region=second_region, execute=yes)
+    if not for_people(output):
+        show_one(change, output)
+    outcome = "reclaimed {}: uploads resume within 30 seconds" if yes else "nothing was changed; --yes reclaims {}"
+    click.echo(outcome.format(change.url), err=True)
+
+
+def _change_bucket(where: Target, action: str, *, second_region: bool, execute: bool) -> BucketChange:
+    order = BucketOrder(Region.SECOND if second_region else Region.FIRST, execute)
+    change = run(
+        where,
+        lambda session: session.http(
+            "POST", f"/v1/bucket/{action}", order, answer=BucketChange, timeout=_CHANGE_SECONDS
+        ),
+        once=True,
+    )
+    for warning in change.warnings:
+        click.echo(f"warning: {warning}", err=True)
+    return change
+
+
+def _status_cells(row: BucketStatus) -> Cells:
+    return {
+        "broker": row.broker,
+        "region": row.region,
+        "usable": row.usable,
+        "url": row.url,
+        "bucket_id": row.bucket_id,
+    }
 
 
 @app.command("usage")

@@ -104,6 +104,14 @@ class DiskRow(DiskFigures):
     stepped_aside: Annotated[bool, "True while the node leaves its partitions to others, because its disk is slow."]
 
 
+class MissingBucket(Struct, frozen=True):
+    """A broker's store is not the cluster's bucket, so the broker has no backup."""
+
+    broker: int
+    cause: str
+    step: str
+
+
 @dataclass(frozen=True, slots=True)
 class NodeBackup:
     age_seconds: float
@@ -122,9 +130,7 @@ class NodeBackup:
     trash_bytes: Mapping[UUID, int] | None = None
     """By topic; None if unknown."""
     cache_bytes: Mapping[UUID, int] | None = None
-    no_bucket: str = ""
-    """Why the broker's store is not the cluster's bucket. The broker then has no backup."""
-    no_bucket_step: str = ""
+    no_bucket: MissingBucket | None = None
 
     @property
     def is_overdue(self) -> bool:
@@ -147,6 +153,7 @@ class ClusterBackup(Struct):
         None
     )
     cache_bytes: Annotated[Mapping[str, int] | None, "Read back from the bucket to disks; null: unknown."] = None
+    without_bucket: Annotated[tuple[MissingBucket, ...], "Brokers that lack the bucket, and have no backup."] = ()
 
 
 AT_RISK_STEP: Final = "check the bucket; if objects are missing or expire, remove the lifecycle rule that deletes them"

@@ -16,7 +16,7 @@ from uuid import UUID
 from sprawl.base.config.broker import BrokerConfig
 from sprawl.base.config.definitions import ConfigError
 from sprawl.base.config.identity import Identity
-from sprawl.base.contract.loads import NodeBackup
+from sprawl.base.contract.loads import MissingBucket, NodeBackup
 from sprawl.base.contract.topics import StoreUse
 from sprawl.base.objects.directory import Directory
 from sprawl.base.objects.errors import ForeignBucket, NoSuchBucket, StoreError
@@ -262,7 +262,8 @@ class TierService:
     def backup(self) -> NodeBackup:
         backup, problem = self._ages.of_node(self.backup_age), self.fence.problem
         if isinstance(problem, ForeignBucket | NoSuchBucket):
-            return replace(backup, unknown="it has no bucket", no_bucket=problem.what, no_bucket_step=problem.do)
+            missing = MissingBucket(self._identity.node_id, problem.what, problem.do)
+            return replace(backup, unknown="it has no backup, because it lacks the bucket", no_bucket=missing)
         return backup
 
     @property

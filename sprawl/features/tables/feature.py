@@ -125,6 +125,7 @@ class TablesFeature(OptionalFeature):
             lambda writer, topic: self._calls.ask_node(writer, COMMIT_TABLE, OneTopic(topic)),
             self._tiers.confirm_history,
             node.open_store or open_table_store,
+            self._tiers.verify_table_store,
         )
         self._begun.set()
         await self.service.run(self._changed)

@@ -25,10 +25,10 @@ from sprawl.base.wire.client import ClientError
 from sprawl.cluster.metadata.image import MetadataImage, TopicImage
 from sprawl.cluster.metadata.settings import while_unconfirmed
 from sprawl.features.tables.conversion import TableMode
+from sprawl.features.tables.iceberg.lake_table import VerifyStore
 from sprawl.features.tables.iceberg.table_store import (
     TableStore,
     location,
-    open_table_store,
     reader_settings,
     url_of_tables,
 )
@@ -77,7 +77,8 @@ class NodeTables:
         note_event: Callable[[str, str, str], None],
         ask_node: Callable[[int, str], Awaitable[None]],
         confirm: ConfirmHistory,
-        open_store: Callable[[str, Runtime], Awaitable[TableStore]] = open_table_store,
+        open_store: Callable[[str, Runtime], Awaitable[TableStore]],
+        verify_store: VerifyStore,
     ) -> None:
         self._config = config
         self._runtime = runtime
@@ -86,6 +87,7 @@ class NodeTables:
         self._note_event = note_event
         self._ask_node = ask_node
         self._confirm = confirm
+        self._verify_store = verify_store
         self._open_store = open_store
         self._opening = asyncio.Lock()
         self._converter = ConverterProcess(runtime)
@@ -170,7 +172,7 @@ class NodeTables:
             if self._lake is None:
                 for_readers = location(self.url)
                 store = await self._open_store(self.url, self._runtime)
-                self._lake = Lake(store, for_readers, self._runtime, confirm=self._confirm)
+                self._lake = Lake(store, for_readers, self._runtime, confirm=self._confirm, verify=self._verify_store)
             return self._lake
 
     async def table(self, topic: str) -> TopicTable | None:

@@ -75,7 +75,7 @@ def backup_old(watch: WatchedNode) -> Conditions:
     Without one, look for a [hanging transaction](transactions.md#hanging-transactions) or too few in-sync replicas
     in the named partition."""
     backup = None if (tier := watch.services.tiers.service) is None else tier.backup
-    if backup is None or backup.target_seconds is None or not (backup.is_overdue or backup.unknown):
+    if backup is None or backup.no_bucket or backup.target_seconds is None or not (backup.is_overdue or backup.unknown):
         return
     cause = f"a restore from the bucket would lose the last {duration_text(backup.age_seconds)} of {backup.oldest}"
     if not backup.is_overdue:
@@ -94,11 +94,20 @@ def backup_at_risk(watch: WatchedNode) -> Conditions:
     second region. The alert ends within six minutes. After the loss of `cluster.json`, it stays for a day, or until the
     node restarts. It also fires while the store fails the test of a node's start."""
     backup = None if (tier := watch.services.tiers.service) is None else tier.report
-    if backup is not None and backup.problems:
+    if backup is not None and backup.problems and not backup.no_bucket:
         cause = f"a restore from the bucket is at risk: {'; '.join(backup.problems)}"
         if watch.services.quorum.leading:
             cause += f". {rehearsal_text(backup.rehearsed_seconds)}"
         yield ActiveCondition(THIS_NODE, 1, cause, AT_RISK_STEP, "sprawl-admin tier verify")
+
+
+@AlertKind("SprawlBucketMissing", Level.CRITICAL, headline="No backup: the bucket is missing", check=DoctorCheck.BACKUP)
+def bucket_missing(watch: WatchedNode) -> Conditions:
+    """The broker's store is empty, or is another bucket than the cluster's. The broker keeps serving from its disk,
+    which grows, and uploads nothing. Records that are only in the bucket, and diskless partitions, are unavailable on
+    it. [Correct the URL or the mount](bucket.md#a-broker-without-its-bucket), and uploads resume within 30 seconds."""
+    if (tier := watch.services.tiers.service) is not None and (missing := tier.backup.no_bucket) is not None:
+        yield ActiveCondition(THIS_NODE, 1, missing.cause, missing.step)
 
 
 @AlertKind("SprawlDefaultsUnconfirmed", Level.WARNING)

@@ -3,25 +3,40 @@
 from __future__ import annotations
 
 import logging
-from collections.abc import Coroutine, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Coroutine, Mapping, Sequence
 from dataclasses import replace
 from typing import TYPE_CHECKING, Any
 from uuid import UUID
 
 from sprawl.base.config.definitions import ConfigError
+from sprawl.base.contract.buckets import (
+    BIND_BUCKET,
+    BUCKET_STATUS,
+    RESET_EFFECTS,
+    BindBucket,
+    BucketChange,
+    BucketOrder,
+    BucketStatus,
+    Region,
+    ResetPartition,
+)
 from sprawl.base.contract.calls import NoQuery
 from sprawl.base.contract.loads import BACKUP, NodeBackup
 from sprawl.base.contract.tiers import COMPACTED_UNTIL, CompactedQuery
-from sprawl.base.objects.errors import StoreError
+from sprawl.base.objects.errors import StoreError, StoreUnavailable
 from sprawl.base.security.access import CLUSTER, Operation, Requester, check_access
 from sprawl.broker.internal_topics.keyed_log import KeyedLog
+from sprawl.cluster.metadata.buckets import binding_records, bucket_binding
+from sprawl.cluster.metadata.capabilities import Capability, supports
 from sprawl.cluster.metadata.image import TIER_TOPIC
 from sprawl.cluster.metadata.kept_settings import brokers_without_tier, differing_settings, kept_settings, tiered_topics
 from sprawl.node.feature import NodeFeature, NodeParts
 from sprawl.node.wiring.feature_hooks import UnwrittenRecords
 from sprawl.node.wiring.metadata_feature import LaterFeatures, MetadataFeature
+from sprawl_protocol.errors import ApiError, ErrorCode
 
 if TYPE_CHECKING:
+    from sprawl.broker.tiers.bucket_admin import BucketAdmin
     from sprawl.broker.tiers.catalog.catalog import Entry
     from sprawl.broker.tiers.service import TierService
 
@@ -39,7 +54,12 @@ class TiersFeature(NodeFeature):
     ) -> None:
         self._node = node
         self._authorizer = metadata.authorizer
+        self._calls = metadata.calls
+        self._events = metadata.events
         metadata.calls.serve(BACKUP, self._backup)
+        metadata.calls.serve(BIND_BUCKET, self._bind_bucket)
+        metadata.calls.serve(BUCKET_STATUS, self._bucket_status)
+        metadata.calls.serve(RESET_EFFECTS, self._reset_effects)
         self.service: TierService | None = None
         """None if this cluster has no tier."""
         if node.tier_store is None:
@@ -73,10 +93,53 @@ class TiersFeature(NodeFeature):
         check_access(self._authorizer, requester, Operation.DESCRIBE, CLUSTER)
         return None if self.service is None else replace(self.service.report, left_out=())
 
-    async def check_may_join(self) -> None:
-        """Refuses a node that could neither read nor upload the cluster's tiered topics. Raises `ConfigError`.
+    async def _bind_bucket(self, requester: Requester, request: BindBucket) -> None:
+        check_access(self._authorizer, requester, Operation.CLUSTER_ACTION, CLUSTER)
+        quorum = self._node.quorum
+        quorum.check_in_charge()
+        if records := binding_records(quorum.proposed, request):
+            await quorum.propose(records)
 
-        Another URL passes if it leads to the cluster's bucket, so that the URL can change node by node."""
+    @property
+    def _admin(self) -> BucketAdmin | None:
+        return None if self.service is None else self.service.admin
+
+    async def _bucket_status(self, requester: Requester, _: NoQuery) -> list[BucketStatus]:
+        check_access(self._authorizer, requester, Operation.DESCRIBE, CLUSTER)
+        return [] if self._admin is None else self._admin.status()
+
+    async def _reset_effects(self, requester: Requester, _: NoQuery) -> list[ResetPartition]:
+        check_access(self._authorizer, requester, Operation.CLUSTER_ACTION, CLUSTER)
+        return [] if self._admin is None else await self._admin.reset_effects()
+
+    async def reset_bucket(self, requester: Requester, order: BucketOrder) -> BucketChange:
+        """Raises `ApiError`."""
+        return await self._change_bucket(requester, "bucket-reset", lambda admin: admin.reset(order))
+
+    async def reclaim_bucket(self, requester: Requester, order: BucketOrder) -> BucketChange:
+        """Raises `ApiError`."""
+        return await self._change_bucket(requester, "bucket-reclaimed", lambda admin: admin.reclaim(order))
+
+    async def _change_bucket(
+        self, requester: Requester, event: str, change: Callable[[BucketAdmin], Awaitable[BucketChange]]
+    ) -> BucketChange:
+        check_access(self._authorizer, requester, Operation.ALTER, CLUSTER)
+        if self._admin is None:
+            raise ApiError(ErrorCode.INVALID_REQUEST, f"broker {self._node.identity.node_id} has no cloud tier")
+        try:
+            result = await change(self._admin)
+        except StoreError as problem:
+            code = ErrorCode.REQUEST_TIMED_OUT if isinstance(problem, StoreUnavailable) else ErrorCode.INVALID_REQUEST
+            raise ApiError(code, str(problem)) from problem
+        if result.done:
+            self._events.note(event, result.url, f"requested by {requester.principal}")
+        return result
+
+    async def check_may_join(self) -> None:
+        """Rejects a broker that could neither read nor upload the cluster's tiered topics. Raises `ConfigError`.
+
+        A new URL passes if it leads to the cluster's bucket. A registered broker also passes if no online broker has
+        the bucket, because the cluster must keep serving from disk, and may have to start over."""
         image, store, url = self._node.image(), self._node.tier_store, self._node.config.sprawl_tier_url
         others = image.brokers.keys() - {self._node.identity.node_id, *brokers_without_tier(image)}
         tiered = tiered_topics(image)
@@ -87,7 +150,7 @@ class TiersFeature(NodeFeature):
         if store is None:
             cause = f"the cluster has topics in the cloud tier, such as {tiered[0]}"
             raise ConfigError("remote.log.storage.system.enable", "false", f"{cause}. {step}")
-        if urls and url not in urls:
+        if urls and url not in urls and not await self._is_bucket_lost():
             from sprawl.base.objects.marker import read_marker
 
             try:
@@ -96,13 +159,28 @@ class TiersFeature(NodeFeature):
                 raise ConfigError(
                     "sprawl.tier.url", url, f"is new in the cluster, and fails: {problem}. {step}"
                 ) from problem
-            if marker is None or marker.cluster_id != image.cluster_id:
+            binding = bucket_binding(image, Region.FIRST)
+            if marker is None or marker.cluster_id != image.cluster_id or (binding and binding.id != marker.bucket_id):
                 raise ConfigError("sprawl.tier.url", url, f"is not the bucket of this cluster's tier. {step}")
+
+    async def _is_bucket_lost(self) -> bool:
+        brokers, me = self._node.image().brokers, self._node.identity.node_id
+        online = [broker for broker in brokers.values() if not broker.fenced and broker.id != me]
+        if me not in brokers or not all(supports(broker, Capability.BUCKET_IDS) for broker in online):
+            return False
+        answers = await self._calls.ask(BUCKET_STATUS, NoQuery(), nodes=[broker.id for broker in online])
+        return not any(row.usable and row.region is Region.FIRST for row in answers.rows())
 
     async def confirm_history(self) -> None:
         """Implements `ConfirmHistory`. Without a tier, only other nodes can tell an old directory."""
         if self.service is not None:
             await self.service.fence.confirm()
+
+    async def verify_table_store(self) -> None:
+        """Raises `StoreError` if the tables are in the tier's store, and that is not the cluster's bucket."""
+        config = self._node.config
+        if self.service is not None and config.sprawl_tier_url and not config.sprawl_table_url:
+            await self.service.fence.verify(cached=True)
 
     def size_bytes(self, topic_id: UUID, partition: int) -> int:
         return 0 if self.service is None else self.service.catalogs[topic_id, partition].size_bytes

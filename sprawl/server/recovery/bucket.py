@@ -37,14 +37,26 @@ from sprawl.broker.tiers.catalog.records import TierRecord
 from sprawl.broker.tiers.catalog.segments import LOG, MANIFEST, TierSegment, object_name, page_name
 from sprawl.broker.tiers.restore.catalog_repair import better_chain, chain_of, chain_records, journal_records
 from sprawl.broker.tiers.restore.restorable import Restorable, read_restorable
+from sprawl.broker.tiers.restore.restore import OFFSETS_TOPIC
 from sprawl.broker.tiers.restore.restore_adoption import inherit, uncover_journals
 from sprawl.broker.tiers.upload.backups import cluster_body
+from sprawl.cluster.controller.topic_rules.gate import admit_restored
 from sprawl.cluster.metadata.buckets import bucket_binding
 from sprawl.cluster.metadata.cluster_state import STATE_TOPICS, AfterRestore
 from sprawl.cluster.metadata.deleted_topics import find_kept
-from sprawl.cluster.metadata.image import MetadataImage, TopicIdPartition
+from sprawl.cluster.metadata.delta import apply
+from sprawl.cluster.metadata.image import (
+    INTERNAL_TOPICS,
+    SCHEMAS_TOPIC,
+    MetadataImage,
+    PartitionImage,
+    TopicIdPartition,
+    TopicImage,
+)
 from sprawl.cluster.metadata.own_settings import topic_settings
+from sprawl.cluster.metadata.records import MetadataRecord, TopicRecord
 from sprawl.cluster.metadata.recoveries import LEADER_EPOCHS_SKIPPED, recoveries_of
+from sprawl.cluster.metadata.snapshots import partition_record
 
 _NOT_IN_BUCKET: Final = {name for name, item in STATE_TOPICS.items() if item.after_restore is not AfterRestore.RESTORED}
 
@@ -101,6 +113,23 @@ class SurvivingBucket:
     def is_newer_than(self, image: MetadataImage, heard_ms: int) -> bool:
         section, offset = self.backup.sections[CLUSTER], self.backup.cluster.metadata_offset
         return section.time_ms > heard_ms if offset is None else (section.epoch, offset) > (image.epoch, image.offset)
+
+    def with_newer_state_topics(self, image: MetadataImage, heard_ms: int, node_id: int) -> MetadataImage:
+        """Adds the topics of offsets and schemas, if the cluster created them after the survivors' metadata. The backup
+        has all their records, so the recovery fills them like any partition without a surviving replica."""
+        missing = {OFFSETS_TOPIC, SCHEMAS_TOPIC} - image.topics.keys()
+        newer = [topic for topic in self.backup.cluster.topics if topic.name in missing and not topic.diskless]
+        if not newer or not self.is_newer_than(image, heard_ms):
+            return image
+        records: list[MetadataRecord] = []
+        for backed in newer:
+            topic = TopicImage(backed.name, backed.id, (), backed.name in INTERNAL_TOPICS)
+            records.append(TopicRecord(name=backed.name, topic_id=backed.id))
+            partitions = (PartitionImage(index, -1, 0, 0, (node_id,), ()) for index in range(len(backed.leader_epochs)))
+            records += [partition_record(topic, partition) for partition in partitions]
+        image = apply(image, records, offset=image.offset, epoch=image.epoch)
+        admission = admit_restored(image, {topic.name: topic.configs for topic in newer})
+        return apply(image, admission.records, offset=image.offset, epoch=image.epoch)
 
     def obstacles(self, image: MetadataImage, heard_ms: int) -> Iterator[str]:
         contents = self.contents

@@ -128,7 +128,7 @@ async def plan_recovery(
     survivors = _survivors(runtime, nodes, elsewhere, next(filter(None, stops), image))
     heard_ms = max(own.heard_ms for _, own in known)
 
-    async def plan_with(bucket: SurvivingBucket | None, obstacles: list[str]) -> RecoveryPlan:
+    async def plan_with(image: MetadataImage, bucket: SurvivingBucket | None, obstacles: list[str]) -> RecoveryPlan:
         logs = RecoveredLogs(runtime, image, source.key.node_id, bucket)
         await logs.plan(nodes, survivors)
         if logs.unchecked and bucket is not None and bucket.is_newer_than(image, heard_ms):
@@ -136,12 +136,16 @@ async def plan_recovery(
         return RecoveryPlan(image, voters, source, nodes, sorted(elsewhere), lost, heard_ms, logs, bucket, obstacles)
 
     if open_bucket is None:
-        return await plan_with(None, [_NO_URL] if TIER_TOPIC in image.topics else [])
+        return await plan_with(image, None, [_NO_URL] if TIER_TOPIC in image.topics else [])
     try:
         bucket = await SurvivingBucket.read(await open_bucket(), image)
-        return await plan_with(bucket, list(bucket.obstacles(image, heard_ms)))
+        # Kept nodes of other machines may have these topics themselves.
+        completed = image if elsewhere else bucket.with_newer_state_topics(image, heard_ms, source.key.node_id)
+        return await plan_with(completed, bucket, list(bucket.obstacles(completed, heard_ms)))
     except (StoreError, BadUrl, BadBackup, BadSegment) as problem:
-        return await plan_with(None, [f"the bucket cannot be read, and may have more than this machine: {problem}"])
+        return await plan_with(
+            image, None, [f"the bucket cannot be read, and may have more than this machine: {problem}"]
+        )
 
 
 def _survivors(

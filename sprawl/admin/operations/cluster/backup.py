@@ -35,6 +35,7 @@ def backup_row(
         target_seconds=oldest.target_seconds,
         overdue=any(part.is_overdue for part in parts.values()),
         topics_without_backup=tuple(sorted(left_out)),
+        without_bucket=tuple(part.no_bucket for _, part in sorted(parts.items()) if part.no_bucket is not None),
         rehearsed_seconds=min(
             (round(part.rehearsed_seconds) for part in parts.values() if part.rehearsed_seconds is not None),
             default=None,

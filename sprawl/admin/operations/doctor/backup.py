@@ -14,6 +14,7 @@ from sprawl.base.contract.diagnosis import (
     DoctorCheck,
     Finding,
     Level,
+    Subject,
 )
 from sprawl.base.contract.loads import AT_RISK_STEP, rehearsal_text
 from sprawl.base.runtime.durations import duration_text
@@ -22,12 +23,23 @@ BACKUP_AGE: Final = ProblemKind("backup-age", DoctorCheck.BACKUP, Level.UNKNOWN,
 BACKUP_AT_RISK: Final = ProblemKind(
     "backup-at-risk", DoctorCheck.BACKUP, Level.WARNING, "tiers.md#the-backup-is-read-each-hour"
 )
+NO_BUCKET: Final = ProblemKind(
+    "no-bucket",
+    DoctorCheck.BACKUP,
+    Level.CRITICAL,
+    "bucket.md#a-broker-without-its-bucket",
+    "No backup: the bucket is missing on {title}",
+)
 NOT_BACKED_UP: Final = ProblemKind("not-backed-up", DoctorCheck.BACKUP, Level.ADVICE, BACKUP_AGE.page)
 
 
 def check_backup(facts: Facts) -> Iterator[Finding]:
     backup = facts.backup
     if backup is None:
+        return
+    if missing := backup.without_bucket:
+        brokers = [Subject.broker(row.broker) for row in missing]
+        yield NO_BUCKET.about(brokers, "; ".join(dict.fromkeys(row.cause for row in missing)), missing[0].step)
         return
     if backup.age_seconds is None:
         level, cause = Level.UNKNOWN, f"the age of the backup is unknown: {backup.unknown}"

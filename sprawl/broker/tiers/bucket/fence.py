@@ -249,14 +249,15 @@ class BucketFence:
         etag = await marker_etag(self.store)
         marker = await self._accept(self.expected(), await read_marker(self.store))
         if self.binding is not None:
-            return None
+            return
         first = None if self._first is None else self._first.binding
         if not marker.bucket_id or (first is not None and marker.bucket_id == first.id):  # as in a copy of the first
             marker = replace(marker, bucket_id=self._runtime.token_bytes(16).hex())
             try:
                 await write_marker(self.store, marker, etag)
             except PreconditionFailed:
-                return await self._bind_first()
+                await self._bind_first()
+                return
         await self.bind(BindBucket(self.region, marker.bucket_id))
 
     async def _bind_later(self) -> None:

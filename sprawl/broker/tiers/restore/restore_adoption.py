@@ -75,7 +75,7 @@ async def reclaim_bucket(store: ObjectStore, own: Marker, *, execute: bool) -> s
 
     Raises `ForeignBucket` if that cluster has used the bucket, and `StoreError`."""
     etag, marker = await marker_etag(store), await read_marker(store)
-    if marker is None or own.cluster_id not in marker.former or marker.bucket_id not in ("", own.bucket_id):
+    if marker is None or own.cluster_id not in marker.former or len({own.bucket_id, marker.bucket_id} - {""}) > 1:
         raise ForeignBucket(
             f"no restore has taken {store.url} from this cluster", "See its state with `sprawl-admin tier status`"
         )

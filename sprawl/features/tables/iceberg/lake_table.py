@@ -90,6 +90,10 @@ class TableChange:
     """No snapshot may name the removed files any more. So all earlier snapshots leave."""
 
 
+VerifyStore = Callable[[], Awaitable[None]]
+"""Raises `StoreError` if the tables belong in the cluster's bucket, and the store is another one."""
+
+
 class LakeTable:
     def __init__(
         self,
@@ -100,12 +104,14 @@ class LakeTable:
         known: KnownManifests | None = None,
         *,
         confirm: ConfirmHistory,
+        verify: VerifyStore | None = None,
     ) -> None:
         """`place` is the table's directory in the store, `location` the same for readers. Objects of one table may
         share `known`."""
         self._store = store
         self._place = place
         self._confirm = confirm
+        self._verify = verify
         self.location = location
         self._runtime = runtime
         self._newest: TableVersion | None = None
@@ -150,6 +156,8 @@ class LakeTable:
         content = await read(path)
         if len(content):
             await self._put("data", name, content)
+        else:
+            await self._verify_store()
         return replace(file, path=f"{self.location}/data/{name}")
 
     async def read(self, file: DataFile) -> Content:
@@ -289,10 +297,12 @@ class LakeTable:
 
     async def _add(self, version: TableVersion) -> bool:
         """Returns False if another writer was quicker."""
+        await self._verify_store()
         try:
             await self._store.put(self._version_key(version.number), self._encoded(version), if_absent=True)
         except PreconditionFailed:
             return False
+        await self._verify_store()
         if await self._raise_hint(version.number) >= version.number + _KEPT_VERSIONS:
             return False  # the number may have been free because its version was deleted
         self._newest = version
@@ -357,7 +367,12 @@ class LakeTable:
 
     async def _put(self, directory: str, name: str, data: Buffer) -> str:
         await self._store.put(f"{self._place}/{directory}/{name}", data)
+        await self._verify_store()
         return f"{self.location}/{directory}/{name}"
+
+    async def _verify_store(self) -> None:
+        if self._verify is not None:
+            await self._verify()
 
     async def _get(self, path: str) -> bytes:
         return bytes(await self._store.get(self._key(path)))

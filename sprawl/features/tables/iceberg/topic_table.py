@@ -15,7 +15,7 @@ from uuid import UUID
 from sprawl.base.objects.deletion import ConfirmHistory
 from sprawl.base.runtime import Runtime
 from sprawl.features.tables.conversion import data_files
-from sprawl.features.tables.iceberg.lake_table import KnownManifests, LakeTable, TableChange
+from sprawl.features.tables.iceberg.lake_table import KnownManifests, LakeTable, TableChange, VerifyStore
 from sprawl.features.tables.iceberg.manifests import ManifestEntry
 from sprawl.features.tables.iceberg.table_metadata import INVALID, Positions, TableVersion
 from sprawl.features.tables.iceberg.table_store import TableStore
@@ -104,10 +104,19 @@ class TopicTable:
 class Lake:
     """The place of all tables."""
 
-    def __init__(self, store: TableStore, location: str, runtime: Runtime, *, confirm: ConfirmHistory) -> None:
+    def __init__(
+        self,
+        store: TableStore,
+        location: str,
+        runtime: Runtime,
+        *,
+        confirm: ConfirmHistory,
+        verify: VerifyStore | None = None,
+    ) -> None:
         """`location` is the store as readers of tables know it."""
         self.store = store
         self._confirm = confirm
+        self._verify = verify
         self._location = location
         self._runtime = runtime
         self._known: Callable[[str], KnownManifests] = lru_cache(_REMEMBERED)(lambda _: {})
@@ -141,7 +150,13 @@ class Lake:
 
     def table(self, place: str) -> LakeTable:
         return LakeTable(
-            self.store, place, f"{self._location}/{place}", self._runtime, self._known(place), confirm=self._confirm
+            self.store,
+            place,
+            f"{self._location}/{place}",
+            self._runtime,
+            self._known(place),
+            confirm=self._confirm,
+            verify=self._verify,
         )
 
     def _places(self, topic: str, topic_id: str) -> list[TopicTable]:

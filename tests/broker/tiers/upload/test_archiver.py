@@ -107,6 +107,8 @@ def test_segments_are_uploaded_although_old_ones_cannot_be_deleted(monkeypatch: 
                 await tier.in_tier.write(RecordKind.COPY_STARTED, KEY, tier.partition.leader_epoch, segment=unfinished)
                 monkeypatch.setattr(type(tier.store), "delete_many", refuse)
                 await archiver.round()
+                assert archiver.has_objects_to_delete
+                await archiver.delete_objects()
                 states = {each.segment.id: each.state for each in tier.catalog.entries}
                 assert states.pop(unfinished.id) is SegmentState.DELETE_STARTED
                 assert list(states.values()) == [SegmentState.COPY_FINISHED]
