@@ -20,7 +20,6 @@ from sprawl.base.objects.contract import ALWAYS
 from sprawl.base.objects.errors import (
     AccessDenied,
     ClockSkew,
-    ForeignBucket,
     NoSuchBucket,
     NotFound,
     StoreError,
@@ -201,17 +200,6 @@ def test_a_wrong_clock(
     wall_ms = type(real._runtime.clock).wall_ms
     monkeypatch.setattr(type(real._runtime.clock), "wall_ms", lambda clock: wall_ms(clock) + hours * 3_600_000)
     refused(real, bucket, ClockSkew, f"clock is 3 hours {words}.*chrony")
-
-
-def test_a_prefix_of_another_cluster(real: RealPlace, endpoint: str, bucket: str) -> None:
-    make(real, bucket)
-
-    async def scenario(runtime: Runtime) -> None:
-        async with opened(bucket, runtime) as store:
-            await probe(store, "x")
-
-    real.run(scenario)
-    refused(real, bucket, ForeignBucket, "belongs to the cluster cluster-b")
 
 
 def test_unreachable_s3_endpoint_is_named_in_error(

@@ -10,7 +10,7 @@ import pytest
 
 from sprawl.base.objects.contract import Condition, ObjectInfo, Page
 from sprawl.base.objects.directory import Directory
-from sprawl.base.objects.errors import AccessDenied, Corrupt, ForeignBucket, NoSuchBucket, Unsupported
+from sprawl.base.objects.errors import AccessDenied, Corrupt, NoSuchBucket, Unsupported
 from sprawl.base.objects.marker import MARKER, read_marker
 from sprawl.base.objects.opening import open_store_here
 from sprawl.base.objects.probe import check_conditions, probe, refuse_same_place
@@ -30,27 +30,11 @@ def directory(place: Place, runtime: Runtime, name: str = "bucket") -> ObjectSto
     return ObjectStore(Directory(f"{place.directory}/{name}", runtime), runtime, Policy(deadline=5.0))
 
 
-def test_a_new_place_is_marked_and_stays_the_clusters(place: Place) -> None:
-    async def scenario(runtime: Runtime) -> None:
-        store = directory(place, runtime)
-        assert await read_marker(store) is None
-        await probe(store, "one")
-        await probe(store, "two")
-        marker = await read_marker(store)
-        assert marker is not None
-        assert (marker.cluster_id, marker.created_ms) == ("cluster-a", 5)
-        assert await keys(store) == [MARKER]
-
-    place.run(scenario)
-
-
-def test_a_place_of_another_cluster_is_named_and_not_touched(place: Place) -> None:
+def test_probe_leaves_nothing_behind(place: Place) -> None:
     async def scenario(runtime: Runtime) -> None:
         store = directory(place, runtime)
         await probe(store, "one")
-        with pytest.raises(ForeignBucket, match="belongs to the cluster cluster-a, this node is of cluster-b"):
-            await probe(store, "two")
-        assert await keys(store) == [MARKER]
+        assert await keys(store) == []
 
     place.run(scenario)
 
@@ -61,7 +45,7 @@ def test_a_marker_that_cannot_be_read_is_no_free_place(place: Place, content: by
         store = directory(place, runtime)
         await store.put(MARKER, content)
         with pytest.raises(Corrupt, match=MARKER):
-            await probe(store, "two")
+            await read_marker(store)
         assert await store.get(MARKER) == content
 
     place.run(scenario)
@@ -98,7 +82,7 @@ def test_a_store_that_lets_several_simultaneous_puts_win_is_refused(
         ):
             with pytest.raises(Unsupported, match=reason):
                 await check
-        assert await keys(store) == [MARKER]
+        assert await keys(store) == []
 
     async def given(store: ObjectStore) -> ObjectStore:
         return store
@@ -144,8 +128,8 @@ def test_a_marker_of_a_later_format_asks_for_an_update(place: Place) -> None:
     async def scenario(runtime: Runtime) -> None:
         store = directory(place, runtime)
         await store.put(MARKER, b'{"format": 2}')
-        with pytest.raises(Unsupported, match="update this node"):
-            await probe(store, "two")
+        with pytest.raises(Unsupported, match="upgrade the broker"):
+            await read_marker(store)
 
     place.run(scenario)
 
@@ -219,7 +203,8 @@ def test_two_prefixes_of_a_bucket_are_two_places(
             store = await open_store_here(f"s3://{bucket}/{name}", runtime)
             try:
                 await probe(store, "x")
-                assert await keys(store) == [MARKER]
+                await store.put(name, b"x")
+                assert await keys(store) == [name]
             finally:
                 await store.close()
 

@@ -15,7 +15,6 @@ from sprawl.base.objects.errors import (
     StoreUnavailable,
     Unsupported,
 )
-from sprawl.base.objects.marker import MARKER
 from sprawl.base.objects.opening import open_store_here
 from sprawl.base.objects.probe import probe
 from sprawl.base.objects.s3 import S3
@@ -76,7 +75,7 @@ def test_a_store_that_passes_the_probe_takes_large_objects(
     async def run(runtime: Runtime) -> None:
         async with opened(dialect, runtime, monkeypatch) as (server, store):
             await probe(store, "x")
-            assert await keys(store) == [MARKER]
+            assert await keys(store) == []
             assert server.uploads == {}
             assert {"CompleteMultipartUpload", "DeleteObjects"} <= set(server.asked)
             await store.put_stream("large", pieces(pattern(PART + 10)), if_absent=True)
