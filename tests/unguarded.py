@@ -42,7 +42,7 @@ check_produce = partial(append.check_produce, settings_of=_nothing)
 topic_handlers = partial(TopicHandlers, check_may_grow=_may_grow)
 lake = partial(Lake, confirm=without_history)
 lake_table = partial(LakeTable, confirm=without_history)
-open_fence = SimpleNamespace(confirm=without_history, verify=without_history, segment_tag="")
+open_fence = SimpleNamespace(confirm=without_history, verify=lambda *keys: without_history(), segment_tag="")
 tier_bucket = partial(TierBucket, fence=open_fence, trash_ms=lambda: 0)
 cleaner = partial(
     Cleaner,

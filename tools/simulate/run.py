@@ -13,6 +13,7 @@ from typing import Final
 
 from tools.simulate.cluster import COPY_REFUSED
 from tools.simulate.losses import NamedLosses
+from tools.simulate.operators.buckets import BucketStory
 from tools.simulate.operators.maintenance import MaintenanceStory
 from tools.simulate.operators.mistakes import MistakeStory
 from tools.simulate.operators.pauses import PauseStory
@@ -59,6 +60,7 @@ STORIES: Final[dict[str, type[Story]]] = {
         MaintenanceStory,
         PauseStory,
         MistakeStory,
+        BucketStory,
         RoutingStory,
         LinkStory,
         MoveStory,

@@ -9,6 +9,7 @@ from __future__ import annotations
 import random
 from typing import Final
 
+from sprawl.base.objects.contract import Backend
 from sprawl.base.objects.store import ObjectStore, Policy
 from sprawl.base.runtime import Runtime
 from tools.simulate.objects import Bucket, Faulty, InMemory, StoreFaults
@@ -50,7 +51,13 @@ class SimulatedTier:
         """Number of faults that keep the store away."""
 
     async def open(self, url: str, runtime: Runtime) -> ObjectStore:
-        return ObjectStore(Faulty(InMemory(self.bucket, runtime), self._faults, runtime), runtime, _POLICY)
+        return ObjectStore(self.backend(runtime), runtime, _POLICY)
+
+    def backend(self, runtime: Runtime) -> Backend:
+        return self.faulty(self.bucket, runtime)
+
+    def faulty(self, bucket: Bucket, runtime: Runtime) -> Backend:
+        return Faulty(InMemory(bucket, runtime), self._faults, runtime)
 
     def go_away(self) -> None:
         self._gone += 1

@@ -41,7 +41,7 @@ from sprawl.broker.diskless.catalog import (
     PartitionCatalog,
     PartitionStanding,
 )
-from sprawl.broker.diskless.objects import BadJournalObject, JournalPart
+from sprawl.broker.diskless.objects import BadJournalObject, JournalPart, key_of
 from sprawl.broker.diskless.replica import DisklessReplica
 from sprawl.broker.diskless.sections import JournalSection
 from sprawl.broker.diskless.tail_copy import MissingRecords, TailCopy
@@ -192,11 +192,11 @@ class DisklessPartitions:
         is_in_bucket = partial(self._has_same_bucket, self._fence.losses)
         return JournalWriter(journal, self._store, self._runtime, self._limits, self._broker.until_sure, is_in_bucket)
 
-    async def _has_same_bucket(self, losses: int) -> bool:
+    async def _has_same_bucket(self, losses: int, key: str) -> bool:
         """A journal ends with the first loss of the bucket, because the bucket may lack any of its later objects."""
         if self._fence.losses == losses:
             with suppress(ForeignBucket):
-                await self._fence.verify(cached=True)
+                await self._fence.verify(key, cached=True)
         return self._fence.losses == losses
 
     async def run(self) -> None:
@@ -475,7 +475,7 @@ class DisklessPartitions:
                 journal, _, number = standing.section.rpartition("/")
                 until = await self._end_of(key, standing)
                 await self._tails.read(journal, until, int(number), tail.take)
-                await self._fence.verify()  # a journal looks empty in another store
+                await self._fence.verify(cached=True)  # a journal looks empty in another store
             section = await tail.finish()
             await self._catalog.name_section(key, epoch, section.name, standing.section)
         except BaseException:
@@ -539,7 +539,7 @@ class DisklessPartitions:
     async def _seal(self, journal: str) -> int:
         await self._fence.verify(cached=True)
         end = await seal(self._store, journal)
-        await self._fence.verify()
+        await self._fence.verify(key_of(journal, end))
         return end
 
     async def _note_start(self, key: TopicIdPartition, leader_epoch: int, offset: int) -> None:

@@ -190,10 +190,11 @@ class StoredNode:
             files.write_atomic(secret, new_secret(self._runtime))
         return identity.cluster_id
 
-    async def _has_state(self) -> bool:
+    async def _has_state(self, key: str) -> bool:
         """Raises `NotFound` while a directory is unmounted, so that the journal waits for its return."""
         if can_change_silently(self._store):
             await self._store.head(_CURRENT)
+            await self._store.head(key)
         return True
 
     async def _read_current(self) -> _Current | None:

@@ -105,10 +105,10 @@ class JournalWriter:
         runtime: Runtime,
         limits: JournalLimits,
         until_sure: Callable[[], Awaitable[None]],
-        is_in_bucket: Callable[[], Awaitable[bool]],
+        is_in_bucket: Callable[[str], Awaitable[bool]],
     ) -> None:
         """`until_sure` returns when no other node can lead this node's partitions yet. `is_in_bucket` returns whether
-        the store is still the cluster's bucket, or raises `StoreError`."""
+        an object that was just put is in the cluster's bucket, or raises `StoreError`."""
         self._is_in_bucket = is_in_bucket
         self.journal = journal
         self.sealed = asyncio.Event()
@@ -301,7 +301,7 @@ class JournalWriter:
                         own = await self._is_own(key, wanted)
                         if not own:
                             return False
-                    if not await self._is_in_bucket():
+                    if not await self._is_in_bucket(key):
                         return False
                     break
                 except StoreError as problem:

@@ -55,7 +55,7 @@ def tell(story: Callable[[Log, JournalWriter, Gated, Bucket], Awaitable[None]]) 
         async def sure() -> None:
             return None
 
-        async def is_in_bucket() -> bool:
+        async def is_in_bucket(key: str) -> bool:
             return True
 
         writer = JournalWriter("1-2-ab", ObjectStore(gated, runtime), runtime, LIMITS, sure, is_in_bucket)

@@ -13,7 +13,7 @@ from __future__ import annotations
 import asyncio
 import json
 import math
-from collections.abc import Callable, Collection, Mapping
+from collections.abc import Callable, Collection, Mapping, Sequence
 from contextlib import suppress
 from typing import Final
 
@@ -38,7 +38,7 @@ _READ_SECONDS: Final = 120.0
 
 
 class OperatorJudge:
-    def __init__(self, applications: Applications, buckets: Collection[Bucket], now: Callable[[], float]) -> None:
+    def __init__(self, applications: Applications, buckets: Sequence[Bucket], now: Callable[[], float]) -> None:
         self._journal = applications
         self._buckets = buckets
         self._now = now
@@ -47,6 +47,11 @@ class OperatorJudge:
         """Acknowledged values that each bucket had before a repair."""
         self._offsets: Mapping[bytes, int] = {}
         """The offset of each value in the last reading."""
+
+    def replace_bucket(self, first: Bucket) -> None:
+        """Gives the first region another bucket."""
+        self._buckets = [first, *self._buckets[1:]]
+        self._stored[first.name] = set()
 
     def note_buckets(self) -> None:
         acknowledged = {written.value for written in self._journal.written}

@@ -51,7 +51,7 @@ from tools.simulate.transactions import ask_coordinator, stable_offset
 from tools.simulate.workload import SETTLING
 from tools.simulated_runtime.disk import SimulatedDisk
 
-_ARCHIVE: Final = "archive"
+ARCHIVE: Final = "archive"
 _READERS: Final = "archivists"
 _WITNESSED_SECONDS: Final = 11.0
 """Age from which on witnesses tell a copy from its original."""
@@ -61,13 +61,13 @@ _DELETING_BUGS: Final = (
         "retention of another topic",
         "sprawl.broker.tiers.upload.archiver:Archiver._log_start",
         "return min(start, ",
-        f"return min(catalog.end_offset if here.topic == '{_ARCHIVE}' else start, ",
+        f"return min(catalog.end_offset if here.topic == '{ARCHIVE}' else start, ",
     ),
     Mutant(
         "segments above the log's start",
         "sprawl.broker.tiers.upload.archiver:Archiver._is_deletable",
         "return self._is_given_up or",
-        f"return self.partition.topic == '{_ARCHIVE}' or",
+        f"return self.partition.topic == '{ARCHIVE}' or",
     ),
 )
 
@@ -100,7 +100,7 @@ async def revert_voter(world: OperatorWorld) -> None:
     reverted, second, third = world.rng.sample(world.members, 3)
     snapshot = await _snapshot(world, reverted)
     async with world.calm:
-        await _until_whole(world)
+        await until_in_sync(world)
         await asyncio.sleep(_WITNESSED_SECONDS)
         for member in world.members:
             member.held = True
@@ -115,16 +115,16 @@ async def revert_voter(world: OperatorWorld) -> None:
         third.restart()
         for member in world.members:
             member.held = False
-        await _until_whole(world)
+        await until_in_sync(world)
 
 
 async def revert_single_node(world: OperatorWorld) -> None:
     """The only node returns with a snapshot. The operator then follows one of the ways that the node names."""
     (member,) = world.members
-    await _until_backed_up(world)
+    await until_backed_up(world)
     snapshot = await _snapshot(world, member)
     async with world.calm:
-        await _until_backed_up(world)
+        await until_backed_up(world)
         await asyncio.sleep(_WITNESSED_SECONDS)
         await lose_all_but(world, ())
         await _start_copy(world, member, snapshot)
@@ -141,7 +141,7 @@ async def start_clone(world: OperatorWorld) -> None:
     config = original.config | {"listeners": f"PLAINTEXT://clone:{PORT}"}
     clone = SimulatedMember(world.simulation, original.node_id, config, world.tier.open, "clone")
     async with world.calm:
-        await _until_whole(world)
+        await until_in_sync(world)
         await asyncio.sleep(_WITNESSED_SECONDS)
         epoch = world.image.brokers[original.node_id].epoch
         await _start_copy(world, clone, older or original.machine.disk.copy())
@@ -168,7 +168,7 @@ async def _start_copy(world: OperatorWorld, member: SimulatedMember, disk: Simul
     world.done["copy refused"] += 1
 
 
-async def _until_whole(world: OperatorWorld) -> None:
+async def until_in_sync(world: OperatorWorld) -> None:
     def behind() -> list[str]:
         topics = world.image.topics.values() if world.image else ()
         return [member.name for member in world.members if not member.ready] + [
@@ -193,13 +193,13 @@ async def forget_retention(world: OperatorWorld) -> None:
         for member in world.members:
             member.config[world.rng.choice(["log.retention.ms", "log.retention.hours"])] = "-1"
             member.restart()
-        await _until_whole(world)
-        values = await _fill_archive(world, {"remote.storage.enable": "true"}, age_ms=_MONTH_MS)
-        await _until_backed_up(world)
+        await until_in_sync(world)
+        values = await fill_archive(world, {"remote.storage.enable": "true"}, age_ms=_MONTH_MS)
+        await until_backed_up(world)
     await restore_all(world)
     async with world.calm:
-        await _until_backed_up(world)
-        if await read_log(world.stage.links(), _ARCHIVE) != values:
+        await until_backed_up(world)
+        if await read_log(world.stage.links(), ARCHIVE) != values:
             raise HistoryError("the restored cluster has deleted old records by its own default")
 
 
@@ -219,7 +219,7 @@ async def join_without_tier(world: OperatorWorld) -> None:
 
 async def expire_marker(world: OperatorWorld) -> None:
     """A lifecycle rule deletes the marker while the cluster runs, and again after its loss."""
-    await _until_backed_up(world)
+    await until_backed_up(world)
     await _store(world).delete(MARKER)
     await world.until("the marker is back", lambda: MARKER in world.tier.bucket.objects, seconds=60)
     await lose_all_but(world, ())
@@ -230,20 +230,20 @@ async def expire_marker(world: OperatorWorld) -> None:
 async def lose_first_upload(world: OperatorWorld) -> None:
     """An old topic gets its backup, and the cluster is lost before its records are uploaded."""
     async with world.calm:
-        await _fill_archive(world, {})
-        await _until_backed_up(world)
+        await fill_archive(world, {})
+        await until_backed_up(world)
         slow = Mutant(
             "slow upload",
             "sprawl.broker.tiers.upload.archiver:Archiver._copy",
             "async with",
-            f"await asyncio.sleep(60 * (self.partition.topic == '{_ARCHIVE}'))\n    async with",
+            f"await asyncio.sleep(60 * (self.partition.topic == '{ARCHIVE}'))\n    async with",
         )
         with planted(slow):
             await eventually("the tier of the topic", partial(_enable_tier, world))
             await asyncio.sleep(world.rng.uniform(5, 10))
             await lose_all_but(world, ())
         plan = await restore_plan(world)
-        if plan.moment_set_by == f"{_ARCHIVE}-0" or _ARCHIVE not in plan.topics_without_backup:
+        if plan.moment_set_by == f"{ARCHIVE}-0" or ARCHIVE not in plan.topics_without_backup:
             raise HistoryError(f"a first upload rewinds the groups of other topics: {plan.commits_rewound}")
     await restore_all(world)
 
@@ -253,33 +253,33 @@ async def recover_behind_groups(world: OperatorWorld) -> None:
     await until_three_voters(world)
     survivor = world.rng.choice(world.members)
     async with world.calm:
-        await _until_whole(world)
-        start, position = sorted(world.rng.sample(sorted(await _fill_archive(world, TOPIC_SETTINGS))[1:], 2))
-        await _until_backed_up(world)
+        await until_in_sync(world)
+        start, position = sorted(world.rng.sample(sorted(await fill_archive(world, TOPIC_SETTINGS))[1:], 2))
+        await until_backed_up(world)
         world.take_out(survivor)
-        await eventually("the trim", partial(delete_records, world.stage.links(), 0, start, topic=_ARCHIVE))
+        await eventually("the trim", partial(delete_records, world.stage.links(), 0, start, topic=ARCHIVE))
         await _commit(world, position)
-        await _until_backed_up(world)
+        await until_backed_up(world)
         await lose_all_but(world, [survivor])
     await resume(world, [survivor], await recover_on(world, survivor))
     async with world.calm:
-        if min(await read_log(world.stage.links(), _ARCHIVE)) < start:
+        if min(await read_log(world.stage.links(), ARCHIVE)) < start:
             raise HistoryError("trimmed records are back")
-        if not start <= (offset := await stable_offset(world.stage.links(), _READERS, _ARCHIVE)) <= position:
+        if not start <= (offset := await stable_offset(world.stage.links(), _READERS, ARCHIVE)) <= position:
             raise HistoryError(f"a group had offset {position} in the bucket, and is at {offset}")
 
 
 async def delete_by_a_bug(world: OperatorWorld) -> None:
     """A bug deletes all segments of a topic. The trash must have each record."""
-    values = await _fill_archive(world, {**TOPIC_SETTINGS, "internal.segment.bytes": "300"})
-    await _until_backed_up(world)
+    values = await fill_archive(world, {**TOPIC_SETTINGS, "internal.segment.bytes": "300"})
+    await until_backed_up(world)
     await asyncio.sleep(10)
     async with world.calm:
-        await _until_backed_up(world)
-        topic_id, objects = world.image.topics[_ARCHIVE].id, world.tier.bucket.objects
+        await until_backed_up(world)
+        topic_id, objects = world.image.topics[ARCHIVE].id, world.tier.bucket.objects
         manifests = {name for name in objects if name.startswith(f"{ROOT}{topic_id}") and name.endswith(MANIFEST)}
         with planted(world.rng.choice(_DELETING_BUGS)):
-            await write_one(world.stage, _ARCHIVE)
+            await write_one(world.stage, ARCHIVE)
             await world.until("the bug has deleted all", lambda: manifests.isdisjoint(objects))
         notes = [note for note in await read_trash(_store(world)) if note.topic_id == topic_id]
         batches = trashed_batches(_store(world), notes)
@@ -307,7 +307,7 @@ def _store(world: OperatorWorld) -> ObjectStore:
     return ObjectStore(InMemory(world.tier.bucket, world.stage.runtime), world.stage.runtime)
 
 
-async def _until_backed_up(world: OperatorWorld) -> None:
+async def until_backed_up(world: OperatorWorld) -> None:
     """Waits until the bucket says that it has all present records and offsets."""
     wanted_ms = world.stage.runtime.clock.wall_ms() + CLOCKS_DIFFER_MS
     for _ in range(int(SETTLING)):
@@ -319,12 +319,12 @@ async def _until_backed_up(world: OperatorWorld) -> None:
     raise HistoryError("the backup stands still")
 
 
-async def _fill_archive(world: OperatorWorld, settings: Mapping[str, str], age_ms: int = 0) -> dict[int, bytes]:
+async def fill_archive(world: OperatorWorld, settings: Mapping[str, str], age_ms: int = 0) -> dict[int, bytes]:
     stage = world.stage
-    await create(stage.links(), topic=_ARCHIVE, partitions=1, replicas=stage.replicas, min_isr=1, settings=settings)
+    await create(stage.links(), topic=ARCHIVE, partitions=1, replicas=stage.replicas, min_isr=1, settings=settings)
     for number in range(12):
-        await write_one(stage, _ARCHIVE, 0, Record(0, stage.runtime.clock.wall_ms() - age_ms, None, b"%d" % number))
-    return await read_log(stage.links(), _ARCHIVE)
+        await write_one(stage, ARCHIVE, 0, Record(0, stage.runtime.clock.wall_ms() - age_ms, None, b"%d" % number))
+    return await read_log(stage.links(), ARCHIVE)
 
 
 async def _enable_tier(world: OperatorWorld) -> None:
@@ -332,7 +332,7 @@ async def _enable_tier(world: OperatorWorld) -> None:
         name="remote.storage.enable", config_operation=0, value="true"
     )
     resource = IncrementalAlterConfigsRequestAlterConfigsResource(
-        resource_type=ConfigKind.TOPIC, resource_name=_ARCHIVE, configs=[change]
+        resource_type=ConfigKind.TOPIC, resource_name=ARCHIVE, configs=[change]
     )
     client = await world.stage.links().any()
     answer = await client.request(
@@ -344,7 +344,7 @@ async def _enable_tier(world: OperatorWorld) -> None:
 
 async def _commit(world: OperatorWorld, offset: int) -> None:
     partition = OffsetCommitRequestPartition(partition_index=0, committed_offset=offset)
-    topic = OffsetCommitRequestTopic(name=_ARCHIVE, partitions=[partition])
+    topic = OffsetCommitRequestTopic(name=ARCHIVE, partitions=[partition])
     request = OffsetCommitRequest(group_id=_READERS, generation_id_or_member_epoch=-1, topics=[topic])
     await ask_coordinator(
         world.stage.links(),

@@ -81,7 +81,7 @@ class OperatorStory:
     """Outcomes of `OperatorWorld.happens` that are not left to chance."""
 
 
-class _Buckets(SimulatedTier):
+class OperatorBuckets(SimulatedTier):
     def __init__(self) -> None:
         super().__init__()
         self.second = Bucket("the second region")
@@ -99,9 +99,13 @@ class OperatorWorld(Story):
     """The applications go on through all steps. Workloads run until the first loss, and are checked after the last."""
 
     running: RunningWorkloads
+    topic_settings: Mapping[str, str] = TOPIC_SETTINGS
 
     @abstractmethod
     def draw(self, rng: random.Random) -> OperatorStory: ...
+
+    def new_buckets(self) -> OperatorBuckets:
+        return OperatorBuckets()
 
     def build(self) -> ClientStage:
         simulation, choices = self.simulation, self.choices
@@ -109,7 +113,7 @@ class OperatorWorld(Story):
         log.info("%s", story)
         self.rng = choices.rng("operator")
         pace = ClientPace.drawn(choices.rng("pace"))
-        self.tier = _Buckets()
+        self.tier = self.new_buckets()
         second = {"sprawl.tier.replica.url": SECOND_REGION} if story.second_region else {}
         self.cluster = SimulatedCluster(
             simulation,
@@ -155,7 +159,7 @@ class OperatorWorld(Story):
         if not self.story.tiered:
             return {}
         is_diskless = self.story.diskless and self.choices.rng(f"kind of {topic}").random() < 0.3
-        return DISKLESS_TOPIC_SETTINGS if is_diskless else TOPIC_SETTINGS
+        return DISKLESS_TOPIC_SETTINGS if is_diskless else self.topic_settings
 
     def happens(self, twist: str, share: float) -> bool:
         return self.story.twists.get(twist, self.rng.random() < share)
@@ -216,7 +220,7 @@ class OperatorWorld(Story):
 
     async def create(self, topic: str, replicas: int) -> None:
         story, partitions = self.story, 2 if topic == LEDGER else 1
-        settings = TOPIC_SETTINGS if story.tiered and topic != NOTES else {}
+        settings = self.topic_settings if story.tiered and topic != NOTES else {}
         if settings and self.rng.random() < _UPLOADED_SOON.get(topic, 0):
             settings = {**settings, "segment.ms": "1000"}
         if topic in story.diskless:

@@ -61,13 +61,6 @@ class TierBucket:
         """Writes a record of this node. Returns and raises as `TierTopic.write`. `fields`: see `TierRecord.now`."""
         return await self.topic.write(TierRecord.now(self.runtime, self.node_id, kind, key, leader_epoch, **fields))
 
-    async def verify_stored(self, *keys: str) -> None:
-        """Checks that objects which were just put are in the cluster's bucket, and not in a store that had replaced
-        it. Raises `StoreError`."""
-        await self.fence.verify()
-        for key in keys:
-            await self.store.head(key)
-
     async def state_of(self, name: SegmentName) -> SegmentState | None:
         """Returns None if neither the catalog nor a page of it has the segment. Raises `StoreError`."""
         searched: set[str] = set()

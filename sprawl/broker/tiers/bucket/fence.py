@@ -154,15 +154,18 @@ class BucketFence:
                 self.opened.clear()  # the second region also closes with the first
                 await cancel_all(tasks)
 
-    async def verify(self, *, cached: bool = False) -> None:
+    async def verify(self, *keys: str, cached: bool = False) -> None:
         """Checks that the store is still the cluster's bucket. Raises `ForeignBucket` if not, and `StoreError`.
 
+        `keys` are objects that were just put, perhaps to a store that has been replaced by the bucket again since.
         With `cached`, a check of a remote store counts for a second, and is renewed in the background."""
         if not self.usable:
             raise StoreUnavailable(f"{self.store.url} is not usable: {self.problem or 'it has not been checked yet'}")
         age = self._clock.monotonic() - self._verified_at
         if not cached or age >= self._valid_seconds:
             await self._closing_on_loss(self._check_marker())
+            for key in keys:
+                await self.store.head(key)
         elif age >= self._valid_seconds / 2:
             self._refresh.set()
 
@@ -308,6 +311,7 @@ class BucketFence:
     async def _check_marker(self) -> None:
         """Also writes a marker that is missing or outdated."""
         expected = self.expected()  # before the read, because an ID reaches the store before the metadata
+        began = self._clock.monotonic()
         marker = await read_marker(self.store)
         while await self._accept(expected, marker) != marker:
             etag = await marker_etag(self.store)
@@ -315,8 +319,10 @@ class BucketFence:
             if (wanted := await self._accept(expected, marker)) != marker:
                 with suppress(PreconditionFailed):  # another broker was first
                     await write_marker(self.store, wanted, etag)
+                    if marker is None and (expected.binding is not None or expected.was_used):
+                        self._report_lost_marker()
                 marker = await read_marker(self.store)
-        self._marker, self._verified_at = marker, self._clock.monotonic()
+        self._marker, self._verified_at = marker, began
 
     async def _accept(self, expected: ExpectedBucket, marker: Marker | None) -> Marker:
         """Returns and raises as `ExpectedBucket.accept`."""
@@ -328,10 +334,14 @@ class BucketFence:
         wanted = expected.accept(self.store.url, marker, trace)
         if marker is None and trace.owner:
             await self._compare_backup()
-            self.marker_lost_at = self._clock.monotonic()
-            log.error("%s in %s was deleted; writing it again. Check for a lifecycle rule", MARKER, self.store.url)
             return replace(wanted, former=tuple(dict.fromkeys((*wanted.former, *self.former))))
         return wanted
+
+    def _report_lost_marker(self) -> None:
+        self.marker_lost_at = self._clock.monotonic()
+        log.error(
+            "%s in %s was deleted, and has been written again. Check for a lifecycle rule", MARKER, self.store.url
+        )
 
     async def _check_directory(self) -> None:
         if self._stamps is not None:

@@ -151,7 +151,7 @@ class Mirroring:
             try:
                 await self._bucket.confirm()
                 await self._copy(due.key, due.entry.segment)
-                await self._bucket.verify_stored(*objects_of(due.key, due.entry.segment))
+                await self._bucket.fence.verify(*objects_of(due.key, due.entry.segment))
                 self._mirror.copied(due)
             except (StoreError, BadSegment) as problem:
                 self._failed(due, problem)

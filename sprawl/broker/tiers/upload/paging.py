@@ -166,5 +166,5 @@ class CatalogPaging:
         page, packed = await bucket.runtime.in_thread(partial(page_of, self._new_id(), segments))
         await bucket.confirm()
         await bucket.store.put(page_name(*self._key, page), packed, if_absent=True)
-        await bucket.verify_stored(page_name(*self._key, page))
+        await bucket.fence.verify(page_name(*self._key, page))
         await self._write(leader_epoch, RecordKind.PAGE_WRITTEN, segment=page, replaces=digest_of(sources))

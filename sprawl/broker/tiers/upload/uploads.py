@@ -127,7 +127,7 @@ class Uploads:
             raise BadSegment(f"the store has other bytes of {name + LOG}: {info.size} of {manifest.segment.size}")
         packed = await self._runtime.in_thread(manifest.pack)
         await self._bucket.store.put(name + MANIFEST, packed, if_absent=True)
-        await self._bucket.verify_stored(name + LOG, name + MANIFEST)
+        await self._bucket.fence.verify(name + LOG, name + MANIFEST)
         return replace(manifest.segment, manifest_crc32c=crc32c(packed))
 
     async def _finish(

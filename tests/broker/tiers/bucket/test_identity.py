@@ -51,9 +51,7 @@ def test_own_bucket_is_accepted(expected, marker, trace, wanted):
         pytest.param(NEW, Marker("other", 1), NO_BACKUP, "cluster restore", id="another cluster"),
         pytest.param(NEW, None, BackupTrace("other"), "cluster restore", id="another cluster without its marker"),
         pytest.param(BOUND, Marker("new", 1, ("own",), "r1", "aa"), NO_BACKUP, "tier reclaim", id="restored from"),
-        pytest.param(
-            BOUND, replace(BOUND_MARKER, recovery="r1"), NO_BACKUP, "recover-quorum", id="recovered elsewhere"
-        ),
+        pytest.param(BOUND, replace(BOUND_MARKER, recovery="r1"), NO_BACKUP, "recover-quorum", id="other recovery"),
     ],
 )
 def test_other_store_is_rejected_with_its_next_step(expected, marker, trace, step):
