@@ -270,7 +270,7 @@ def test_a_backup_of_a_future_format_is_refused(place: Place) -> None:
     place.put(MARKER, b'{"format": 7, "cluster_id": "x", "created_ms": 0}')
     code, _, said = restore(place)
     assert code == REFUSED
-    assert "update this node" in said
+    assert "upgrade the broker" in said
 
 
 @pytest.mark.parametrize("name", ["cluster", "tier-0", "groups-1", "node-1"])

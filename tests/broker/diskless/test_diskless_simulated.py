@@ -396,7 +396,7 @@ async def restore_from_bucket(it: TieredWorld, *, accept_loss: bool = False) -> 
     runtime = member.machine.boot()
     runtime.files.make_dirs(DIRECTORY)
     store = await it.open_store("s3://shared/prefix", runtime)
-    request = RestoreRequest(DIRECTORY, 1, (), "", accept_loss=accept_loss, execute=True)
+    request = RestoreRequest(DIRECTORY, 1, (), "", accept_loss=accept_loss, execute=True, force=True)
     found = await member.machine.run(restore(store, runtime, request))
     member.start()
     (partition,) = found.partitions

@@ -55,7 +55,7 @@ async def lose_disk_and_restore(world: TieredWorld):
     runtime = member.machine.boot()
     runtime.files.make_dirs(DIRECTORY)
     store = await world.open_store("s3://shared/prefix", runtime)
-    request = RestoreRequest(DIRECTORY, 1, (), "", accept_loss=False, execute=True)
+    request = RestoreRequest(DIRECTORY, 1, (), "", accept_loss=False, execute=True, force=True)
     report = await member.machine.run(restore(store, runtime, request))
     member.start()
     return report
