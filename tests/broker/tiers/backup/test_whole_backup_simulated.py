@@ -80,6 +80,7 @@ def test_node_joins_with_another_url_only_if_that_leads_to_the_bucket():
     async def story(world):
         await world.start()
         await write(world, 0, 40)
+        await world.until(lambda: world.tiering(1).usable)
         member = world.cluster.join()
         member.config["sprawl.tier.url"] = SECOND
         member.start()
