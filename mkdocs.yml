@@ -62,6 +62,7 @@ nav:
       - balancer.md
       - storage.md
       - tiers.md
+      - bucket.md
       - snapshots.md
   - Look up:
       - glossary.md

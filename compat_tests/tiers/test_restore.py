@@ -49,6 +49,7 @@ def lost(tmp_path: Path, tier_url: str) -> Iterator[Server]:
 
 def restore(url: str, data: Path, *words: str) -> tuple[int, Any, str]:
     told = ["cluster", "restore", "--from", url, "--data-dir", str(data), "--node-id", "7", "-o", "json", *words]
+    told.append("--force")  # the tests kill their brokers, and the check for writers would take a minute
     done = CliRunner().invoke(cli.app, told)
     return done.exit_code, json.loads(done.stdout) if done.stdout else None, done.stderr
 

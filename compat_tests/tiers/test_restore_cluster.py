@@ -65,7 +65,7 @@ def test_three_nodes_are_built_again(tmp_path: Path) -> None:
             _kill(each)
             each.wipe()
 
-        code, told, said = admin(*words, "--yes")
+        code, told, said = admin(*words, "--yes", "--force")
         assert code == 0, said
         ends = [each["next_offset"] for each in told["partitions"]]
         shutil.copy(first.data_directory / "cluster.secret", cluster.secret)

@@ -283,6 +283,13 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "See sprawl-admin alert list."
+      - alert: SprawlBucketMissing
+        expr: >-
+          sprawl_alerts_firing{alertname="SprawlBucketMissing"} > 0
+        for: 0s
+        labels: {severity: critical}
+        annotations:
+          summary: "See sprawl-admin alert list."
       - alert: SprawlDefaultsUnconfirmed
         expr: >-
           sprawl_alerts_firing{alertname="SprawlDefaultsUnconfirmed"} > 0

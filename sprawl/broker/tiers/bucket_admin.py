@@ -131,7 +131,7 @@ class BucketAdmin:
         if intact := [row for row in answers.rows() if row.region is fence.region and row.usable]:
             raise _rejected(
                 f"broker {intact[0].broker} still has the cluster's bucket at {intact[0].url}. Give all brokers access "
-                f"to it. To abandon it anyway, first restart all brokers with the new {fence.region.setting}"
+                f"to it. To abandon it anyway, stop all brokers and start them with a new {fence.region.setting}"
             )
         if not isinstance(fence.problem, ForeignBucket):
             raise _rejected(f"{fence.store.url} cannot be checked: {self._status_of(fence).problem}")

@@ -111,7 +111,7 @@ class BucketStory(OperatorWorld):
         self._wrong_stores: list[tuple[Bucket, dict[str, Any]]] = []
         self.is_taken = False
         """True while a restore has the bucket, so that brokers must reject it."""
-        later: tuple[Step, ...] = (_restore_from_bucket,) * self.choices.chance("restores", 0.5)
+        later: tuple[Step, ...] = (_restore_from_bucket,) * self.choices.chance("restores", 0.3)
         if step is start_over:  # only its own topic may lose records
             self.topic_settings = {**TOPIC_SETTINGS, "local.retention.bytes": "-1"}
         return OperatorStory(

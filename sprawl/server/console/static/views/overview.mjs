@@ -66,6 +66,8 @@ export function backupAge(backup) {
   const without = names.length ? ` Not in the backup: ${names.slice(0, 5).join(", ")}${more}.` : "";
   const seconds = backup.rehearsed_seconds ?? null;
   const trial = seconds === null ? " No trial read has passed yet." : ` A trial read passed ${duration(Math.max(seconds, 1))} ago.`;
+  const missing = backup.without_bucket?.[0];
+  if (missing) return ["bad", "no backup", `Broker ${missing.broker} lacks the bucket: ${missing.cause}. ${missing.step}.`];
   if (backup.problems?.length) return ["bad", "at risk", `A restore is at risk: ${backup.problems.join("; ")}.${trial}${without}`];
   if (backup.age_seconds === null) return ["warn", "unknown", `The age is unknown: ${backup.unknown}.${without}`];
   const age = duration(Math.max(backup.age_seconds, 1));
