@@ -63,6 +63,7 @@ nav:
       - storage.md
       - tiers.md
       - bucket.md
+      - audits.md
       - snapshots.md
   - Look up:
       - glossary.md

@@ -31,6 +31,8 @@ DESCRIPTIONS = {
     "seaweedfs": replace(PLAIN, listing_order="directories"),
     "ceph": replace(PLAIN, bare_etags=True),
 }
+VERSIONING_DEFECTS = {"seaweedfs": "no order.*never had versioning", "ceph": "If-None-Match.*without versioning"}
+"""The probe rejects a versioned bucket on these stores."""
 
 
 @pytest.mark.timeout(400)
@@ -51,8 +53,8 @@ def test_the_probe_describes_the_store_and_the_contract_holds(real: RealPlace, s
             # Ceph 16 ignores this condition. Only segments are uploaded in parts, and their names are never reused.
             await judge(store, without=a_multipart_upload_if_absent_replaces_nothing if s3_server == "ceph" else None)
         async with new_store(f"{bucket}-versioned", versioning=True) as store:
-            if s3_server == "seaweedfs":
-                with pytest.raises(Unsupported, match="never had versioning"):
+            if s3_server in VERSIONING_DEFECTS:
+                with pytest.raises(Unsupported, match=VERSIONING_DEFECTS[s3_server]):
                     await check_conditions(store, "trial")
                 return
             await check_conditions(store, "trial")

@@ -1,4 +1,4 @@
-"""Brokers with a cloud tier in MinIO."""
+"""Brokers with a cloud tier in a real S3 store."""
 
 from __future__ import annotations
 
@@ -6,10 +6,10 @@ import asyncio
 
 import pytest
 
-from compat_tests.objects.conftest import bucket, endpoint, only_minio, real_minio
+from compat_tests.objects.conftest import bucket, endpoint, only_minio, real_minio, s3_server
 from tools.minio import make_bucket
 
-__all__ = ["bucket", "endpoint", "only_minio", "real_minio"]
+__all__ = ["bucket", "endpoint", "only_minio", "real_minio", "s3_server"]
 
 
 @pytest.fixture

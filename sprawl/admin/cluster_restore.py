@@ -16,6 +16,8 @@ from sprawl.admin.operations.errors import CONFLICT, UNHEALTHY, ClusterRefusedEr
 from sprawl.admin.operations.groups.restored_groups import RestoredGroups, restore_groups
 from sprawl.base.config.identity import LOCK_FILE, STATE_FILE
 from sprawl.base.contract.restore import RestoredPartitionRow, RestoredStateRow, RestoreReport, SplitTransactions
+from sprawl.base.contract.stores import StoreDescription
+from sprawl.base.contract.tiers import Trouble
 from sprawl.base.objects.errors import Corrupt
 from sprawl.base.objects.marker import marker_etag
 from sprawl.base.objects.store import ObjectStore
@@ -100,7 +102,8 @@ async def restore(
     lost += [f"{gap.name}, offsets {gap.loss}" for gap in there.gaps]
     lost += [f"all of topic {name}, which was created after the backup was written" for name in there.new_topics]
     if lost and not request.accept_loss:
-        raise _damaged(lost)
+        troubles = {damage.trouble for damage in damages} or {Trouble.MISSING}
+        raise _damaged(lost, sorted(troubles), await store.describe())
     plan = leave_out(await open_damaged_pages(store, plan, unread), damages)
     parts = [(restored.topic, partition) for restored in plan.topics for partition in restored.partitions]
     logs = {(topic.name, partition.index): range(partition.start, partition.end) for topic, partition in parts}
@@ -152,11 +155,11 @@ def _metadata_of(cluster: ClusterBody) -> list[metadata_records.MetadataRecord]:
         raise FutureBackup(f"the backup has unknown metadata: {problem}. Restore with a newer version") from problem
 
 
-def _damaged(what: Sequence[str]) -> ClusterRefusedError:
+def _damaged(what: Sequence[str], troubles: Sequence[Trouble], store: StoreDescription) -> ClusterRefusedError:
     shown = "; ".join(what[:10]) + (f"; and {len(what) - 10} more" if len(what) > 10 else "")
+    steps = "; ".join(dict.fromkeys(trouble.next_step(store) for trouble in troubles))
     return ClusterRefusedError(
-        f"records are missing in the bucket: {shown}. Bring its objects back from a copy of the bucket, or "
-        "continue without these records: --accept-loss",
+        f"records are missing in the bucket: {shown}. Either {steps}, or continue without these records: --accept-loss",
         UNHEALTHY,
     )
 

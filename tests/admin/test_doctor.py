@@ -24,6 +24,7 @@ from sprawl.admin.operations import doctor, listings
 from sprawl.admin.operations.access.acl_reasons import Settings
 from sprawl.admin.operations.disks import Disk, Held
 from sprawl.admin.operations.doctor import examination
+from sprawl.admin.operations.doctor.backup import check_backup
 from sprawl.admin.operations.doctor.brokers import BROKER_DOWN
 from sprawl.admin.operations.doctor.checks import CHECKS, diagnose, is_well
 from sprawl.admin.operations.doctor.facts import Facts, VoterLag
@@ -39,6 +40,8 @@ from sprawl.base.contract.diagnosis import (
     Subject,
     SubjectType,
 )
+from sprawl.base.contract.loads import BackupRisk, ClusterBackup
+from sprawl.base.contract.stores import StoreDescription
 from sprawl.base.contract.verdicts import VerdictKind
 from sprawl.cluster.metadata.growth_minimum import GROWTH_MINIMUM
 from sprawl.testing import Cluster
@@ -547,3 +550,33 @@ def test_stalled_controller_fails_the_controller_check():
     stall, alert = found(replace(WELL, alerts=(alert_of("SprawlControllerStalled", Subject.broker(1)),)))
     assert (stall.check, stall.level, stall.kind) == ("controller", Level.CRITICAL, "controller-stalled")
     assert alert.caused_by == (stall.id,)
+
+
+def backup_findings(**fields) -> list:
+    return list(check_backup(replace(WELL, backup=ClusterBackup(enabled=True, **{"age_seconds": 1.0} | fields))))
+
+
+def test_each_risk_of_the_backup_keeps_its_own_next_step() -> None:
+    risks = (BackupRisk("archived", "move it back"), BackupRisk("denied", "grant it"), BackupRisk("403", "grant it"))
+    findings = backup_findings(problems=tuple(map(str, risks)), risks=risks)
+    assert [(row.cause, row.step) for row in findings] == [("archived", "move it back"), ("denied; 403", "grant it")]
+
+
+def test_a_problem_from_an_older_broker_is_still_a_warning() -> None:
+    (finding,) = backup_findings(problems=("x is missing",))
+    assert (finding.level, finding.command) == (Level.WARNING, "sprawl-admin tier verify")
+
+
+@pytest.mark.parametrize(
+    ("store", "advice"),
+    [
+        (StoreDescription(versioning=True, soft_delete=False, object_lock=False), None),
+        (StoreDescription(versioning=True, soft_delete=False, object_lock=True), "object lock"),
+        (StoreDescription(versioning=False, soft_delete=True, object_lock=False), "soft delete"),
+        (StoreDescription(soft_delete=False, unknown_reason="denied"), "versioning unknown"),
+    ],
+)
+def test_the_doctor_reports_the_settings_of_the_bucket(store: StoreDescription, advice: str | None) -> None:
+    age, *others = backup_findings(store=store)
+    assert store.summary in age.cause
+    assert [(row.level, advice in row.cause) for row in others] == ([(Level.ADVICE, True)] if advice else [])

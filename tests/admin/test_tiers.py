@@ -22,6 +22,8 @@ from sprawl.base.objects.store import ObjectStore
 from sprawl.base.runtime.real import RealRuntime
 from sprawl.broker.groups.offsets import CommittedOffset
 from sprawl.broker.groups.records import GroupRecord, OffsetRecord, decode, encode
+from sprawl.broker.tiers.audit import audit
+from sprawl.broker.tiers.audit.checks import check_content
 from sprawl.broker.tiers.backup.backup import (
     BACKUP,
     ClusterBody,
@@ -37,10 +39,8 @@ from sprawl.broker.tiers.backup.backup import (
 from sprawl.broker.tiers.backup.backup_history import HISTORY, SectionHistory, values_in
 from sprawl.broker.tiers.backup.backup_pages import list_backed
 from sprawl.broker.tiers.backup.backup_reading import Backup, read_backup
-from sprawl.broker.tiers.backup.verify import read_through
 from sprawl.broker.tiers.bucket.trash import SegmentTrash
 from sprawl.broker.tiers.catalog.segments import LOG, MANIFEST
-from sprawl.broker.tiers.restore import verify_bucket
 from sprawl.testing import Cluster
 from tests.admin.tier import CLUSTER, KEY, Place
 
@@ -110,7 +110,7 @@ def test_a_segment_that_is_uploaded_during_the_list_is_not_missing(
     backup = place.do(read_backup)
     _, whole = place.do(lambda store: list_backed(store, backup))
     early = {key: each for key, each in whole.items() if key != place.name(1, LOG)}
-    monkeypatch.setattr(verify_bucket, "list_backed", AsyncMock(side_effect=[(backup, early), (backup, whole)]))
+    monkeypatch.setattr(audit, "list_backed", AsyncMock(side_effect=[(backup, early), (backup, whole)]))
     assert verify(place)[1]["findings"] == []
 
 
@@ -144,7 +144,7 @@ def test_a_large_segment_is_read_piece_by_piece_and_the_bad_piece_named(place: P
     async def came(size: int) -> None:
         sizes.append(size)
 
-    found = place.do(lambda store: read_through(store, RealRuntime(), KEY, place.segments[1], came, read_bytes=2000))
+    found = place.do(lambda store: check_content(store, KEY, place.segments[1], came, read_bytes=2000))
     assert [each.cause for each in found] == ["bytes 2000 to 3000 differ from the uploaded ones"]
     assert sum(sizes) == place.segments[1].size
     assert max(sizes) == 2000
@@ -160,7 +160,7 @@ def test_tier_verify_reports_only_old_orphaned_objects(place: Place) -> None:
 
 
 def test_a_cluster_without_a_backup_is_not_healthy(place: Place, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(verify_bucket, "_NEW_CLUSTER_SECONDS", 0.0)
+    monkeypatch.setattr(audit, "_NEW_CLUSTER_SECONDS", 0.0)
     for section in (place.path / BACKUP).rglob("*.json"):
         section.unlink()
     for age in ("7200", "0"):  # a new cluster that has written none so far, and an old one
@@ -170,7 +170,7 @@ def test_a_cluster_without_a_backup_is_not_healthy(place: Place, monkeypatch: py
 
 
 def test_tier_verify_waits_for_the_first_backup_of_a_new_cluster(place: Place, monkeypatch: pytest.MonkeyPatch) -> None:
-    read, reads = verify_bucket.read_backup, 0
+    read, reads = audit.read_backup, 0
 
     async def late(store: ObjectStore) -> Backup:
         nonlocal reads
@@ -179,8 +179,8 @@ def test_tier_verify_waits_for_the_first_backup_of_a_new_cluster(place: Place, m
             raise NoBackup("not yet")
         return await read(store)
 
-    monkeypatch.setattr(verify_bucket, "_LOOK_SECONDS", 0.0)
-    monkeypatch.setattr(verify_bucket, "read_backup", late)
+    monkeypatch.setattr(audit, "_POLL_SECONDS", 0.0)
+    monkeypatch.setattr(audit, "read_backup", late)
     assert ask("tier", "verify", "--from", place.url)[0] == 0
 
 

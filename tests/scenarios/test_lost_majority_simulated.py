@@ -15,7 +15,7 @@ from sprawl.base.config.identity import SECRET_FILE, establish, open_kept_twice
 from sprawl.base.objects.opening import open_store
 from sprawl.base.runtime import Runtime
 from sprawl.broker.tiers.bucket.former_objects import former_backup
-from sprawl.broker.tiers.restore.verify_bucket import release_former_objects
+from sprawl.broker.tiers.restore.release import release_former_objects
 from sprawl.cluster.controller.survivors import PartitionFate, given_up_directories
 from sprawl.cluster.controller.wanted_replicas import all_wanted
 from sprawl.cluster.metadata.image import MetadataImage

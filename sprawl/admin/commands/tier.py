@@ -13,7 +13,7 @@ from sprawl.admin.declarations import Argument, CommandSet, Option
 from sprawl.admin.errors import CommandExit, fail_by
 from sprawl.admin.operations.configs import setting_of
 from sprawl.admin.operations.errors import NOT_FOUND, UNHEALTHY, ClusterRefusedError
-from sprawl.admin.operations.topics.tiered import list_tiered, topic_tiers
+from sprawl.admin.operations.topics.tiered import backup_figures, list_tiered, topic_tiers
 from sprawl.admin.options import (
     DropProtection,
     NodeTarget,
@@ -36,7 +36,7 @@ from sprawl.base.runtime.durations import moment_text
 
 if TYPE_CHECKING:
     from sprawl.admin.session import Session
-    from sprawl.broker.tiers.restore.verify_bucket import BucketReport
+    from sprawl.broker.tiers.audit.audit import BucketReport
 
 app = CommandSet()
 
@@ -145,13 +145,19 @@ def _status_cells(row: BucketStatus) -> Cells:
 def tier_usage(where: NodeTarget, output: OutputOption = None, watch: Watch = None) -> None:
     """List each topic's bytes in memory, on disk, in the bucket and in its trash, without the copies of followers.
 
-    The cache has what reads have brought back from the bucket to the disks.
+    The cache holds what reads have downloaded from the bucket. Old versions are measured once an hour.
 
     Example: `sprawl-admin tier usage`
     """
 
     async def rows(session: Session) -> list[TopicTiers]:
-        topics = await topic_tiers(session)
+        backup = await backup_figures(session)
+        topics = await topic_tiers(session, backup)
+        if backup.total_old_version_bytes:
+            total = f"{backup.total_old_version_bytes:,} bytes"
+            click.echo(f"old versions: {total}, including those of journals, backups and deleted topics", err=True)
+        elif backup.store is not None and backup.total_old_version_bytes is None:
+            click.echo("incomplete: the controller cannot list old versions; its log has the reason", err=True)
         if unknown := sum(topic.bucket_bytes is None for topic in topics):
             reason = "a partition has no leader, or its leader does not answer or is older than 0.5.0"
             click.echo(f"incomplete: {unknown} of {len(topics)} topics lack figures, because {reason}", err=True)
@@ -183,7 +189,7 @@ def tier_verify(
     Example: `sprawl-admin tier verify --from s3://bucket/prefix --deep`
     """
     from sprawl.admin.tier_access import in_store
-    from sprawl.broker.tiers.restore.verify_bucket import verify
+    from sprawl.broker.tiers.audit.audit import verify
 
     url = from_ or run(where, _url)
     with byte_progress("reading", shown=deep) as update:
@@ -206,11 +212,13 @@ def tier_verify(
             "or older, or this is a second region",
             err=True,
         )
-    if report.journals.missing:
+    if report.lacks_journals:
         click.echo(
             "there are no journals, as in a copy in a second region: the newest records of diskless topics are missing",
             err=True,
         )
+    for step in dict.fromkeys(finding.step for finding in report.findings):
+        click.echo(f"Fix: {step}", err=True)
     if report.findings:
         raise CommandExit(UNHEALTHY)
 
@@ -307,7 +315,7 @@ def tier_release(where: Target, from_: _From = "", yes: Yes = False, output: Out
     Example: `sprawl-admin tier release --from s3://bucket/prefix --yes`
     """
     from sprawl.admin.tier_access import in_store
-    from sprawl.broker.tiers.restore.verify_bucket import release_former_objects
+    from sprawl.broker.tiers.restore.release import release_former_objects
 
     kept = in_store(from_ or run(where, _url), lambda store, _: release_former_objects(store, execute=yes))
     show_rows(kept, output)
@@ -342,10 +350,11 @@ def _summary(url: str, report: BucketReport) -> BucketSummary:
         bytes=report.bytes,
         bytes_read=report.read_bytes,
         unsettled=report.unsettled,
-        records_in_journals=report.journals.records,
-        lacks_journals=report.journals.missing,
+        records_in_journals=report.records_in_journals,
+        lacks_journals=report.lacks_journals,
         healthy=not report.findings,
         findings=list(report.findings),
+        store_settings=report.store.summary,
     )
 
 

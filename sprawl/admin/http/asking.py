@@ -19,7 +19,7 @@ from sprawl.admin.http.decoded_records import RequestReaders
 from sprawl.admin.http.problems import Problem
 from sprawl.admin.http.visible_topics import VisibleTopics
 from sprawl.admin.operations.cluster.alerts import merged
-from sprawl.admin.operations.cluster.backup import NO_BACKUP, backup_row, bytes_by_topic
+from sprawl.admin.operations.cluster.backup import NO_BACKUP, backup_row, bytes_by_topic, usage_in
 from sprawl.admin.operations.cluster.loads import load_row
 from sprawl.admin.operations.cluster.port_probe import is_port_closed
 from sprawl.admin.operations.errors import ClusterRefusedError
@@ -344,9 +344,14 @@ class CallerQueries:
         names = {topic.id: name for name, topic in image.topics.items() if name in visible}
         parts = list(map(answers.by_node.get, nodes))
         trash = None if leaderless else bytes_by_topic((part.trash_bytes if part else None for part in parts), names)
+        usage = usage_in(parts)
+        old_versions = bytes_by_topic([None if usage is None else usage.old_version_bytes], names)
         cache = bytes_by_topic((part.cache_bytes if part else None for part in parts), names)
         return with_fields(
-            backup_row(answers.by_node, nodes, leaderless, left_out), trash_bytes=trash, cache_bytes=cache
+            backup_row(answers.by_node, nodes, leaderless, left_out),
+            trash_bytes=trash,
+            cache_bytes=cache,
+            old_version_bytes=old_versions,
         )
 
     async def secret_rotation(self) -> SecretRotation:

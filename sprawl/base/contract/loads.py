@@ -10,6 +10,7 @@ from uuid import UUID
 from msgspec import Struct, field
 
 from sprawl.base.contract.calls import NodeCall, NoQuery
+from sprawl.base.contract.stores import StoreDescription
 
 OVERDUE_FACTOR: Final = 2
 """A backup is overdue at this multiple of `sprawl.tier.backup.age.ms`."""
@@ -113,6 +114,27 @@ class MissingBucket(Struct, frozen=True):
 
 
 @dataclass(frozen=True, slots=True)
+class BackupRisk:
+    """A problem of the bucket that could make a restore fail."""
+
+    cause: str
+    step: Annotated[str, "The next step for this cause."]
+
+    def __str__(self) -> str:
+        return f"{self.cause}. {self.step[:1].upper()}{self.step[1:]}"
+
+
+@dataclass(frozen=True, slots=True)
+class BucketUsage:
+    """The controller's latest reading of the bucket's settings and old versions."""
+
+    store: StoreDescription
+    old_version_bytes: Mapping[UUID, int] | None
+    """Of segments, by topic; None if unknown."""
+    total_old_version_bytes: int | None
+
+
+@dataclass(frozen=True, slots=True)
 class NodeBackup:
     age_seconds: float
     """The highest known age of anything that the bucket lacks. The true age may be higher if `unknown` is set."""
@@ -127,10 +149,13 @@ class NodeBackup:
     rehearsed_seconds: float | None = None
     """Time since this node last read the bucket as a restore would, without a problem. None: it never has."""
     problems: tuple[str, ...] = ()
+    """The `risks` as text. Brokers before 0.7.0 send and read only these."""
     trash_bytes: Mapping[UUID, int] | None = None
     """By topic; None if unknown."""
     cache_bytes: Mapping[UUID, int] | None = None
     no_bucket: MissingBucket | None = None
+    risks: tuple[BackupRisk, ...] = ()
+    usage: BucketUsage | None = None
 
     @property
     def is_overdue(self) -> bool:
@@ -145,24 +170,23 @@ class ClusterBackup(Struct):
     target_seconds: Annotated[float | None, "`sprawl.tier.backup.age.ms`; null: no limit."] = None
     overdue: Annotated[bool, "True if the bucket lacks a record of more than twice that age."] = False
     topics_without_backup: Annotated[tuple[str, ...], "They have no cloud tier, or uploads are off or delayed."] = ()
-    rehearsed_seconds: Annotated[float | None, "Time since a trial read of the backup last worked; null: not yet."] = (
-        None
-    )
+    rehearsed_seconds: Annotated[float | None, "Time since the last audit without problems; null: not yet."] = None
     problems: Annotated[tuple[str, ...], "Objects that are missing, damaged or about to expire."] = ()
     trash_bytes: Annotated[Mapping[str, int] | None, "Deleted segments that still stay, by topic; null: unknown."] = (
         None
     )
     cache_bytes: Annotated[Mapping[str, int] | None, "Read back from the bucket to disks; null: unknown."] = None
     without_bucket: Annotated[tuple[MissingBucket, ...], "Brokers that lack the bucket, and have no backup."] = ()
-
-
-AT_RISK_STEP: Final = "check the bucket; if objects are missing or expire, remove the lifecycle rule that deletes them"
+    risks: Annotated[tuple[BackupRisk, ...], "The `problems`, split into cause and next step."] = ()
+    store: Annotated[StoreDescription | None, "The bucket's properties; null: not yet known."] = None
+    old_version_bytes: Annotated[Mapping[str, int] | None, "Of segments, by topic; null: unknown."] = None
+    total_old_version_bytes: Annotated[int | None, "Includes journals, backups and deleted topics."] = None
 
 
 def rehearsal_text(seconds: float | None) -> str:
     if seconds is None:
-        return "No trial read of the backup has passed since the nodes started"
-    return f"The last trial read of the backup that passed was {max(seconds / 60, 1):.0f} min ago"
+        return "No audit of the backup has passed since the brokers started"
+    return f"The last audit of the backup that passed was {max(seconds / 60, 1):.0f} min ago"
 
 
 LOAD: Final = NodeCall[NoQuery, NodeLoad | None]("load")

@@ -49,6 +49,8 @@ class KeySearchStep(StrEnum):
     BUCKETS = "buckets"
     TABLE = "table"
     BUFFERS = "write-ahead log and cache"
+    SEGMENT_VERSIONS = "old versions of segments"
+    SHARED_VERSIONS = "old versions of journals and tables"
 
 
 class KeySearchOrder(Struct):

@@ -26,8 +26,8 @@ class StoreDescription:
 
     @property
     def may_omit_objects(self) -> bool:
-        """True for SeaweedFS with versioning, whose listings end early after a run of delete markers."""
-        return self.listing_order == "directories" and bool(self.versioning)
+        """True for unordered listings, and for SeaweedFS with versioning, which stops after a run of delete markers."""
+        return self.listing_order == "none" or (self.listing_order == "directories" and bool(self.versioning))
 
     @property
     def summary(self) -> str:

@@ -11,6 +11,7 @@ from msgspec import Struct, field
 
 from sprawl.base.contract.calls import NodeCall
 from sprawl.base.contract.diagnosis import Diagnosis, Level
+from sprawl.base.contract.stores import StoreDescription
 
 
 class TieredOffsets(Struct, frozen=True):
@@ -34,6 +35,25 @@ class Trouble(StrEnum):
     """Offsets between two segments that neither has."""
     ORPHANED = "orphaned"
     TOO_OLD = "too old"
+    ARCHIVED = "archived"
+    """The object is in a storage class that cannot be read, such as Glacier."""
+    EXPIRES = "expires"
+    """A lifecycle rule will delete the object."""
+
+    def next_step(self, store: StoreDescription) -> str:
+        match self:
+            case Trouble.ARCHIVED:
+                return "move the objects back to a readable storage class, and remove the lifecycle rule's transition"
+            case Trouble.EXPIRES:
+                return "remove the lifecycle rule that expires current objects under this prefix"
+            case Trouble.ORPHANED:
+                return "check the brokers' logs for failed deletions, because a running cluster removes orphans itself"
+            case Trouble.TOO_OLD:
+                return "if the cluster is running, find the cause with `sprawl-admin cluster doctor`"
+        source = "the bucket's old versions" if store.retains_deleted else "a second region or a copy of the bucket"
+        if self in (Trouble.SIZE, Trouble.CHECKSUM):
+            return f"replace the objects from {source}"
+        return f"restore the objects from {source}, and stop the lifecycle rule or program that deleted them"
 
 
 class TierFinding(Diagnosis, frozen=True, kw_only=True):
@@ -95,6 +115,17 @@ class BucketSummary(Struct, frozen=True):
     lacks_journals: bool
     healthy: bool
     findings: Sequence[TierFinding]
+    store_settings: str = ""
+    """`StoreDescription.summary`."""
+
+
+class SuspectSegments(Struct):
+    segments: list[tuple[UUID, int, int, str]]
+    """Topic ID, partition, base offset and segment ID."""
+
+
+AUDIT_SEGMENTS: Final = NodeCall[SuspectSegments, None]("audit-segments")
+"""Asks a broker to read these segments in full if it leads their partitions, and to repair the damaged ones."""
 
 
 class CompactedQuery(Struct):

@@ -127,6 +127,8 @@ class TopicTiers(Struct):
     trash_bytes: int | None = None
     cache_bytes: int | None = None
     """Bytes that reads have brought back from the bucket to the disks of all nodes."""
+    old_version_bytes: int | None = None
+    """Deleted segments that the store retains because of versioning or soft delete."""
 
 
 class NewTopic(Struct):

@@ -156,7 +156,9 @@ class Backend(Protocol):
     async def head(self, key: str) -> ObjectInfo: ...
 
     async def list(self, prefix: str, after: str | None, limit: int) -> Page:
-        """Returns objects whose keys begin with `prefix`, from behind the key or token `after` on."""
+        """Returns objects whose keys begin with `prefix`, starting after the key or continuation token `after`.
+
+        With `after`, the prefix must be empty or end with a slash, because SeaweedFS omits objects otherwise."""
         ...
 
     async def delete(self, key: str) -> None:

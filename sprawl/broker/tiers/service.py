@@ -16,7 +16,9 @@ from uuid import UUID
 from sprawl.base.config.broker import BrokerConfig
 from sprawl.base.config.definitions import ConfigError
 from sprawl.base.config.identity import Identity
-from sprawl.base.contract.loads import MissingBucket, NodeBackup
+from sprawl.base.contract.diagnosis import some_names
+from sprawl.base.contract.loads import BackupRisk, MissingBucket, NodeBackup
+from sprawl.base.contract.tiers import Trouble
 from sprawl.base.contract.topics import StoreUse
 from sprawl.base.objects.directory import Directory
 from sprawl.base.objects.errors import ForeignBucket, NoSuchBucket, StoreError
@@ -33,6 +35,7 @@ from sprawl.broker.internal_topics.keyed_log import KeyedLog
 from sprawl.broker.partitions.manager import PartitionManager
 from sprawl.broker.partitions.partition import Partition
 from sprawl.broker.partitions.replica_reader import ReplicaReader
+from sprawl.broker.tiers.audit.auditor import BucketAuditor, store_risk
 from sprawl.broker.tiers.backup.backup_age import BackupAges
 from sprawl.broker.tiers.bucket.bucket import TierBucket
 from sprawl.broker.tiers.bucket.fence import BucketFence
@@ -47,7 +50,6 @@ from sprawl.broker.tiers.catalog.records import RecordKind, TierRecord
 from sprawl.broker.tiers.catalog.segments import LOG, TierSegment, object_name
 from sprawl.broker.tiers.catalog.topic import TierTopic
 from sprawl.broker.tiers.cleanup.deleted_topics import DeletedTopics
-from sprawl.broker.tiers.cleanup.scrubber import TierScrubber
 from sprawl.broker.tiers.cleanup.trash_keeper import TrashKeeper
 from sprawl.broker.tiers.journal_catalog import JournalCatalog
 from sprawl.broker.tiers.read.cache import ChunkCache
@@ -55,7 +57,6 @@ from sprawl.broker.tiers.read.fetching import TierFetching
 from sprawl.broker.tiers.read.hot_segments import HotSegmentCache, HotSegments
 from sprawl.broker.tiers.read.reading import Readers, ReadTimeouts, TieredRecords
 from sprawl.broker.tiers.region.second_region import SecondRegion
-from sprawl.broker.tiers.restore.rehearsal import RestoreRehearsals
 from sprawl.broker.tiers.upload.archiver import ArchiverDependencies, Archivers, divergence
 from sprawl.broker.tiers.upload.backups import Backups, BucketContents, Catalogued, GroupRecords
 from sprawl.broker.tiers.upload.compacted_replicas import CompactedReplicas
@@ -140,7 +141,10 @@ class TierService:
         self._stamps = stamps if config.sprawl_tier_url and not config.sprawl_diskless_node else None
         self.fence = BucketFence(store, quorum, calls, self._stamps, runtime)
         self._calls = calls
-        self._rehearsals = RestoreRehearsals(store, runtime, quorum)
+        self.auditor: BucketAuditor | None = None
+        """None while the store is not usable."""
+        self.buckets: dict[str, TierBucket] = {}
+        """By the URL in the settings. The first region's is added once its store has been usable."""
         self._trash_keeper: TrashKeeper | None = None
         self._cache: ChunkCache | None = None
         self._fetching: TierFetching | None = None
@@ -187,6 +191,7 @@ class TierService:
             second = await _opened("sprawl.tier.replica.url", config.sprawl_tier_replica_url, runtime, opened)
             fence = BucketFence(second, self._quorum, self._calls, self._stamps, runtime, self.fence)
             bucket = self._bucket(second, self.second_region.counters, fence, lambda: 0)  # the first has the trash
+            self.buckets[config.sprawl_tier_replica_url] = bucket
             self.second_region.open(self._store, bucket, self._backups)
         fences = [self.fence] if self.second_region is None else [self.fence, self.second_region.fence]
         self.admin = BucketAdmin(fences, self._quorum, self._calls, runtime, self.catalogs, self._partitions)
@@ -269,15 +274,21 @@ class TierService:
     @property
     def report(self) -> NodeBackup:
         """Adds to `backup` what this node has seen in the bucket."""
-        now, worked_at = self._runtime.clock.monotonic(), self._rehearsals.worked_at
+        now, auditor = self._runtime.clock.monotonic(), self.auditor
         problem = self.fence.problem
-        problems = (str(problem),) if problem else self._rehearsals.problems
+        risks = [store_risk(problem)] if problem else [] if auditor is None else [*auditor.risks]
+        if unrepairable := self.damages.unrepairable():
+            cause = f"the repair from replicas has failed: {some_names([damage.what for damage in unrepairable])}"
+            risks.append(BackupRisk(cause, Trouble.CHECKSUM.next_step(self._store.description)))
         if now - self.fence.marker_lost_at < _LOST_MARKER_SECONDS:
-            problems += (f"another program has deleted {MARKER}, and the cluster has written it again",)
+            cause = f"another program has deleted {MARKER}, and the cluster has written it again"
+            risks.append(BackupRisk(cause, "stop the lifecycle rule or program that deletes objects under this prefix"))
         return replace(
             self.backup,
-            rehearsed_seconds=None if worked_at is None or problem else now - worked_at,
-            problems=problems,
+            rehearsed_seconds=None if auditor is None or auditor.passed_at is None else now - auditor.passed_at,
+            problems=tuple(map(str, risks)),
+            risks=tuple(risks),
+            usage=None if auditor is None else auditor.usage,
             trash_bytes=None if self._trash_keeper is None else self._trash_keeper.bytes_by_topic,
             cache_bytes=None if self._cache is None else dict(self._cache.bytes_by_topic),
         )
@@ -337,7 +348,6 @@ class TierService:
             tasks.create_task(self._topic.run())
             tasks.create_task(self._ages.run())
             tasks.create_task(self.compacted_replicas.run(lambda: self._present().log_cleaner_backoff_ms / 1000))
-            tasks.create_task(self._rehearsals.run())
             tasks.create_task(self._condensing().run())
             size, look_ms = self._config.sprawl_tier_page_segments, self._config.remote_log_manager_task_interval_ms
             tasks.create_task(turn_pages_on(self._quorum, self.catalogs, size, _LOOKS_FOR_PAGES * look_ms / 1000))
@@ -353,7 +363,8 @@ class TierService:
             bucket, lambda: self._quorum.image, self._partitions, config.sprawl_tier_orphan_grace_ms / 1000
         )
         deleted_topics = DeletedTopics(bucket, lambda: self._quorum.image, config.sprawl_tier_orphan_grace_ms)
-        interval_ms, rate = config.sprawl_tier_verify_interval_ms, config.sprawl_tier_verify_bytes_per_second
+        self.buckets[config.sprawl_tier_url] = bucket
+        self.auditor = BucketAuditor(config, bucket, self._quorum, self._calls, self._led, self._found_damaged)
         self._first_backups = self._backups(bucket, self._contents, self._ages)
         self._uploading = self._archivers(bucket)
         try:
@@ -362,7 +373,7 @@ class TierService:
                 tasks.create_task(deleted_topics.run())
                 tasks.create_task(self._trash_keeper.run())
                 tasks.create_task(self._first_backups.run())
-                tasks.create_task(TierScrubber(interval_ms, rate, bucket, self._led, self._found_damaged).run())
+                tasks.create_task(self.auditor.run())
                 for former in self.former.values():
                     tasks.create_task(former.watch(lambda: self._quorum.leading, self._topic_names, bucket.has))
                 if self.diskless is not None:
@@ -374,7 +385,7 @@ class TierService:
                 if self.second_region is not None:
                     tasks.create_task(self.second_region.run())
         finally:
-            self._first_backups = self._uploading = self._trash_keeper = None
+            self._first_backups = self._uploading = self._trash_keeper = self.auditor = None
 
     async def back_up_schemas(self) -> None:
         """Lets new schemas reach the bucket before the first records of diskless topics that name them."""

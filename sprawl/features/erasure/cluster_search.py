@@ -6,7 +6,8 @@ copies: a value that has left its source by then is in the copy already.
     journal -> the leader's disk -> tier, trash, second region -> table -> all other disks
 
 The write-ahead log and the tier's cache have parts of batches, in which a value may lack its key. So the nodes empty
-them instead, once no other place has a value.
+them instead, once no other place has a value. Old versions of objects come last, because each deletion from a
+versioned bucket creates one.
 """
 
 from __future__ import annotations
@@ -27,6 +28,8 @@ from sprawl_protocol.errors import ApiError, ErrorCode
 
 _ANSWER_SECONDS: Final = 2.0
 """Time for the answer of a node whose search has run out of time."""
+_FINAL_STEPS: Final = (KeySearchStep.BUFFERS, KeySearchStep.SEGMENT_VERSIONS, KeySearchStep.SHARED_VERSIONS)
+"""They discard data, so they run only after all earlier steps have found no value."""
 
 
 def search_steps(topic: TopicImage, nodes: list[int]) -> Iterator[tuple[KeySearchStep, Mapping[int, list[int]]]]:
@@ -42,6 +45,8 @@ def search_steps(topic: TopicImage, nodes: list[int]) -> Iterator[tuple[KeySearc
     yield KeySearchStep.TABLE, first_leader
     yield KeySearchStep.DISK, {node: sorted(set(numbers).difference(led.get(node, ()))) for node in nodes}
     yield KeySearchStep.BUFFERS, dict.fromkeys(nodes, numbers)
+    yield KeySearchStep.SEGMENT_VERSIONS, led
+    yield KeySearchStep.SHARED_VERSIONS, first_leader
 
 
 class ClusterKeySearch:
@@ -62,7 +67,7 @@ class ClusterKeySearch:
         for step, by_node in search_steps(topic, sorted(self._image().brokers)):
             if self._query.only_table and step is not KeySearchStep.TABLE:
                 continue
-            if step is KeySearchStep.BUFFERS and (result.values or result.unsearched):
+            if step in _FINAL_STEPS and (result.values or result.unsearched):
                 continue
             query = with_fields(self._query, seconds=max(self._deadline - self._clock.monotonic(), 0))
             async with asyncio.TaskGroup() as tasks:

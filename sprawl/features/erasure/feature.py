@@ -55,6 +55,7 @@ class ErasureFeature(OptionalFeature):
         if topic.id != order.topic_id:
             raise ApiError(ErrorCode.UNKNOWN_TOPIC_ID, f"the node knows another topic {topic.name}")
         await import_in_thread(node.runtime.in_thread, "sprawl.features.erasure.places")
+        await import_in_thread(node.runtime.in_thread, "sprawl.features.erasure.old_versions")
         from sprawl.broker.reading.reader import RecordReader
         from sprawl.broker.reading.topic_mask import mask_for
         from sprawl.features.erasure.findings import KeyFindings  # few nodes are asked
@@ -68,12 +69,13 @@ class ErasureFeature(OptionalFeature):
         findings = KeyFindings(node.identity.node_id, reader, order.query)
         try:
             async with budget.admit(user, order.query.seconds), budget.slot(WorkKind.ERASURE, user, queue_seconds=None):
-                await self._search(findings, topic, order)
+                await self._search(findings, user, topic, order)
         except (StoreError, OSError, ApiError, ClientError) as problem:
             findings.note_gap(f"{order.step} not searched: {_cause_of(problem)}")
         return findings.result()
 
-    async def _search(self, findings: KeyFindings, topic: TopicImage, order: KeySearchOrder) -> None:
+    async def _search(self, findings: KeyFindings, user: Requester, topic: TopicImage, order: KeySearchOrder) -> None:
+        from sprawl.features.erasure.old_versions import erase_segment_versions, search_journal_versions
         from sprawl.features.erasure.places import search_bucket, search_disk, search_journals
 
         node, tier, store = self._node, self._tiers.service, self._node.tier_store
@@ -100,8 +102,23 @@ class ErasureFeature(OptionalFeature):
                     await tier.forget_cached(topic.id)
                 async with asyncio.timeout(_WAIT_SECONDS):
                     await node.logs.overwrite_write_ahead()
+            case KeySearchStep.SEGMENT_VERSIONS if tier is not None and not tier.usable:
+                findings.note_gap("old versions were not searched, because the bucket is not usable")
+            case KeySearchStep.SEGMENT_VERSIONS if tier is not None:
+                may_delete = self._metadata.authorizer.authorize(
+                    user, Operation.DELETE, access.topic(topic.name), quiet=True
+                )
+                for bucket in list(tier.buckets.values()):
+                    for index in order.partitions:
+                        await erase_segment_versions(findings, bucket, (topic.id, index), may_delete=may_delete)
+            case KeySearchStep.SHARED_VERSIONS:
+                if config.diskless_enable and store is not None:
+                    await search_journal_versions(findings, store, topic.id)
+                await self._search_table(findings, topic, is_written=False, old_versions=True)
 
-    async def _search_table(self, findings: KeyFindings, topic: TopicImage, *, is_written: bool) -> None:
+    async def _search_table(
+        self, findings: KeyFindings, topic: TopicImage, *, is_written: bool, old_versions: bool = False
+    ) -> None:
         """A table stays after `sprawl.table.mode=off`, so each topic may have one."""
         node = self._node
         if not can_write_tables():
@@ -122,7 +139,7 @@ class ErasureFeature(OptionalFeature):
         store = await opener(url, node.runtime)
         try:
             lake = Lake(store, location(url), node.runtime, confirm=self._tiers.confirm_history)
-            await search_table(findings, node.runtime, lake, topic)
+            await search_table(findings, node.runtime, lake, topic, old_versions=old_versions)
         finally:
             await store.close()
 

@@ -91,13 +91,21 @@ class KeyFindings:
         async for batches in whole_batches(pieces, self.run):
             await self.search_batches(file, batches)
 
-    async def search_batches(self, file: SearchedFile, batches: Buffer) -> None:
+    async def has_value(self, pieces: AsyncIterator[Buffer]) -> bool:
+        """Returns True if a file has a value of the key, without adding it to the result. Raises `ProtocolError`."""
+        return any([await self.count_values(batches) async for batches in whole_batches(pieces, self.run)])
+
+    async def count_values(self, batches: Buffer) -> Counter[_KeyForm]:
         """Raises `ProtocolError`."""
-        node = self._node_id if file.place == "disk" else None
         scan = _BatchScan(memoryview(batches), self._values_in)
         while await self.run(scan.step):
             pass
-        for form, count in scan.counts.items():
+        return scan.counts
+
+    async def search_batches(self, file: SearchedFile, batches: Buffer) -> None:
+        """Raises `ProtocolError`."""
+        node = self._node_id if file.place == "disk" else None
+        for form, count in (await self.count_values(batches)).items():
             first = StoredValues(file.place, file.partition, node, form.key, form.schema_header, file.name)
             self._values.setdefault((file.place, file.partition, form), first).records += count
 

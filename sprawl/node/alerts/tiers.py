@@ -6,7 +6,7 @@ import shlex
 from typing import Final
 
 from sprawl.base.contract.diagnosis import THIS_NODE, DoctorCheck, Level, some_names
-from sprawl.base.contract.loads import AT_RISK_STEP, rehearsal_text
+from sprawl.base.contract.loads import rehearsal_text
 from sprawl.base.reporting.alerts import ActiveCondition
 from sprawl.base.runtime.durations import duration_text
 from sprawl.cluster.metadata.kept_settings import CONFIRM_COMMAND, differing_settings, tiered_topics
@@ -16,29 +16,30 @@ _JOURNAL_SECONDS: Final = 10
 
 
 class _CopyLag:
-    """Holds if bytes wait to be copied and do not become fewer."""
+    """Fires while a backlog of bytes to copy is not shrinking."""
 
     _before: int | None = None
 
     def _lagging(self, lag: int | None, place: str) -> Conditions:
         before, self._before = self._before, lag
         if lag and before is not None and lag >= before:
-            cause = f"{lag} bytes wait for their copy to the {place}, and their number does not decrease"
-            yield ActiveCondition(THIS_NODE, lag, cause, "see the node's log")
+            cause = f"the backlog for the {place} is {lag:,} bytes, and is not shrinking"
+            yield ActiveCondition(THIS_NODE, lag, cause, "check the broker's log for errors from the store")
 
 
 @AlertKind(
     "SprawlTierLagging",
     Level.WARNING,
+    headline="Uploads to the cloud tier are lagging",
     after=900,
     expr="sum by (instance) (kafka_server_brokertopicmetrics_remotecopylagbytes) > 0 and sum by (instance) "
     "(delta(kafka_server_brokertopicmetrics_remotecopylagbytes[15m])) >= 0",
     summary="$value bytes of $instance wait for their upload to the cloud tier: see its log",
 )
 class TierLagging(_CopyLag):
-    """Closed segments wait for their upload to the cloud tier, and their size does not decrease. Nothing is lost,
-    but the segments stay on the disk. The node's log has the store's error, for example about credentials,
-    permissions, the clock or the network."""
+    """The backlog of closed segments to upload to the cloud tier is not shrinking. Nothing is lost, but the segments
+    remain on disk. The broker's log has the store's error, which typically concerns credentials, permissions, the
+    clock or the network."""
 
     def __call__(self, watch: WatchedNode) -> Conditions:
         return self._lagging(None if watch.tiers is None else watch.tiers.lag_bytes(), "cloud tier")
@@ -47,14 +48,14 @@ class TierLagging(_CopyLag):
 @AlertKind(
     "SprawlSecondRegionLagging",
     Level.WARNING,
+    headline="The second region is lagging",
     after=900,
     expr="sprawl_tier_replica_lag_bytes > 0 and delta(sprawl_tier_replica_lag_bytes[15m]) >= 0",
     summary="$value bytes of $instance wait for their copy to the second region: see its log",
 )
 class SecondRegionLagging(_CopyLag):
-    """Uploaded segments wait for their copy to the second region, and their size does not decrease. Clients are not
-    affected. If you lose the first region now, these segments are missing. The log has the second store's error
-    ([second region](tiers.md#a-second-region))."""
+    """The backlog of segments to copy to the [second region](tiers.md#a-second-region) is not shrinking. Clients are
+    not affected, but these segments would be lost with the first region. The broker's log has the store's error."""
 
     def __call__(self, watch: WatchedNode) -> Conditions:
         region = None if (tier := watch.services.tiers.service) is None else tier.second_region
@@ -64,16 +65,16 @@ class SecondRegionLagging(_CopyLag):
 @AlertKind(
     "SprawlBackupOld",
     Level.WARNING,
+    headline="Backup is overdue",
     after=120,
     expr="sprawl_backup_age_seconds > 1800 or sprawl_backup_age_seconds < 0",
     summary="a restore from the bucket would lose $value s of the records of $instance (-1: unknown): see its log",
     check=DoctorCheck.BACKUP,
 )
 def backup_old(watch: WatchedNode) -> Conditions:
-    """The bucket lacks a record of more than twice `sprawl.tier.backup.age.ms`, or the node does not know [the age
-    of the backup](tiers.md#the-age-of-the-backup). Clients are not affected. The node's log has the store's error.
-    Without one, look for a [hanging transaction](transactions.md#hanging-transactions) or too few in-sync replicas
-    in the named partition."""
+    """[The age of the backup](tiers.md#the-age-of-the-backup) exceeds twice `sprawl.tier.backup.age.ms`, or is unknown.
+    Clients are not affected. If the broker's log has no error from the store, check the reported partition for a
+    [hanging transaction](transactions.md#hanging-transactions) or too few in-sync replicas."""
     backup = None if (tier := watch.services.tiers.service) is None else tier.backup
     if backup is None or backup.no_bucket or backup.target_seconds is None or not (backup.is_overdue or backup.unknown):
         return
@@ -81,24 +82,27 @@ def backup_old(watch: WatchedNode) -> Conditions:
     if not backup.is_overdue:
         cause = f"the age of the backup is unknown, because {backup.unknown}"
     if backup.left_out:
-        cause += f". Besides, the backup leaves out {some_names(backup.left_out, 5)}"
+        cause += f". The backup also excludes {some_names(backup.left_out, 5)}"
         cause += " (no cloud tier, or uploads off or delayed)"
-    step = "look for errors of the store in the node's log, and for a hanging transaction"
-    yield ActiveCondition(THIS_NODE, backup.age_seconds if backup.is_overdue else -1, cause, step)
+    step = "check the broker's log for errors from the store"
+    if backup.is_overdue:
+        yield ActiveCondition(THIS_NODE, backup.age_seconds, cause, step)
+    else:
+        yield ActiveCondition(THIS_NODE, -1, cause, step, headline="Backup age is unknown")
 
 
-@AlertKind("SprawlBackupAtRisk", Level.WARNING, check=DoctorCheck.BACKUP)
+@AlertKind("SprawlBackupAtRisk", Level.WARNING, headline="A restore is at risk", check=DoctorCheck.BACKUP)
 def backup_at_risk(watch: WatchedNode) -> Conditions:
-    """The [trial read of the backup](tiers.md#the-backup-is-read-each-hour) has found missing or damaged objects, or a
-    lifecycle rule that will delete some. Remove that rule, and bring objects back from their older versions or from a
-    second region. The alert ends within six minutes. After the loss of `cluster.json`, it stays for a day, or until the
-    node restarts. It also fires while the store fails the test of a node's start."""
+    """An [audit](audits.md) has found missing, damaged or archived objects, or a lifecycle rule that will delete some.
+    Leaders repair the segments that a replica still has, and the alert gives the next step for the rest. It ends within
+    six minutes of the repair. After the loss of `cluster.json`, it lasts for a day, or until the broker restarts. It
+    also fires while the store fails the broker's startup probe."""
     backup = None if (tier := watch.services.tiers.service) is None else tier.report
     if backup is not None and backup.problems and not backup.no_bucket:
-        cause = f"a restore from the bucket is at risk: {'; '.join(backup.problems)}"
+        cause = "; ".join(risk.cause for risk in backup.risks)
         if watch.services.quorum.leading:
             cause += f". {rehearsal_text(backup.rehearsed_seconds)}"
-        yield ActiveCondition(THIS_NODE, 1, cause, AT_RISK_STEP, "sprawl-admin tier verify")
+        yield ActiveCondition(THIS_NODE, 1, cause, backup.risks[0].step)
 
 
 @AlertKind("SprawlBucketMissing", Level.CRITICAL, headline="No backup: the bucket is missing", check=DoctorCheck.BACKUP)
@@ -110,61 +114,63 @@ def bucket_missing(watch: WatchedNode) -> Conditions:
         yield ActiveCondition(THIS_NODE, 1, missing.cause, missing.step)
 
 
-@AlertKind("SprawlDefaultsUnconfirmed", Level.WARNING)
+@AlertKind("SprawlDefaultsUnconfirmed", Level.WARNING, headline="Retention and compaction are suspended")
 def defaults_unconfirmed(watch: WatchedNode) -> Conditions:
-    """The cluster was restored or recovered from a backup without the brokers' defaults. Nothing is compacted, and
-    nothing is deleted by a default, so disks and bucket grow. [Confirm
+    """The cluster was restored or recovered from a backup without the brokers' defaults. Compaction and default
+    retention are suspended, so disks and bucket grow until you [confirm
     the defaults](tiers.md#the-defaults-of-brokers)."""
     if watch.services.quorum.leading and watch.services.present().sprawl_defaults_unconfirmed:
-        cause = "retention and compaction wait, because the defaults of the former cluster are unknown"
-        step = "start all nodes with the former log.retention.* and log.clean* settings, then confirm them"
+        cause = "the backup did not record the former cluster's defaults"
+        step = "start all brokers with the former log.retention.* and log.clean* settings, then confirm them"
         yield ActiveCondition(THIS_NODE, 1, cause, step, CONFIRM_COMMAND)
 
 
-@AlertKind("SprawlBrokersDiffer", Level.WARNING, after=1800)
+@AlertKind(
+    "SprawlBrokersDiffer", Level.WARNING, headline="Brokers have different retention defaults or stores", after=1800
+)
 def brokers_differ(watch: WatchedNode) -> Conditions:
-    """The brokers have different stores, or different [defaults that decide what is
-    kept](tiers.md#the-defaults-of-brokers). So the fate of records depends on their leader. That is normal only while
-    you change a setting node by node."""
+    """The brokers have different stores or different [retention defaults](tiers.md#the-defaults-of-brokers), so what a
+    partition retains depends on its leader. That is normal only during a rolling change of a setting."""
     if watch.services.quorum.leading and (differing := differing_settings(watch.services.image())):
         values = (
             f"{name} ({some_names([f'{text} on {node}' for node, text in by_broker.items()])})"
             for name, by_broker in differing.items()
         )
         yield ActiveCondition(
-            THIS_NODE, len(differing), f"the brokers differ in {', '.join(values)}", "give all the same values"
+            THIS_NODE, len(differing), f"the brokers differ in {', '.join(values)}", "give all brokers the same values"
         )
 
 
-@AlertKind("SprawlTierMissing", Level.CRITICAL)
+@AlertKind("SprawlTierMissing", Level.CRITICAL, headline="The cloud tier is not configured")
 def tier_missing(watch: WatchedNode) -> Conditions:
-    """The node runs without a cloud tier, although topics have one. Their new records get no backup, and records that
-    have left the disk cannot be read. Start the node with its former `--bucket`, or the tier's settings."""
+    """The broker runs without a cloud tier, although some topics are tiered. It does not back up their new records, and
+    cannot read those that are only in the bucket. Restart it with its former `--bucket`, or the tier's settings."""
     if watch.services.tiers.service is None and (tiered := tiered_topics(watch.services.image())):
-        cause = f"this node has no cloud tier, but these topics need it: {some_names(tiered)}"
-        yield ActiveCondition(THIS_NODE, len(tiered), cause, "start it with --bucket, or the tier's settings")
+        cause = f"these topics require the cloud tier: {some_names(tiered)}"
+        yield ActiveCondition(THIS_NODE, len(tiered), cause, "restart the broker with --bucket, or the tier's settings")
 
 
 @AlertKind(
     "SprawlStoreNotTakingRecords",
     Level.CRITICAL,
+    headline="Diskless topics are stalled",
     expr=f"sprawl_journal_waiting_seconds > {_JOURNAL_SECONDS}",
     summary="producers of diskless topics on $instance have waited for the object store for $value s: see its log",
 )
 def journal_waiting(watch: WatchedNode) -> Conditions:
-    """The object store has taken no new records of [diskless topics](how-to/diskless.md) for 10 seconds, or takes
-    them very slowly. Their producers wait, and get errors that they retry. Nothing acknowledged is lost, and other
-    topics work as usual. The node's log has the store's error, for example about credentials, permissions, the clock
-    or the network. Writing resumes by itself within seconds after the store is back. **Do not restart the node**: it
-    could not start without the store."""
+    """Writes of [diskless topics](how-to/diskless.md) to the object store have been pending for 10 seconds. Their
+    producers wait and get retriable errors, but nothing acknowledged is lost, and other topics are not affected. The
+    broker's log has the store's error, which typically concerns credentials, permissions, the clock or the network.
+    Writes resume within seconds after the store recovers. **Do not restart the broker**, because it cannot start
+    without the store."""
     diskless = None if (tier := watch.services.tiers.service) is None else tier.diskless
     if diskless is not None and (seconds := diskless.writer.waiting_seconds) > _JOURNAL_SECONDS:
         cause = f"new records of diskless topics have waited for the object store for {duration_text(seconds)}"
-        step = "the node's log has the store's error. Check the store, its credentials and the network"
+        step = "check the broker's log for errors from the store"
         yield ActiveCondition(THIS_NODE, seconds, f"{cause}, and so have their producers", step)
 
 
-@AlertKind("SprawlFormerObjectsKept", Level.WARNING)
+@AlertKind("SprawlFormerObjectsKept", Level.WARNING, headline="Objects of the former cluster await release")
 def former_objects_kept(watch: WatchedNode) -> Conditions:
     """A bucket has objects from before a recovery or a restore that the cluster does not use. They may have records
     that the cluster has lost, so nothing deletes them: neither retention, nor the erasure of a key. Save what you need,

@@ -22,7 +22,7 @@ from sprawl.base.contract.buckets import (
 )
 from sprawl.base.contract.calls import NoQuery
 from sprawl.base.contract.loads import BACKUP, NodeBackup
-from sprawl.base.contract.tiers import COMPACTED_UNTIL, CompactedQuery
+from sprawl.base.contract.tiers import AUDIT_SEGMENTS, COMPACTED_UNTIL, CompactedQuery, SuspectSegments
 from sprawl.base.objects.errors import StoreError, StoreUnavailable
 from sprawl.base.security.access import CLUSTER, Operation, Requester, check_access
 from sprawl.broker.internal_topics.keyed_log import KeyedLog
@@ -83,6 +83,12 @@ class TiersFeature(NodeFeature):
             metadata.calls,
         )
         metadata.calls.serve(COMPACTED_UNTIL, self._compacted_until)
+        metadata.calls.serve(AUDIT_SEGMENTS, self._audit_segments)
+
+    async def _audit_segments(self, requester: Requester, suspects: SuspectSegments) -> None:
+        check_access(self._authorizer, requester, Operation.CLUSTER_ACTION, CLUSTER)
+        if self.service is not None and self.service.auditor is not None:
+            self.service.auditor.suspect(suspects)
 
     async def _compacted_until(self, requester: Requester, query: CompactedQuery) -> list[int]:
         check_access(self._authorizer, requester, Operation.CLUSTER_ACTION, CLUSTER)

@@ -263,8 +263,7 @@ async def a_listing_has_all_in_order_page_by_page(store: ObjectStore) -> None:
     page = await store.list("z")
     assert [(one.key, one.size) for one in page.objects] == [("z/1/2/3", 7)]
     assert [one.key for one in (await store.list("a/", after="a/b0")).objects] == ["a/c"]
-    following = [name for name in names[names.index("a/b/c") + 1 :] if name.startswith("a")]
-    assert [one.key for one in (await store.list("a", after="a/b/c")).objects] == following
+    assert [one.key for one in (await store.list(after="a/b/c")).objects] == names[names.index("a/b/c") + 1 :]
 
 
 @scenario

@@ -18,9 +18,9 @@ from sprawl.base.wire.client import ClientError
 from sprawl.broker.diskless.catalog import PartitionStanding
 from sprawl.broker.diskless.objects import ROOT, number_in
 from sprawl.broker.diskless.tails import seal
+from sprawl.broker.tiers.audit.audit import BucketReport, verify
 from sprawl.broker.tiers.catalog.segments import MANIFEST
 from sprawl.broker.tiers.journal_catalog import JournalCatalog
-from sprawl.broker.tiers.restore.verify_bucket import BucketReport, verify
 from sprawl.broker.tiers.upload.backups import Backups
 from sprawl_protocol.errors import ApiError, ErrorCode
 from sprawl_protocol.messages import PartitionProduceData, ProduceRequest, ProduceResponse, TopicProduceData
@@ -412,8 +412,8 @@ async def verified(it: TieredWorld) -> BucketReport:
 async def holes(it: TieredWorld) -> list[tuple[int, int]]:
     """Returns what `tier verify` finds."""
     report = await verified(it)
-    assert not report.journals.missing
-    assert report.journals.records > 0
+    assert not report.lacks_journals
+    assert report.records_in_journals > 0
     assert {each.kind for each in report.findings} <= {Trouble.HOLE}
     return [(each.first_offset, each.last_offset + 1) for each in report.findings]
 
@@ -463,7 +463,7 @@ def test_a_copy_in_a_second_region_is_known_to_lack_the_newest_records() -> None
         for name in journal_records(it):
             del it.bucket.objects[name]
         report = await verified(it)
-        assert (report.findings, report.journals.missing) == ((), True)
+        assert (report.findings, report.lacks_journals) == ((), True)
         with pytest.raises(ClusterRefusedError, match="orders-0, offsets .* in no journal"):
             await restore_from_bucket(it)
 

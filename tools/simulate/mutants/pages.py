@@ -28,7 +28,7 @@ def _bug(name: str, where: str, old: str, new: str) -> Mutant:
 
 
 MUTANTS: Final = (
-    _bug("sweep-ignores-pages", "catalog.pages:PageReader.has", "if page is None:", "if True:"),
+    _bug("sweep-ignores-pages", "catalog.pages:CatalogReader.has", "if entry is None:", "if True:"),
     _bug("page-lacks-a-segment", "catalog.pages:page_of", "pack_page(segments)", "pack_page(segments[-1:])"),
     _bug(
         "backup-lacks-pages",

@@ -24,7 +24,7 @@ from sprawl.base.runtime import Runtime
 from sprawl.broker.groups import rebalance_history
 from sprawl.broker.partitions import manager
 from sprawl.broker.tiers.catalog import condensing
-from sprawl.broker.tiers.catalog.pages import PageReader
+from sprawl.broker.tiers.catalog.pages import CatalogReader
 from sprawl.broker.tiers.catalog.segments import objects_of
 from sprawl.broker.tiers.read import fetching, hot_segments, reading
 from sprawl.broker.tiers.upload import paging
@@ -245,7 +245,7 @@ class YearStory(Story):
         topics = [topic for name, topic in services.image().topics.items() if name in self.stage.topics]
         keys = [(topic.id, partition.index) for topic in topics for partition in topic.partitions]
         chains = {key: services.tiers.service.catalogs[key].chain for key in keys}
-        reader = PageReader(ObjectStore(InMemory(buckets[0], self._runtime), self._runtime))
+        reader = CatalogReader(ObjectStore(InMemory(buckets[0], self._runtime), self._runtime))
         for key, chain in chains.items():
             entries = [*chain, *[entry async for entry in reader.walk(key, chain)]]
             for name in (name for entry in entries for name in objects_of(key, entry.segment)):

@@ -37,9 +37,11 @@ _KEYS_AT_ONCE: Final = 2
 
 
 def stored_bytes(members: Iterable[SimulatedMember], buckets: Iterable[Bucket]) -> Iterator[tuple[str, bytes]]:
-    """Yields the name and the content of each file, object and unfinished upload."""
+    """Yields the name and the content of each file, object, old version and unfinished upload."""
     for bucket in buckets:
-        for key, (data, _) in bucket.objects.items():
+        current = ((key, data) for key, (data, _) in bucket.objects.items())
+        old = ((f"version {version.id} of {version.key}", data) for version, data in bucket.old_versions.items())
+        for key, data in (*current, *old):
             if key.endswith(".parquet"):
                 data += repr(parquet.read_table(io.BytesIO(data)).to_pylist()).encode()
             yield f"{bucket.name}:{key}", data

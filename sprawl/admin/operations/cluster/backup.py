@@ -7,9 +7,10 @@ from collections.abc import Iterable, Mapping
 from typing import Final
 from uuid import UUID
 
-from sprawl.base.contract.loads import ClusterBackup, NodeBackup
+from sprawl.base.contract.loads import BackupRisk, BucketUsage, ClusterBackup, NodeBackup
 
 NO_BACKUP: Final = ClusterBackup(enabled=False, unknown="the cluster has no cloud tier")
+LIST_OBJECTS: Final = "list the affected objects"
 
 
 def backup_row(
@@ -27,6 +28,7 @@ def backup_row(
     if oldest is None:
         return NO_BACKUP
     more = f", and {len(unknown) - 1} more" if len(unknown) > 1 else ""
+    usage = usage_in(parts.values())
     return ClusterBackup(
         enabled=True,
         age_seconds=None if unknown else round(oldest.age_seconds, 1),
@@ -41,7 +43,20 @@ def backup_row(
             default=None,
         ),
         problems=tuple(dict.fromkeys(problem for part in parts.values() for problem in part.problems)),
+        risks=tuple(dict.fromkeys(risk for part in parts.values() for risk in risks_in(part))),
+        store=None if usage is None else usage.store,
+        total_old_version_bytes=None if usage is None else usage.total_old_version_bytes,
     )
+
+
+def risks_in(backup: NodeBackup | ClusterBackup) -> tuple[BackupRisk, ...]:
+    """Brokers before 0.7.0 report problems without their next steps."""
+    return backup.risks or tuple(BackupRisk(cause, LIST_OBJECTS) for cause in backup.problems)
+
+
+def usage_in(parts: Iterable[NodeBackup | None]) -> BucketUsage | None:
+    """Returns the controller's measurement."""
+    return next((part.usage for part in parts if part is not None and part.usage is not None), None)
 
 
 def bytes_by_topic(parts: Iterable[Mapping[UUID, int] | None], names: Mapping[UUID, str]) -> dict[str, int] | None:

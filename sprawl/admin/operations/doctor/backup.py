@@ -1,10 +1,11 @@
-"""Tells the age of the backup even if it is low, because a restore would lose that much."""
+"""Checks the backup and its bucket. Reports the age even if it is low, because a restore would lose that much."""
 
 from __future__ import annotations
 
 from collections.abc import Iterator
 from typing import Final
 
+from sprawl.admin.operations.cluster.backup import LIST_OBJECTS, risks_in
 from sprawl.admin.operations.doctor.facts import Facts
 from sprawl.admin.operations.doctor.kinds import (
     ProblemKind,
@@ -14,14 +15,28 @@ from sprawl.base.contract.diagnosis import (
     DoctorCheck,
     Finding,
     Level,
+    ProblemId,
     Subject,
 )
-from sprawl.base.contract.loads import AT_RISK_STEP, rehearsal_text
+from sprawl.base.contract.loads import ClusterBackup, rehearsal_text
+from sprawl.base.contract.stores import StoreDescription
 from sprawl.base.runtime.durations import duration_text
 
-BACKUP_AGE: Final = ProblemKind("backup-age", DoctorCheck.BACKUP, Level.UNKNOWN, "tiers.md#the-age-of-the-backup")
+BACKUP_AGE: Final = ProblemKind(
+    "backup-age", DoctorCheck.BACKUP, Level.UNKNOWN, "tiers.md#the-age-of-the-backup", "Backup age is unknown"
+)
 BACKUP_AT_RISK: Final = ProblemKind(
-    "backup-at-risk", DoctorCheck.BACKUP, Level.WARNING, "tiers.md#the-backup-is-read-each-hour"
+    "backup-at-risk", DoctorCheck.BACKUP, Level.WARNING, "audits.md", "A restore from the bucket is at risk"
+)
+NOT_BACKED_UP: Final = ProblemKind(
+    "not-backed-up", DoctorCheck.BACKUP, Level.ADVICE, BACKUP_AGE.page, "No backup of {title}"
+)
+STORE_SETTINGS: Final = ProblemKind(
+    "store-settings",
+    DoctorCheck.BACKUP,
+    Level.ADVICE,
+    "inside/object-stores.md#versioning-soft-delete-and-object-lock",
+    "Erased records can remain in the bucket",
 )
 NO_BUCKET: Final = ProblemKind(
     "no-bucket",
@@ -30,7 +45,6 @@ NO_BUCKET: Final = ProblemKind(
     "bucket.md#a-broker-without-its-bucket",
     "No backup: the bucket is missing on {title}",
 )
-NOT_BACKED_UP: Final = ProblemKind("not-backed-up", DoctorCheck.BACKUP, Level.ADVICE, BACKUP_AGE.page)
 
 
 def check_backup(facts: Facts) -> Iterator[Finding]:
@@ -41,21 +55,50 @@ def check_backup(facts: Facts) -> Iterator[Finding]:
         brokers = [Subject.broker(row.broker) for row in missing]
         yield NO_BUCKET.about(brokers, "; ".join(dict.fromkeys(row.cause for row in missing)), missing[0].step)
         return
-    if backup.age_seconds is None:
-        level, cause = Level.UNKNOWN, f"the age of the backup is unknown: {backup.unknown}"
-    else:
-        age = duration_text(max(backup.age_seconds, 1))
-        level, cause = Level.OK, f"a restore from the bucket would lose the last {age} at most ({backup.oldest})"
-    if backup.overdue:
-        level, cause = Level.WARNING, f"{cause}. The bucket is further behind than sprawl.tier.backup.age.ms allows"
-    step = "if this lasts, look for errors of the store in the brokers' logs, and for a hanging transaction"
-    rehearsal = rehearsal_text(backup.rehearsed_seconds)
-    if backup.problems:
-        risk = f"a restore from the bucket is at risk: {'; '.join(backup.problems)}. {rehearsal}"
-        yield BACKUP_AT_RISK.about([], risk, AT_RISK_STEP, "sprawl-admin tier verify")
-    if level is not Level.OK or not backup.problems:
-        yield BACKUP_AGE.about([], f"{cause}. {rehearsal}", None if level is Level.OK else step, level=level)
+    risks = risks_in(backup)
+    for step in dict.fromkeys(risk.step for risk in risks):
+        cause = "; ".join(risk.cause for risk in risks if risk.step == step)
+        yield BACKUP_AT_RISK.about([], cause, step, "sprawl-admin tier verify" if step == LIST_OBJECTS else None)
+    if backup.age_seconds is None or backup.overdue or not risks:
+        yield _age(backup)
+    if backup.store is not None:
+        yield from _store_settings(backup.store)
     if topics := backup.topics_without_backup:
         cause = "not in the backup, because the cloud tier is off, or its uploads are off or delayed"
         command = f"sprawl-admin config alter topic {topics[0]} --set remote.storage.enable=true"
         yield NOT_BACKED_UP.about(topics_of(topics), cause, "run this for each of these topics", command)
+
+
+def _age(backup: ClusterBackup) -> Finding:
+    if backup.age_seconds is None:
+        level, headline, cause = Level.UNKNOWN, None, f"the age of the backup is unknown: {backup.unknown}"
+    else:
+        age = duration_text(max(backup.age_seconds, 1))
+        level, headline = Level.OK, "Backup is current"
+        cause = f"a restore from the bucket would lose the last {age} at most ({backup.oldest})"
+    if backup.overdue:
+        level, headline = Level.WARNING, "Backup is overdue"
+        cause += ". That is more than twice sprawl.tier.backup.age.ms"
+    cause += f". {rehearsal_text(backup.rehearsed_seconds)}"
+    if level is Level.OK:
+        settings = "" if backup.store is None else f". Bucket: {backup.store.summary}"
+        return BACKUP_AGE.about([], cause + settings, level=level, headline=headline)
+    if backup.problems:
+        caused_by = (ProblemId(BACKUP_AT_RISK.name, ""),)
+        return BACKUP_AGE.about([], cause, level=level, headline=headline, caused_by=caused_by)
+    step = "if this persists, check the brokers' logs for errors from the store"
+    return BACKUP_AGE.about([], cause, step, level=level, headline=headline)
+
+
+def _store_settings(store: StoreDescription) -> Iterator[Finding]:
+    """Versioning alone needs no advice, because the erasure check removes old versions."""
+    if store.object_lock:
+        cause = "the bucket has object lock, so `topic erase --check` cannot remove locked versions"
+        yield STORE_SETTINGS.about([], cause, "keep the lock's retention period below your erasure deadline")
+    if store.soft_delete:
+        cause = "the bucket has soft delete, so `topic erase --check` cannot confirm an erasure"
+        yield STORE_SETTINGS.about([], cause, "turn off soft delete if you erase keys, or to reduce storage costs")
+    if store.unknown_reason:
+        cause = f"{store.summary}: {store.unknown_reason}"
+        step = "allow the brokers to read the bucket's settings"
+        yield STORE_SETTINGS.about([], cause, step, headline="Some settings of the bucket are unknown")

@@ -52,10 +52,11 @@ async def list_tiered(cluster: ClusterQueries, placed: Sequence[Placed] | None =
     return rows
 
 
-async def topic_tiers(cluster: HttpQueries) -> list[TopicTiers]:
+async def topic_tiers(cluster: HttpQueries, backup: ClusterBackup | None = None) -> list[TopicTiers]:
     """Lists the bytes of all topics but internal ones, by tier. Raises `ClusterRefusedError`."""
     rows: list[TopicTiers] = []
-    backup = await _backup(cluster)
+    backup = backup or await backup_figures(cluster)
+    old_versions = backup.old_version_bytes if backup.enabled else {}
     trash, cache = (backup.trash_bytes, backup.cache_bytes) if backup.enabled else ({}, {})
     while True:
         path = f"/v1/topic-activity?only=own&first={len(rows)}&limit={_PAGE}"
@@ -68,6 +69,7 @@ async def topic_tiers(cluster: HttpQueries) -> list[TopicTiers]:
                 topic.bucket_bytes,
                 None if trash is None else trash.get(topic.name, 0),
                 None if cache is None else cache.get(topic.name, 0),
+                None if old_versions is None else old_versions.get(topic.name, 0),
             )
             for topic in page
         ]
@@ -75,7 +77,7 @@ async def topic_tiers(cluster: HttpQueries) -> list[TopicTiers]:
             return rows
 
 
-async def _backup(cluster: HttpQueries) -> ClusterBackup:
+async def backup_figures(cluster: HttpQueries) -> ClusterBackup:
     """Returns one without figures for a user who may not describe the cluster, and for an old node."""
     try:
         return await cluster.http("GET", "/v1/backup", answer=ClusterBackup)

@@ -236,6 +236,10 @@ class BackedSegment:
     end_offset: int
     """Exclusive; before the segment's own end if the log was cut there."""
 
+    def member(self, segment: TierSegment) -> BackedSegment:
+        """Returns the entry of a segment in this page."""
+        return BackedSegment(segment, segment.end_offset)
+
     @property
     def last_epoch(self) -> int:
         return max((epoch for epoch, start in self.segment.epochs if start < self.end_offset), default=-1)

@@ -1,27 +1,34 @@
-"""Compares the pages of a backup with its bucket, one at a time, so that a restore of any size needs little memory.
+"""Compares a backup with the listing of its bucket, one page at a time, so that any size needs little memory.
 
-A page whose segments are all there stays one entry of the backup. Any other is replaced by its segments. So the planner
-of a restore and `tier verify` judge each flaw as in a backup without pages.
+A page whose segments are all intact remains one entry of the backup, and any other page is replaced by its segments.
+The restore planner and the audit therefore treat each defect as in a backup without pages.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Mapping, Sequence
+import heapq
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import replace
+from hashlib import sha256
 from typing import Final
 
+from sprawl.base.contract.tiers import Trouble
 from sprawl.base.objects.contract import ListedObject
+from sprawl.base.objects.errors import Archived, NotFound
 from sprawl.base.objects.store import ObjectStore
 from sprawl.base.runtime.tasks import side_by_side
 from sprawl.broker.tiers.backup.backup import BackedPartition, BackedSegment
 from sprawl.broker.tiers.backup.backup_reading import Backup
 from sprawl.broker.tiers.catalog.pages import LostPage, holding, list_outside, list_within, read_page
-from sprawl.broker.tiers.catalog.segments import LOG, MANIFEST, SegmentName, TierSegment, object_name, page_name
+from sprawl.broker.tiers.catalog.segments import LOG, MANIFEST, SegmentName, TierSegment, objects_of, page_name
 from sprawl.cluster.metadata.image import TopicIdPartition
 
 Progress = Callable[[int, int], None]
 """Called with the number of bytes that are done, and the total."""
 _AT_ONCE: Final = 4
+_TRIAL_READS_AT_ONCE: Final = 16
+_SAMPLED_PAGES: Final = 8
 
 
 async def list_backed(
@@ -29,19 +36,21 @@ async def list_backed(
     backup: Backup,
     *,
     named: Collection[SegmentName] = (),
-    only_named: bool = False,
+    seed: bytes | None = None,
     progress: Progress | None = None,
 ) -> tuple[Backup, dict[str, ListedObject]]:
     """Returns the backup with its flawed pages opened, and the objects below `topics/`. Raises `StoreError`.
 
     The name of a sound page stands for the objects of its segments. Pages with the offset of a `named` segment are
-    opened in any case. With `only_named`, the others count as sound."""
+    opened in any case. A `seed` selects a sample of further pages, and the rest count as intact."""
     pages = await store.in_thread(lambda: {key: partition.pages for key, partition in backup.tier.items()})
     objects: dict[str, ListedObject] = {}
     async for outside in list_outside(store, lambda key: pages.get(key, ())):
-        objects |= {listed.key: listed for listed in outside}
+        objects |= await _confirm_archived(store, {listed.key: listed for listed in outside})
     offsets = [(name.key, name.base_offset) for name in named]
     offsets += [(key, extent.start) for key, extent in backup.extents.items()]
+    if seed is not None:
+        offsets += await store.in_thread(lambda: _sample(pages, seed))
     needed = {page.id for key, offset in offsets if (page := holding(pages.get(key, ()), offset)) is not None}
     opened: dict[str, Sequence[TierSegment]] = {}
     done, total = 0, sum(page.size for of_partition in pages.values() for page in of_partition)
@@ -49,7 +58,7 @@ async def list_backed(
     async def compare(pair: tuple[TopicIdPartition, TierSegment]) -> None:
         nonlocal done
         key, page = pair
-        if not only_named or page.id in needed:
+        if seed is None or page.id in needed:
             must_open = page.id in needed or page is backup.tier[key].segments[-1].segment
             opened[page.id], listed = await compare_page(store, key, page, must_open=must_open)
             objects.update(listed)
@@ -64,6 +73,18 @@ async def list_backed(
     return replace(backup, tier=tier), objects
 
 
+def _sample(pages: Mapping[TopicIdPartition, Sequence[TierSegment]], seed: bytes) -> list[tuple[TopicIdPartition, int]]:
+    """Selects pages by their offsets, because the last page gets another ID when it grows."""
+    starts = ((key, page.base_offset) for key, of_partition in pages.items() for page in of_partition)
+    return heapq.nsmallest(_SAMPLED_PAGES, starts, key=lambda start: sha256(seed + repr(start).encode()).digest())
+
+
+def count_objects(backup: Backup, objects: Mapping[str, ListedObject]) -> int:
+    """Counts the objects from `list_backed`, including those that an intact page stands for."""
+    intact = (page for key, part in backup.tier.items() for page in part.pages if page_name(*key, page) in objects)
+    return len(objects) + sum(2 * page.paged - 1 for page in intact)
+
+
 async def compare_page(
     store: ObjectStore, key: TopicIdPartition, page: TierSegment, *, must_open: bool
 ) -> tuple[Sequence[TierSegment], dict[str, ListedObject]]:
@@ -72,7 +93,7 @@ async def compare_page(
         segments = await read_page(store, key, page)
     except LostPage:
         return (page,), {}
-    listed = await list_within(store, key, page)
+    listed = await _confirm_archived(store, await list_within(store, key, page))
     others = await store.in_thread(lambda: _other_objects(key, segments, listed))
     # A manifest that the page does not name may belong to a later segment (`later_segments.py`).
     if must_open or others is None or any(name.endswith(MANIFEST) for name in others):
@@ -80,17 +101,43 @@ async def compare_page(
     return (page,), others | _sound(key, page)
 
 
+def listed_defects(
+    key: TopicIdPartition, segment: TierSegment, objects: Mapping[str, ListedObject]
+) -> Iterator[tuple[Trouble, str, str]]:
+    """Yields the kind, the object and the description of each defect that a listing shows in a chain's entry."""
+    for name in objects_of(key, segment):
+        listed = objects.get(name)
+        if listed is None and segment.paged:
+            yield Trouble.MISSING, name, f"is missing or damaged, and so is a manifest of its {segment.paged} segments"
+        elif listed is None:
+            yield Trouble.MISSING, name, "is missing"
+        elif listed.is_archived:
+            yield Trouble.ARCHIVED, name, f"is archived in the storage class {listed.storage_class}, and cannot be read"
+        elif name.endswith(LOG) and listed.size != segment.size:
+            yield Trouble.SIZE, name, f"has {listed.size} bytes, not {segment.size}"
+
+
+async def _confirm_archived(store: ObjectStore, objects: dict[str, ListedObject]) -> dict[str, ListedObject]:
+    """Clears `is_archived` for objects that can be read, because a restored object keeps its storage class."""
+
+    async def try_to_read(listed: ListedObject) -> None:
+        with suppress(Archived, NotFound):
+            await store.get(listed.key, 0, 1)
+            objects[listed.key] = replace(listed, is_archived=False)
+
+    if archived := [listed for listed in objects.values() if listed.is_archived]:
+        await side_by_side(archived, try_to_read, _TRIAL_READS_AT_ONCE)
+    return objects
+
+
 def _other_objects(
     key: TopicIdPartition, segments: Sequence[TierSegment], listed: Mapping[str, ListedObject]
 ) -> dict[str, ListedObject] | None:
-    """Returns None if a segment is incomplete."""
-    others = dict(listed)
-    for segment in segments:
-        name = object_name(*key, segment)
-        batches, manifest = others.pop(name + LOG, None), others.pop(name + MANIFEST, None)
-        if batches is None or manifest is None or batches.size != segment.size:
-            return None
-    return others
+    """Returns None if a segment has a defect."""
+    if any(any(listed_defects(key, segment, listed)) for segment in segments):
+        return None
+    own = {name for segment in segments for name in objects_of(key, segment)}
+    return {name: entry for name, entry in listed.items() if name not in own}
 
 
 def _sound(key: TopicIdPartition, page: TierSegment) -> dict[str, ListedObject]:

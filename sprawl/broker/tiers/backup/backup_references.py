@@ -18,7 +18,7 @@ from sprawl.base.runtime import Clock
 from sprawl.base.runtime.turns import in_turns
 from sprawl.broker.tiers.backup.backup import HAS_PAGES, TIER, BadBackup, Section, TierBody, section_key
 from sprawl.broker.tiers.backup.backup_reading import body_of
-from sprawl.broker.tiers.catalog.pages import PageReader, holding
+from sprawl.broker.tiers.catalog.pages import CatalogReader
 from sprawl.broker.tiers.catalog.segments import SegmentName, TierSegment
 from sprawl.broker.tiers.catalog.topic import TierTopic
 from sprawl.cluster.metadata.image import TopicIdPartition
@@ -46,7 +46,7 @@ class BackupReferences:
         self._fresh = min(_FRESH, delete_grace_ms / 2000)
         """Shorter than the grace time: a section that was read before a deletion began must not count."""
         self._read: dict[str, _ReadSection] = {}
-        self._pages = PageReader(store)
+        self._pages = CatalogReader(store)
 
     async def of(self, names: Sequence[SegmentName]) -> list[SegmentName]:
         """Raises `StoreError`, and `ApiError` if the tier's topic is gone."""
@@ -55,8 +55,8 @@ class BackupReferences:
         async for name in in_turns(names, _NAMES_A_TURN):
             if name.key not in sections:
                 sections[name.key] = await self._section(name.key)
-            page = holding(sections[name.key].pages.get(name.key, ()), name.base_offset)
-            if name.id.encode() in sections[name.key].raw or await self._pages.has(page, name, if_lost=True):
+            pages = sections[name.key].pages.get(name.key, ())
+            if name.id.encode() in sections[name.key].raw or await self._pages.has(pages, name, if_lost=True):
                 referenced.append(name)
         return referenced
 

@@ -7,6 +7,8 @@ from collections.abc import Callable, Sequence
 from typing import Any
 
 from sprawl.base.contract.tiers import TrashReason
+from sprawl.base.objects.contract import OldVersion
+from sprawl.base.objects.deletion import delete_old_version
 from sprawl.base.objects.store import ObjectStore
 from sprawl.base.runtime import Runtime
 from sprawl.broker.tiers.backup.backup_references import BackupReferences
@@ -16,7 +18,7 @@ from sprawl.broker.tiers.bucket.trash import SegmentTrash
 from sprawl.broker.tiers.catalog.catalog import Entry, SegmentState
 from sprawl.broker.tiers.catalog.catalogs import Catalogs
 from sprawl.broker.tiers.catalog.counters import TierCounters
-from sprawl.broker.tiers.catalog.pages import LostPage, PageReader
+from sprawl.broker.tiers.catalog.pages import CatalogReader, LostPage
 from sprawl.broker.tiers.catalog.records import RecordKind, TierRecord
 from sprawl.broker.tiers.catalog.segments import LOG, SegmentName
 from sprawl.broker.tiers.catalog.topic import TierTopic
@@ -44,7 +46,7 @@ class TierBucket:
         self.confirm = fence.confirm
         self.trash = SegmentTrash(store, runtime, fence.confirm, node_id, trash_ms)
         self.former = former
-        self.pages = PageReader(former.first)
+        self.pages = CatalogReader(former.first)
         """Reads the pages of the catalogs, which a second region may still lack."""
         self.cluster_id = cluster_id
         self.node_id = node_id
@@ -69,7 +71,7 @@ class TierBucket:
             page = next((page for page in pages if page.segment.id not in searched), None)
             if page is None:
                 return None
-            if await self.pages.has(page.segment, name, if_lost=True):
+            if await self.pages.has([page.segment], name, if_lost=True):
                 return page.state
             searched.add(page.segment.id)
         return entry.state
@@ -103,6 +105,18 @@ class TierBucket:
         """Deletes a segment for good, because a user has ordered that. Raises `StoreError`."""
         if await self._give_up(name):
             await self.trash.erase(name)
+
+    async def erase_old_version(self, version: OldVersion) -> bool:
+        """Permanently deletes an old version of a deleted segment. Raises `StoreError`, `ApiError`.
+
+        Returns False if the cluster still needs the segment, because the version may then be its only copy."""
+        name = SegmentName.parse(version.key)
+        if name is None or self.topic.is_loading or await self.former.kept_of([version.key]):
+            return False
+        if await self.state_of(name) is SegmentState.COPY_FINISHED or await self.references.of([name]):
+            return False
+        await delete_old_version(self.store, version, self.confirm)
+        return True
 
     async def _give_up(self, name: str) -> bool:
         """Aborts unfinished uploads of a segment. Returns False for a segment that is kept of a former cluster.

@@ -29,7 +29,7 @@ from sprawl.base.runtime.turns import in_turns
 from sprawl.broker.diskless import objects as journals
 from sprawl.broker.tiers.backup.backup import BEFORE_RECOVERY
 from sprawl.broker.tiers.catalog import segments
-from sprawl.broker.tiers.catalog.pages import PageReader, holding, list_outside
+from sprawl.broker.tiers.catalog.pages import CatalogReader, list_outside
 from sprawl.broker.tiers.catalog.segments import SegmentName, TierSegment
 from sprawl.cluster.metadata.image import TopicIdPartition
 
@@ -73,7 +73,7 @@ class FormerObjects:
         self._recovery_id = recovery_id
         self._inherited: dict[str, frozenset[str]] = {}
         self._inherited_pages: dict[str, Mapping[TopicIdPartition, Sequence[TierSegment]]] = {}
-        self._pages = PageReader(first)
+        self._pages = CatalogReader(first)
         self._objects_listed = 0
         self._released = {""}
         """Ids of recoveries."""
@@ -151,7 +151,7 @@ class FormerObjects:
         if (name := SegmentName.parse(key)) is None:
             return False
         pages = (await self._pages_of(self.recovery_id())).get(name.key, ())
-        return await self._pages.has(holding(pages, name.base_offset), name, if_lost=False)
+        return await self._pages.has(pages, name, if_lost=False)
 
     async def _pages_of(self, recovery_id: str) -> Mapping[TopicIdPartition, Sequence[TierSegment]]:
         if recovery_id not in self._inherited_pages:

@@ -139,7 +139,7 @@ class Catalog:
 
     @property
     def chain(self) -> list[Entry]:
-        """Readable segments and pages. `PageReader.walk` yields the segments of both."""
+        """Readable segments and pages. `CatalogReader.walk` yields the segments of both."""
         return list(self._chain)
 
     @property

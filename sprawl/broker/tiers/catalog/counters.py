@@ -21,7 +21,7 @@ class TierCounters:
     damaged_chunks: int = 0
     """Answers with a wrong checksum, which were not served."""
     scrubbed_bytes: int = 0
-    """Bytes that the scrubber read."""
+    """Bytes that the auditor's full reads have checked."""
     repaired_segments: int = 0
     """Segments that were damaged in the store, and uploaded again."""
     backups: int = 0

@@ -5,7 +5,7 @@
 In a catalog and in the backup, one `TierSegment` stands for the whole page, with the sums of its segments and the
 checksum of its object. The segments of a page follow each other without a gap, are not cut, and have timestamps.
 A page has nothing that their manifests lack. So a lost page is rebuilt from these, and its checksum proves the result.
-`upload/paging.py` writes pages. To visit each segment of a partition, use `PageReader.walk`.
+`upload/paging.py` writes pages. To visit each segment of a partition, use `CatalogReader.walk`.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from contextlib import suppress
 from dataclasses import replace
 from functools import partial
 from operator import attrgetter
-from typing import Final
+from typing import Final, Protocol, Self, TypeVar
 
 from crc32c import crc32c
 
@@ -27,7 +27,6 @@ from sprawl.base.objects.contract import Content, ListedObject
 from sprawl.base.objects.errors import MALFORMED_JSON, Corrupt, NotFound
 from sprawl.base.objects.store import ObjectStore
 from sprawl.base.runtime.tasks import side_by_side
-from sprawl.broker.tiers.catalog.catalog import Entry
 from sprawl.broker.tiers.catalog.manifest import BadSegment, Manifest
 from sprawl.broker.tiers.catalog.segments import (
     MANIFEST,
@@ -145,39 +144,57 @@ def _chains(page: TierSegment, by_base: Mapping[int, Sequence[TierSegment]]) -> 
             yield chain
 
 
-class PageReader:
-    """Reads pages for work that goes from one to the next. All methods raise as `read_page`."""
+class ChainEntry(Protocol):
+    """A segment or a page, in a catalog or in a backup."""
+
+    @property
+    def segment(self) -> TierSegment: ...
+
+    @property
+    def end_offset(self) -> int: ...
+
+    def member(self, segment: TierSegment) -> Self: ...
+
+
+E = TypeVar("E", bound=ChainEntry)
+
+
+class CatalogReader:
+    """The segment iterator: reads a chain as plain segments, whether or not pages list them.
+
+    It caches the last few pages, so use one reader for sequential work. All methods raise as `read_page`."""
 
     def __init__(self, store: ObjectStore) -> None:
         self._store = store
-        self._last: OrderedDict[str, tuple[TierSegment, ...]] = OrderedDict()
+        self._recent: OrderedDict[str, tuple[TierSegment, ...]] = OrderedDict()
 
-    async def segments(self, key: TopicIdPartition, page: TierSegment) -> tuple[TierSegment, ...]:
-        """Returns the segments of a page. A segment stands for itself."""
-        if not page.paged:
-            return (page,)
-        segments = self._last.get(page.id)
+    async def segments(self, key: TopicIdPartition, entry: TierSegment) -> tuple[TierSegment, ...]:
+        """Returns the segments of one entry of a chain."""
+        if not entry.paged:
+            return (entry,)
+        segments = self._recent.get(entry.id)
         if segments is None:
-            segments = self._last[page.id] = await read_page(self._store, key, page)
-            if len(self._last) > _REMEMBERED:
-                self._last.popitem(last=False)
+            segments = self._recent[entry.id] = await read_page(self._store, key, entry)
+            if len(self._recent) > _REMEMBERED:
+                self._recent.popitem(last=False)
         return segments
 
-    async def walk(self, key: TopicIdPartition, entries: Iterable[Entry]) -> AsyncIterator[Entry]:
-        """Yields the entries of a catalog, with the segments of each page in its place."""
-        for entry in entries:
+    async def walk(self, key: TopicIdPartition, chain: Iterable[E]) -> AsyncIterator[E]:
+        """Yields an entry for every segment of a chain, in order. Reads a page only when the caller reaches it."""
+        for entry in chain:
             if entry.segment.paged:
                 for segment in await self.segments(key, entry.segment):
                     yield entry.member(segment)
             else:
                 yield entry
 
-    async def has(self, page: TierSegment | None, name: SegmentName, *, if_lost: bool) -> bool:
-        """Returns True if the page lists the segment."""
-        if page is None:
+    async def has(self, chain: Sequence[TierSegment], name: SegmentName, *, if_lost: bool) -> bool:
+        """Returns True if the chain contains the segment, and `if_lost` if a lost page leaves that open."""
+        entry = holding(chain, name.base_offset)
+        if entry is None:
             return False
         try:
-            segment = holding(await self.segments(name.key, page), name.base_offset)
+            segment = holding(await self.segments(name.key, entry), name.base_offset)
         except LostPage:
             return if_lost
         return segment is not None and segment.id == name.id

@@ -11,6 +11,8 @@ from dataclasses import dataclass
 from typing import Any, Final, NamedTuple, Self
 from uuid import UUID
 
+from crc32c import crc32c
+
 ROOT: Final = "topics/"
 LOG: Final = ".log"
 MANIFEST: Final = ".manifest"
@@ -75,6 +77,12 @@ def epochs_of(segments: Iterable[TierSegment]) -> tuple[tuple[int, int], ...]:
     return tuple(found)
 
 
+def is_due(segment_id: str, since_ms: int, now_ms: int, interval_ms: int) -> bool:
+    """Returns True if the segment's own moment in each interval lies after `since_ms` and not after `now_ms`."""
+    moment = crc32c(segment_id.encode()) % interval_ms
+    return (now_ms - moment) // interval_ms > (since_ms - moment) // interval_ms
+
+
 def partition_prefix(topic_id: UUID, partition: int) -> str:
     return f"{ROOT}{topic_id}/{partition}/"
 
@@ -93,7 +101,7 @@ def page_name(topic_id: UUID, partition: int, page: TierSegment) -> str:
 
 def object_name(topic_id: UUID, partition: int, segment: TierSegment) -> str:
     """Returns the name without its ending. Names sort in the order of offsets."""
-    assert not segment.paged, "`PageReader.walk` yields the segments of a page"
+    assert not segment.paged, "`CatalogReader.walk` yields the segments of a page"
     return f"{offset_prefix(topic_id, partition, segment.base_offset)}-{segment.id}"
 
 

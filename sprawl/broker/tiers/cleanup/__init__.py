@@ -1,4 +1,4 @@
-"""Background maintenance of a bucket: deletes expired trash, orphaned objects and deleted topics, and scrubs segments.
+"""Background maintenance of a bucket: deletes expired trash, orphaned objects and deleted topics.
 
 Start with `trash_keeper.py`.
 """

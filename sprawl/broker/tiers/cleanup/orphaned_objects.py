@@ -29,8 +29,7 @@ from sprawl.broker.tiers.bucket.bucket import TierBucket
 from sprawl.broker.tiers.bucket.trash import trashed_names
 from sprawl.broker.tiers.catalog.catalog import SegmentState
 from sprawl.broker.tiers.catalog.pages import LostPage, list_outside, pack_page
-from sprawl.broker.tiers.catalog.segments import LOG, PAGES, SegmentName, TierSegment, page_name
-from sprawl.broker.tiers.cleanup.scrubber import is_due
+from sprawl.broker.tiers.catalog.segments import LOG, PAGES, SegmentName, TierSegment, is_due, page_name
 from sprawl.cluster.metadata.image import TopicIdPartition
 
 log = logging.getLogger("sprawl.tiers.orphaned_objects")

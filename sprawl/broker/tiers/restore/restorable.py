@@ -20,7 +20,7 @@ from sprawl.broker.tiers.backup.backup import BackedSegment, BackedTopic
 from sprawl.broker.tiers.backup.backup_reading import Backup
 from sprawl.broker.tiers.backup.later_segments import find_later_segments
 from sprawl.broker.tiers.catalog.manifest import BadSegment, Manifest, Origin
-from sprawl.broker.tiers.catalog.pages import read_page
+from sprawl.broker.tiers.catalog.pages import CatalogReader
 from sprawl.broker.tiers.catalog.segments import MANIFEST, TierSegment, object_name
 from sprawl.broker.tiers.restore.restore import Damage, Loss, RestoredPartition, RestorePlan, plan_restore
 from sprawl.cluster.metadata.image import INTERNAL_TOPICS, METADATA_TOPIC, TopicIdPartition
@@ -65,9 +65,7 @@ async def read_restorable(
     grown = _grown_topics(backup, [*later.backup.tier, *backup.extents, *left, *last_partitions])
     topics = tuple(grown.get(topic.id, topic) for topic in backup.cluster.topics)
     completed = replace(later.backup, cluster=replace(backup.cluster, topics=topics))
-    plan = await store.in_thread(
-        lambda: plan_restore(completed, {key: listed.size for key, listed in segments.items()}, left)
-    )
+    plan = await store.in_thread(lambda: plan_restore(completed, segments, left))
     gaps = tuple(
         RestoreGap(
             (topic.topic.id, partition.index), f"{topic.topic.name}-{partition.index}", loss, topic.topic.diskless
@@ -89,13 +87,12 @@ async def read_restorable(
 
 
 async def read_manifest(store: ObjectStore, key: TopicIdPartition, segment: TierSegment) -> Manifest:
-    """Reads that of the last segment for a page. Raises `BadSegment`, `StoreError`."""
-    if segment.paged:
-        segment = (await read_page(store, key, segment))[-1]
+    """Reads the manifest of the last segment of a chain's entry. Raises `BadSegment`, `StoreError`."""
+    segment = (await CatalogReader(store).segments(key, segment))[-1]
     raw = await store.get(object_name(*key, segment) + MANIFEST)
     if crc32c(raw) != segment.manifest_crc32c:
         raise BadSegment("wrong checksum")
-    return Manifest.parse(raw)
+    return await store.in_thread(lambda: Manifest.parse(raw))
 
 
 async def open_damaged_pages(store: ObjectStore, plan: RestorePlan, damages: Sequence[Damage]) -> RestorePlan:
@@ -105,9 +102,8 @@ async def open_damaged_pages(store: ObjectStore, plan: RestorePlan, damages: Seq
         key, chain = (topic_id, partition.index), list[BackedSegment]()
         offsets = [damage.base_offset for damage in damages if damage.key == key]
         for backed in partition.segments:
-            page = backed.segment
-            if page.paged and any(page.base_offset <= offset < page.end_offset for offset in offsets):
-                chain += [BackedSegment(part, part.end_offset) for part in await read_page(store, key, page)]
+            if any(backed.segment.base_offset <= offset < backed.end_offset for offset in offsets):
+                chain += [member async for member in CatalogReader(store).walk(key, [backed])]
             else:
                 chain.append(backed)
         return replace(partition, segments=tuple(chain))

@@ -20,11 +20,14 @@ from dataclasses import dataclass, field, replace
 from typing import Final
 from uuid import UUID
 
+from sprawl.base.contract.tiers import Trouble
+from sprawl.base.objects.contract import ListedObject
 from sprawl.broker.diskless.tails import LeftRecords
 from sprawl.broker.tiers.backup.backup import BackedPartition, BackedSegment, BackedTopic, LogExtent
+from sprawl.broker.tiers.backup.backup_pages import listed_defects
 from sprawl.broker.tiers.backup.backup_reading import Backup
 from sprawl.broker.tiers.catalog.records import RecordKind, TierRecord
-from sprawl.broker.tiers.catalog.segments import TierSegment, objects_of, page_name
+from sprawl.broker.tiers.catalog.segments import TierSegment, objects_of
 from sprawl.cluster.metadata.image import INTERNAL_TOPICS, SCHEMAS_TOPIC, TopicIdPartition
 from sprawl.cluster.metadata.recoveries import LEADER_EPOCHS_SKIPPED
 from sprawl_protocol.records import headers
@@ -57,6 +60,7 @@ class Damage:
     what: str
     base_offset: int = -1
     """Given if a page of the plan may list the segment."""
+    trouble: Trouble = Trouble.CHECKSUM
 
 
 @dataclass(frozen=True, slots=True)
@@ -106,12 +110,14 @@ class RestorePlan:
 
 
 def plan_restore(
-    backup: Backup, sizes: Mapping[str, int], left: Mapping[TopicIdPartition, Sequence[LeftRecords]] | None = None
+    backup: Backup,
+    objects: Mapping[str, ListedObject],
+    left: Mapping[TopicIdPartition, Sequence[LeftRecords]] | None = None,
 ) -> RestorePlan:
-    """`sizes`: of the objects from `list_backed`, by their keys. `left`: what journals have of diskless topics."""
+    """`objects`: from `list_backed`. `left`: what journals have of diskless topics."""
     topics = [topic for topic in backup.cluster.topics if topic.name not in INTERNAL_TOPICS]
     topics.sort(key=lambda topic: topic.name)
-    return RestorePlan(backup, tuple(_topic(backup, topic, sizes, left or {}) for topic in topics))
+    return RestorePlan(backup, tuple(_topic(backup, topic, objects, left or {}) for topic in topics))
 
 
 def leave_out(plan: RestorePlan, damages: Iterable[Damage]) -> RestorePlan:
@@ -139,7 +145,10 @@ def _without(whole: RestoredPartition, reasons: Mapping[str, str]) -> RestoredPa
 
 
 def _topic(
-    backup: Backup, topic: BackedTopic, sizes: Mapping[str, int], left: Mapping[TopicIdPartition, Sequence[LeftRecords]]
+    backup: Backup,
+    topic: BackedTopic,
+    objects: Mapping[str, ListedObject],
+    left: Mapping[TopicIdPartition, Sequence[LeftRecords]],
 ) -> RestoredTopic:
     partitions = []
     for index, epoch in enumerate(topic.leader_epochs):
@@ -147,7 +156,7 @@ def _topic(
         backed = backup.tier.get(key)
         section = newest_section(left.get(key, ()), () if backed is None else backed.segments)
         traces = _Traces(key, topic.diskless, backed, backup.extents.get(key), section)
-        partitions.append(_partition(traces, epoch, sizes))
+        partitions.append(_partition(traces, epoch, objects))
     restored = RestoredTopic(topic, tuple(partitions))
     return _with_schemas(restored, backup) if topic.name == SCHEMAS_TOPIC else restored
 
@@ -230,9 +239,9 @@ class _Traces:
         return max([*of_segments, *of_leaders], default=-1)
 
 
-def _partition(traces: _Traces, leader_epoch: int, sizes: Mapping[str, int]) -> RestoredPartition:
+def _partition(traces: _Traces, leader_epoch: int, objects: Mapping[str, ListedObject]) -> RestoredPartition:
     """Continues the log behind its journal section, or else behind its segments, or else leaves it empty."""
-    kept, losses = _kept_segments(traces, sizes)
+    kept, losses = _kept_segments(traces, objects)
     tier_end = _tier_end(traces, kept)
     left = traces.left if traces.left is not None and traces.left.end_offset > tier_end else None
     if left is not None:
@@ -254,17 +263,17 @@ def _partition(traces: _Traces, leader_epoch: int, sizes: Mapping[str, int]) -> 
         segments=tuple(kept),
         claimed_epoch=traces.claimed_epoch,
         losses=(*losses, *_lost_behind(traces, end)),
-        damages=tuple(damage for backed in kept for damage in _damages(traces.key, backed, sizes)),
+        damages=tuple(damage for backed in kept for damage in _damages(traces.key, backed, objects)),
         left=left,
     )
 
 
-def _kept_segments(traces: _Traces, sizes: Mapping[str, int]) -> tuple[list[BackedSegment], list[Loss]]:
+def _kept_segments(traces: _Traces, objects: Mapping[str, ListedObject]) -> tuple[list[BackedSegment], list[Loss]]:
     """Returns the segments above the log's start, and the loss of the first ones if the bucket lacks these.
 
     A cluster deletes no object that its backup names, and deletes the manifest of a segment first."""
     needed = [backed for backed in traces.chain if backed.end_offset > traces.log_start]
-    first = next((at for at, backed in enumerate(needed) if objects_of(traces.key, backed.segment)[-1] in sizes), 0)
+    first = next((at for at, backed in enumerate(needed) if objects_of(traces.key, backed.segment)[-1] in objects), 0)
     why = "deleted from the bucket by another program, such as a lifecycle rule"
     losses = [
         Loss(max(backed.segment.base_offset, traces.log_start), backed.end_offset, why, expected=False)
@@ -320,22 +329,9 @@ def newest_section(sections: Iterable[LeftRecords], chain: Sequence[BackedSegmen
     return max(current, key=lambda left: (left.leader_epoch, left.end_offset, -left.base_offset), default=None)
 
 
-def _damages(key: TopicIdPartition, backed: BackedSegment, sizes: Mapping[str, int]) -> Iterable[Damage]:
-    return (Damage(key, backed.segment.id, what) for what in _wrong(key, backed, sizes))
-
-
-def _wrong(key: TopicIdPartition, backed: BackedSegment, sizes: Mapping[str, int]) -> Iterable[str]:
-    if backed.segment.paged:
-        if (page := page_name(*key, backed.segment)) not in sizes:
-            yield f"{page} is missing or damaged, and so is a manifest of its {backed.segment.paged} segments"
-        return
-    log, manifest = objects_of(key, backed.segment)
-    if log not in sizes:
-        yield f"{log} is missing"
-    elif sizes[log] != backed.segment.size:
-        yield f"{log} has {sizes[log]} bytes, not {backed.segment.size}"
-    if manifest not in sizes:
-        yield f"{manifest} is missing"
+def _damages(key: TopicIdPartition, backed: BackedSegment, objects: Mapping[str, ListedObject]) -> Iterable[Damage]:
+    for trouble, name, defect in listed_defects(key, backed.segment, objects):
+        yield Damage(key, backed.segment.id, f"{name} {defect}", trouble=trouble)
 
 
 def tier_records(

@@ -22,7 +22,7 @@ from sprawl.broker.tiers.backup.backup import CLUSTER, NODE, BackedSegment, Back
 from sprawl.broker.tiers.backup.backup_history import left_out_key, log_key
 from sprawl.broker.tiers.backup.backup_reading import Backup
 from sprawl.broker.tiers.catalog.manifest import BadSegment
-from sprawl.broker.tiers.catalog.pages import read_page
+from sprawl.broker.tiers.catalog.pages import CatalogReader
 from sprawl.broker.tiers.catalog.segments import LOG, object_name
 from sprawl.broker.tiers.restore.restorable import read_manifest
 from sprawl.broker.tiers.restore.restore import Damage, RestoredPartition, RestorePlan
@@ -137,13 +137,14 @@ async def _segments_since(
     store: ObjectStore, key: TopicIdPartition, chain: Sequence[BackedSegment], offset: int
 ) -> AsyncIterator[BackedSegment]:
     """Begins with the last segment before the offset."""
-    for backed in chain[max(sum(backed.end_offset <= offset for backed in chain) - 1, 0) :]:
-        if backed.segment.paged:
-            members = [BackedSegment(part, part.end_offset) for part in await read_page(store, key, backed.segment)]
-            async for member in _segments_since(store, key, members, offset):
-                yield member
-        else:
-            yield backed
+    previous: BackedSegment | None = None
+    first = max(sum(backed.end_offset <= offset for backed in chain) - 1, 0)
+    async for backed in CatalogReader(store).walk(key, chain[first:]):
+        if backed.end_offset > offset and previous is not None:
+            yield previous
+        previous = backed
+    if previous is not None:
+        yield previous
 
 
 class _LateTransactions:

@@ -255,7 +255,7 @@ class DamagedSegment:
 
 
 class DamagedSegments:
-    """Lists the segments that readers and the scrubber found damaged, and when their repair is due. Covers only
+    """Lists the segments that readers and the auditor found damaged, and when their repair is due. Covers only
     partitions that this node leads."""
 
     def __init__(self) -> None:
@@ -271,6 +271,10 @@ class DamagedSegments:
             return False
         known[segment_id] = DamagedSegment(segment_id, base_offset, what)
         return True
+
+    def unrepairable(self) -> list[DamagedSegment]:
+        """Returns the segments whose repair has failed at least once."""
+        return [damage for known in self._known.values() for damage in known.values() if damage.tries]
 
     def offsets(self, key: TopicIdPartition) -> set[int]:
         return {damage.base_offset for damage in self._known.get(key, {}).values()}

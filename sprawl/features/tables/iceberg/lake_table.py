@@ -208,6 +208,10 @@ class LakeTable:
         files = {entry.file.path for some in await _each(self._entries, list(manifests.values())) for entry in some}
         return {path.rsplit("/", 1)[1] for path in (*lists, *manifests, *files)} | {_HINT}
 
+    @property
+    def data_prefix(self) -> str:
+        return f"{self._place}/data/"
+
     async def stored_files(self) -> list[str]:
         """Returns the keys of all data files, whether a snapshot names them or not. Raises `StoreError`."""
         return [stored.key async for stored in self._listed("data/")]

@@ -8,8 +8,8 @@ import pytest
 
 from sprawl.base.contract.loads import NodeBackup
 from sprawl.base.contract.tiers import Trouble
+from sprawl.broker.tiers.audit.audit import BucketReport, verify
 from sprawl.broker.tiers.backup.backup_age import ArrivalTimes
-from sprawl.broker.tiers.restore.verify_bucket import BucketReport, verify
 from tests.broker.tiers.restore.test_restore_simulated import lose_disk_and_restore
 from tests.broker.tiers.world import TieredWorld, tell
 from tools.simulate.clients import TOPIC, read_whole

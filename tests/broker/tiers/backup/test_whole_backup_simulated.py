@@ -1,17 +1,13 @@
-"""The backup has the brokers' defaults, and the controller reads it."""
+"""The backup has the brokers' defaults."""
 
 from __future__ import annotations
 
 import asyncio
-from dataclasses import replace
 from unittest import mock
 
 import pytest
 
 from sprawl.base.config.definitions import ConfigError
-from sprawl.base.objects.marker import MARKER
-from sprawl.broker.tiers.catalog.segments import LOG
-from sprawl.broker.tiers.restore.rehearsal import rehearse_restore
 from sprawl.cluster.metadata.image import ConfigKind
 from sprawl.cluster.metadata.kept_settings import CONFIRM_COMMAND, UNCONFIRMED
 from tests.broker.tiers.restore.test_restore_simulated import lose_disk_and_restore, write
@@ -41,39 +37,6 @@ def test_restore_from_a_backup_without_defaults_deletes_nothing_until_they_are_c
         await world.until(lambda: world.leader.log.log_start_offset >= 40)
 
     tell(1, story, settings=QUIET)
-
-
-def test_trial_read_names_what_the_bucket_has_lost():
-    async def story(world):
-        await world.start()
-        await write(world, 0, 90)
-        assert world.tiering(1).report.rehearsed_seconds is None
-        await asyncio.sleep(50)
-        assert world.tiering(1).report.rehearsed_seconds < 10
-        assert not world.tiering(1).report.problems
-
-        missing, damaged, *_ = (name for name in world.bucket.names() if name.endswith(LOG))
-        await world.store.delete_many([missing, MARKER])
-        await world.store.put(damaged, bytes(len(await world.store.get(damaged))))
-        world.cluster.members[1].restart()
-        await asyncio.sleep(100)
-        report = world.tiering(1).report
-        assert report.rehearsed_seconds is None
-        assert all(name in problem for name, problem in zip((missing, damaged, MARKER), report.problems, strict=True))
-
-    tell(2, story, settings=QUIET)
-
-
-def test_trial_read_names_an_announced_expiry():
-    async def story(world):
-        await world.start()
-        await asyncio.sleep(5)
-        content, info = world.bucket.objects[MARKER]
-        world.bucket.objects[MARKER] = content, replace(info, expiry='rule-id="cleanup"')
-        (problem,) = (await rehearse_restore(world.store, world.world.driver.runtime, b"")).values()
-        assert "cleanup" in problem
-
-    tell(3, story, settings=QUIET)
 
 
 def test_node_joins_with_another_url_only_if_that_leads_to_the_bucket():

@@ -8,10 +8,10 @@ from uuid import UUID
 import pytest
 
 from sprawl.admin.tier_undelete import offsets_in
+from sprawl.broker.tiers.audit.audit import verify
 from sprawl.broker.tiers.bucket.trash import TRASH, TrashNote
 from sprawl.broker.tiers.catalog.segments import LOG, ROOT
 from sprawl.broker.tiers.restore.trash_reading import read_trash, trash_rows, trashed_batches
-from sprawl.broker.tiers.restore.verify_bucket import verify
 from sprawl.cluster.metadata.image import ConfigKind
 from sprawl_protocol.records import Record, build_batch, read_header, records_of
 from tests.broker.tiers.restore.test_restore_simulated import lose_disk_and_restore, write

@@ -11,13 +11,12 @@ import pytest
 from sprawl.admin.operations.errors import ClusterRefusedError
 from sprawl.base.contract.nodes import StopVerdict
 from sprawl.base.contract.tiers import Trouble
+from sprawl.broker.tiers.audit.audit import AuditDepth, BucketAudit, BucketReport, verify
 from sprawl.broker.tiers.catalog import condensing
-from sprawl.broker.tiers.catalog.pages import PageReader, read_page
+from sprawl.broker.tiers.catalog.pages import CatalogReader, read_page
 from sprawl.broker.tiers.catalog.records import RecordKind, TierRecord
 from sprawl.broker.tiers.catalog.segments import LOG, MANIFEST, PAGES, ROOT, object_name, objects_of, page_name
 from sprawl.broker.tiers.catalog.topic import TierTopic, home_of
-from sprawl.broker.tiers.restore.rehearsal import rehearse_restore
-from sprawl.broker.tiers.restore.verify_bucket import BucketReport, verify
 from sprawl.cluster.metadata.capabilities import Capability
 from sprawl.cluster.metadata.features import REGISTERED
 from sprawl.cluster.metadata.image import TIER_TOPIC
@@ -55,7 +54,7 @@ def objects(world: TieredWorld, *roots: str) -> set[str]:
 
 async def needed(world: TieredWorld) -> set[str]:
     key, chain = (world.leader.topic_id, 0), world.catalog().chain
-    members = [entry async for entry in PageReader(world.store).walk(key, chain)]
+    members = [entry async for entry in CatalogReader(world.store).walk(key, chain)]
     return {name for entry in (*chain, *members) for name in objects_of(key, entry.segment)}
 
 
@@ -147,7 +146,7 @@ def test_a_restore_takes_over_the_pages_and_may_delete_their_segments() -> None:
 
 
 @pytest.mark.parametrize("with_page", [False, True])
-def test_verify_rehearsal_and_restore_name_a_loss_within_a_page(with_page: bool) -> None:
+def test_verify_sample_audit_and_restore_report_a_loss_within_a_page(with_page: bool) -> None:
     async def story(world: TieredWorld) -> None:
         (page, member), report = await second_page(world), await verified(world)
         assert (report.findings, report.read_bytes) == ((), world.catalog().size_bytes)
@@ -156,7 +155,8 @@ def test_verify_rehearsal_and_restore_name_a_loss_within_a_page(with_page: bool)
         for name in {lost, member + MANIFEST}:
             del world.bucket.objects[name]
         assert [finding.object for finding in (await verified(world)).findings] == [lost]
-        assert lost in str(await rehearse_restore(world.store, world.world.driver.runtime, b"seed"))
+        sample = await BucketAudit(world.store, world.world.driver.runtime, AuditDepth.SAMPLE, seed=b"seed").run()
+        assert [finding.object for finding in sample.findings] == [lost]
         with pytest.raises(ClusterRefusedError, match=lost):
             await lose_disk_and_restore(world)
 

@@ -40,7 +40,7 @@ async def restored(world: TieredWorld) -> RestoredPartition | None:
     if not any(name.endswith("/cluster.json") for name in world.second_bucket.names()):
         return None
     store = ObjectStore(InMemory(world.second_bucket, runtime), runtime)
-    plan = plan_restore(await read_backup(store), {each.key: each.size async for each in list_all(store, "")})
+    plan = plan_restore(await read_backup(store), {each.key: each async for each in list_all(store, "")})
     assert plan.damages == []
     found = [topic.partitions[0] for topic in plan.topics if topic.topic.name == TOPIC]
     if not found:

@@ -7,6 +7,7 @@ from uuid import UUID
 
 import pytest
 
+from sprawl.base.objects.contract import ListedObject
 from sprawl.broker.diskless.tails import LeftRecords
 from sprawl.broker.tiers.backup.backup import BackedPartition, BackedSegment, BackedTopic, ClusterBody, LogExtent
 from sprawl.broker.tiers.backup.backup_reading import Backup
@@ -38,12 +39,16 @@ def backup(chain: list[TierSegment], extent: LogExtent | None, *, end: int | Non
     return Backup("c", 0, ClusterBody(topics, {}, 0), tier, extents, {})
 
 
-def sizes(*segments: TierSegment) -> dict[str, int]:
+def sizes(*segments: TierSegment) -> dict[str, ListedObject]:
     names = [(object_name(*KEY, each), each.size) for each in segments]
-    return {name + LOG: size for name, size in names} | {name + MANIFEST: 50 for name, _ in names}
+    return listing({name + LOG: size for name, size in names} | {name + MANIFEST: 50 for name, _ in names})
 
 
-def planned(found: Backup, there: dict[str, int]) -> RestoredPartition:
+def listing(sizes: dict[str, int]) -> dict[str, ListedObject]:
+    return {name: ListedObject(name, size, 0) for name, size in sizes.items()}
+
+
+def planned(found: Backup, there: dict[str, ListedObject]) -> RestoredPartition:
     (topic,) = plan_restore(found, there).topics
     assert topic.topic.name == "orders", "the cluster's own topics are made anew"
     (partition,) = topic.partitions
@@ -140,7 +145,7 @@ def test_objects_missing_in_the_middle_at_the_end_or_all_of_them_are_damage() ->
 def test_an_object_of_another_size_or_without_its_manifest_is_damage() -> None:
     there = sizes(*CHAIN)
     name = object_name(*KEY, CHAIN[1])
-    (damage,) = planned(backup(CHAIN, None), {**there, name + LOG: 99}).damages
+    (damage,) = planned(backup(CHAIN, None), there | listing({name + LOG: 99})).damages
     assert damage.what == f"{name}{LOG} has 99 bytes, not 100"
     del there[name + MANIFEST]
     (damage,) = planned(backup(CHAIN, None), there).damages

@@ -87,7 +87,7 @@ def test_at_any_moment_of_a_bad_day_the_cluster_could_be_restored() -> None:
                 node.kill()
                 await asyncio.sleep(2)
                 node.restart()
-            plan = plan_restore(await read_backup(store), {each.key: each.size for each in await all_objects(store)})
+            plan = plan_restore(await read_backup(store), {each.key: each for each in await all_objects(store)})
             assert plan.damages == []
             (topic,) = [each for each in plan.topics if each.topic.name == TOPIC]
             (partition,) = topic.partitions
@@ -158,7 +158,7 @@ def test_objects_stay_as_long_as_the_backup_speaks_of_them() -> None:
             before = told(await backup(world), world)
             await asyncio.sleep(15)  # five times the grace
             assert world.doomed()
-            plan = plan_restore(await read_backup(store), {each.key: each.size for each in await all_objects(store)})
+            plan = plan_restore(await read_backup(store), {each.key: each for each in await all_objects(store)})
             assert plan.damages == []
             restored = [each.segment.id for each in plan.topics[0].partitions[0].segments]
             assert restored == [segment for segment, _ in before] != []

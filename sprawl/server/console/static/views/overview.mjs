@@ -65,7 +65,7 @@ export function backupAge(backup) {
   const more = names.length > 5 ? ` and ${count(names.length - 5)} more` : "";
   const without = names.length ? ` Not in the backup: ${names.slice(0, 5).join(", ")}${more}.` : "";
   const seconds = backup.rehearsed_seconds ?? null;
-  const trial = seconds === null ? " No trial read has passed yet." : ` A trial read passed ${duration(Math.max(seconds, 1))} ago.`;
+  const trial = seconds === null ? " No audit has passed yet." : ` An audit passed ${duration(Math.max(seconds, 1))} ago.`;
   const missing = backup.without_bucket?.[0];
   if (missing) return ["bad", "no backup", `Broker ${missing.broker} lacks the bucket: ${missing.cause}. ${missing.step}.`];
   if (backup.problems?.length) return ["bad", "at risk", `A restore is at risk: ${backup.problems.join("; ")}.${trial}${without}`];

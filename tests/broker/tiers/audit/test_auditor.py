@@ -5,17 +5,19 @@ from __future__ import annotations
 import asyncio
 import itertools
 from contextlib import suppress
+from unittest import mock
 
 import pytest
 
-import sprawl.broker.tiers.cleanup.scrubber
+import sprawl.broker.tiers.audit.auditor
+from sprawl.base.contract.tiers import TierFinding
 from sprawl.base.objects.errors import StoreUnavailable
 from sprawl.base.runtime import Runtime
-from sprawl.broker.tiers.backup.verify import TierFinding
+from sprawl.broker.tiers.audit.auditor import BucketAuditor
 from sprawl.broker.tiers.bucket.former_objects import FormerObjects
 from sprawl.broker.tiers.catalog.catalog import Catalog, Entry, SegmentState
 from sprawl.broker.tiers.catalog.counters import TierCounters
-from sprawl.broker.tiers.cleanup.scrubber import TierScrubber, is_due
+from sprawl.broker.tiers.catalog.segments import is_due
 from sprawl.broker.tiers.upload.segment_repair import DamagedSegments
 from tests import unguarded
 from tests.broker.tiers.catalog.test_catalog import TOPIC, segment
@@ -35,7 +37,7 @@ def test_a_segment_is_looked_at_again_if_the_store_did_not_answer(monkeypatch: p
     tries, segment_ = [], segment(0, 10)
     catalog = Catalog.of(1, [Entry(segment_, SegmentState.COPY_FINISHED, 1, 0, 10)])
 
-    async def read(*_: object) -> list[TierFinding]:
+    async def read(*_: object, **__: object) -> list[TierFinding]:
         tries.append(1)
         if len(tries) < 4:
             raise StoreUnavailable("away")
@@ -43,15 +45,25 @@ def test_a_segment_is_looked_at_again_if_the_store_did_not_answer(monkeypatch: p
 
     async def story(runtime: Runtime) -> None:
         bucket = unguarded.tier_bucket(
-            "cluster", 1, None, None, {(TOPIC, 0): catalog}, runtime, TierCounters(), 0, FormerObjects(None, None, str)
+            "cluster",
+            1,
+            mock.Mock(),
+            None,
+            {(TOPIC, 0): catalog},
+            runtime,
+            TierCounters(),
+            0,
+            FormerObjects(None, None, str),
         )
-        scrubber = TierScrubber(600_000, 1e6, bucket, lambda: [(TOPIC, 0)], lambda *_: None)
+        config = mock.Mock(sprawl_tier_verify_interval_ms=600_000, sprawl_tier_verify_bytes_per_second=1e6)
+        follower = mock.Mock(until_leading=asyncio.Event().wait)
+        auditor = BucketAuditor(config, bucket, follower, None, lambda: [(TOPIC, 0)], lambda *_: None)
         with suppress(TimeoutError):
             async with asyncio.timeout(1190):  # the segment is due once in ten minutes
-                await scrubber.run()
+                await auditor.run()
         assert 4 <= len(tries) <= 5
 
-    monkeypatch.setattr(sprawl.broker.tiers.cleanup.scrubber, "read_through", read)
+    monkeypatch.setattr(sprawl.broker.tiers.audit.auditor, "check_content", read)
     with Simulation(1) as world:
         world.run(story(world.driver.runtime))
 

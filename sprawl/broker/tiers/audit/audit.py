@@ -1,0 +1,249 @@
+"""Audits a bucket by planning a restore from it, and comparing the plan with its objects. Writes nothing.
+
+The cluster may be running, so segments appear and disappear during a scan. A finding therefore counts only if a
+second scan confirms it.
+"""
+
+from __future__ import annotations
+
+import heapq
+import logging
+from asyncio.tasks import sleep
+from collections.abc import Collection
+from contextlib import suppress
+from dataclasses import dataclass, replace
+from enum import Enum, auto
+from functools import partial
+from typing import Final
+
+from crc32c import crc32c
+
+from sprawl.base.contract.diagnosis import Level
+from sprawl.base.contract.fields import with_fields
+from sprawl.base.contract.stores import StoreDescription
+from sprawl.base.contract.tiers import TierFinding, Trouble
+from sprawl.base.objects.errors import NotFound
+from sprawl.base.objects.marker import MARKER
+from sprawl.base.objects.store import ObjectStore
+from sprawl.base.objects.streaming import list_all
+from sprawl.base.runtime import Runtime
+from sprawl.base.runtime.tasks import side_by_side
+from sprawl.broker.tiers.audit import checks
+from sprawl.broker.tiers.backup.backup import CLUSTER, NoBackup, section_key
+from sprawl.broker.tiers.backup.backup_pages import Progress, count_objects, list_backed
+from sprawl.broker.tiers.backup.backup_reading import Backup, read_backup
+from sprawl.broker.tiers.bucket.trash import trashed_names
+from sprawl.broker.tiers.catalog.pages import CatalogReader, LostPage
+from sprawl.broker.tiers.catalog.segments import LOG, ROOT, SegmentName, TierSegment, objects_of
+from sprawl.broker.tiers.restore.release import former_objects_of
+from sprawl.broker.tiers.restore.restorable import read_restorable
+from sprawl.cluster.metadata.image import TopicIdPartition
+
+log = logging.getLogger("sprawl.tiers.verify_bucket")
+
+_READS_AT_ONCE: Final = 4
+_SAMPLED_SEGMENTS: Final = 8
+_NEW_CLUSTER_SECONDS: Final = 30.0
+_POLL_SECONDS: Final = 2.0
+
+_ChainEntry = tuple[TopicIdPartition, TierSegment]
+
+
+class AuditDepth(Enum):
+    SAMPLE = auto()
+    """Lists the recent segments and a sample of the old ones, reads a few chunks, and detects expiration rules."""
+    LISTING = auto()
+    """Lists all segments. Also finds orphans, holes and an overdue backup."""
+    FULL = auto()
+    """Adds the checksums of all segments and journals to `LISTING`."""
+
+
+@dataclass(frozen=True, slots=True)
+class BucketReport:
+    backup: Backup
+    store: StoreDescription
+    findings: tuple[TierFinding, ...]
+    segments: int
+    objects: int
+    bytes: int
+    """Size of all segments."""
+    read_bytes: int
+    unsettled: int
+    """Number of young objects that belong to no segment."""
+    records_in_journals: int
+    """Number of records of diskless topics that no segment has yet."""
+    lacks_journals: bool
+    """True if the bucket has diskless topics but no journals, as in a second region."""
+    age_seconds: float | None
+    """The bucket has all older records of the topics that it backs up. None if the backup does not record it."""
+
+
+@dataclass(slots=True)
+class BucketAudit:
+    store: ObjectStore
+    runtime: Runtime
+    depth: AuditDepth
+    orphans_before_ms: int = 0
+    """An object without a segment is a finding if it was written before this time."""
+    seed: bytes = b""
+    """The same seed selects the same sample."""
+    settle_seconds: float = 0.0
+    """Pause before the second scan."""
+    progress: Progress | None = None
+
+    async def run(self) -> BucketReport:
+        """Raises `BadBackup`, `StoreError`."""
+        report = await self._scan(await self._first_backup(), None)
+        if not report.findings:
+            return report
+        await sleep(self.settle_seconds)
+        suspects = list(filter(None, (SegmentName.parse(finding.object) for finding in report.findings)))
+        rescan = await self._scan(await read_backup(self.store), suspects)
+        first_seen = set(map(_identity, report.findings))
+        findings = [finding for finding in rescan.findings if _identity(finding) in first_seen]
+        if orphans := [finding.object for finding in findings if finding.kind is Trouble.ORPHANED]:
+            retained = await (await former_objects_of(self.store, report.backup)).kept_of(orphans)
+            retained |= {name + LOG for name in await trashed_names(self.store)}
+            findings = [finding for finding in findings if finding.object not in retained]
+        return replace(report, findings=await self.store.in_thread(partial(_presented, findings, rescan)))
+
+    async def _first_backup(self) -> Backup:
+        """Waits for the backup of a new cluster, which may upload segments first. Raises `NoBackup`, `StoreError`."""
+        deadline = self.runtime.clock.monotonic() + _NEW_CLUSTER_SECONDS
+        while True:
+            try:
+                return await read_backup(self.store)
+            except NoBackup:
+                if self.depth is AuditDepth.SAMPLE or self.runtime.clock.monotonic() >= deadline:
+                    raise
+                async for listed in list_all(self.store, ROOT):
+                    if listed.modified_ms < self.orphans_before_ms:
+                        raise
+            log.warning("%s has no backup yet; waiting for the first one of a new cluster", self.store.url)
+            await sleep(_POLL_SECONDS)
+
+    async def _scan(self, backup: Backup, suspects: Collection[SegmentName] | None) -> BucketReport:
+        """With `suspects`, reads the content of only these segments."""
+        store, is_sample = self.store, self.depth is AuditDepth.SAMPLE
+        backup, objects = await list_backed(store, backup, named=suspects or (), seed=self.seed if is_sample else None)
+        contents = await read_restorable(store, backup, objects, deep=self.depth is AuditDepth.FULL)
+        backup, now_ms = contents.plan.backup, self.runtime.clock.wall_ms()
+        findings = await store.in_thread(partial(checks.check_listing, backup, objects))
+        entries = await store.in_thread(partial(self._entries_to_read, backup, findings, suspects))
+        read_bytes = await self._read(entries, findings)
+        lacks_journals = not contents.has_journals and any(gap.diskless for gap in contents.gaps)
+        unsettled = 0
+        if is_sample:
+            findings += await self._check_expiration(backup, entries)
+        else:
+            findings += checks.check_holes(backup)
+            unreferenced = checks.unreferenced(backup, objects)
+            orphans = [listed for listed in unreferenced if listed.modified_ms < self.orphans_before_ms]
+            unsettled = len(unreferenced) - len(orphans)
+            for orphan in orphans:
+                cause = f"{orphan.size} bytes without a segment"
+                findings.append(TierFinding(kind=Trouble.ORPHANED, level=Level.WARNING, object=orphan.key, cause=cause))
+            findings += checks.check_age(backup.completeness, now_ms)
+        explained = {finding.subjects for finding in findings}
+        for gap in contents.gaps:
+            hole = checks.finding_in(Trouble.HOLE, gap.name, gap.key, gap.loss.start, gap.loss.end, gap.loss.why)
+            # Only the first region has journals, and only there do brokers run the sample.
+            if hole.subjects not in explained and (is_sample or not (gap.diskless and lacks_journals)):
+                findings.append(hole)
+        findings += [
+            TierFinding(kind=Trouble.MISSING, object=key, cause=why) for key, why in contents.unreadable.items()
+        ]
+        chain = await store.in_thread(
+            lambda: [entry.segment for part in backup.tier.values() for entry in part.segments]
+        )
+        return BucketReport(
+            backup=backup,
+            store=await store.describe(),
+            findings=tuple(findings),
+            segments=sum(entry.count for entry in chain),
+            objects=await store.in_thread(partial(count_objects, backup, objects)),
+            bytes=sum(entry.size for entry in chain),
+            read_bytes=read_bytes,
+            unsettled=unsettled,
+            records_in_journals=sum(part.in_journal for topic in contents.plan.topics for part in topic.partitions),
+            lacks_journals=lacks_journals,
+            age_seconds=None if backup.completeness is None else max(now_ms - backup.completeness.until_ms, 0) / 1000,
+        )
+
+    def _entries_to_read(
+        self, backup: Backup, listed: Collection[TierFinding], suspects: Collection[SegmentName] | None
+    ) -> list[_ChainEntry]:
+        if self.depth is AuditDepth.LISTING:
+            return []
+        defective = {finding.object for finding in listed}
+        entries = [
+            (key, backed.segment)
+            for key, partition in backup.tier.items()
+            for backed in partition.segments
+            if defective.isdisjoint(objects_of(key, backed.segment))
+        ]
+        if suspects is not None:
+            suspect_ids = {name.id for name in suspects}
+            return [(key, entry) for key, entry in entries if entry.id in suspect_ids]
+        if self.depth is AuditDepth.FULL:
+            return entries
+        single = ((key, entry) for key, entry in entries if entry.count == 1)
+        return heapq.nsmallest(_SAMPLED_SEGMENTS, single, key=lambda pair: crc32c(self.seed + pair[1].id.encode()))
+
+    async def _read(self, entries: Collection[_ChainEntry], findings: list[TierFinding]) -> int:
+        """Adds to `findings`, and returns the number of bytes read."""
+        done, total = 0, sum(entry.size for _, entry in entries)
+        only_chunk = crc32c(self.seed) if self.depth is AuditDepth.SAMPLE else None
+
+        async def on_read(size: int) -> None:
+            nonlocal done
+            done += size
+            if self.progress is not None:
+                self.progress(done, total)
+
+        async def read(pair: _ChainEntry) -> None:
+            key, entry = pair
+            with suppress(LostPage):  # retention has deleted the page since the listing
+                for segment in await CatalogReader(self.store).segments(key, entry):
+                    findings.extend(
+                        await checks.check_content(self.store, key, segment, on_read, only_chunk=only_chunk)
+                    )
+
+        await side_by_side(entries, read, _READS_AT_ONCE)
+        return done
+
+    async def _check_expiration(self, backup: Backup, sample: Collection[_ChainEntry]) -> list[TierFinding]:
+        segments = (objects_of(key, entry)[0] for key, entry in sample)
+        for name in (MARKER, section_key(backup.cluster_id, CLUSTER), *segments):
+            with suppress(NotFound):  # the other checks report that
+                if expiry := (await self.store.head(name)).expiry:
+                    cause = f"will be deleted by a lifecycle rule ({expiry})"
+                    return [TierFinding(kind=Trouble.EXPIRES, object=name, cause=cause)]
+        return []
+
+
+async def verify(
+    store: ObjectStore, runtime: Runtime, *, deep: bool, orphan_seconds: float, progress: Progress
+) -> BucketReport:
+    """Runs the audit of `sprawl-admin tier verify`. Raises `BadBackup`, `StoreError`."""
+    depth = AuditDepth.FULL if deep else AuditDepth.LISTING
+    before_ms = runtime.clock.wall_ms() - int(orphan_seconds * 1000)
+    return await BucketAudit(store, runtime, depth, orphans_before_ms=before_ms, progress=progress).run()
+
+
+def _identity(finding: TierFinding) -> tuple[Trouble, str, int | None]:
+    return finding.kind, finding.object, finding.first_offset
+
+
+def _presented(findings: Collection[TierFinding], report: BucketReport) -> tuple[TierFinding, ...]:
+    """Sorts the findings, and adds their next steps and the names of their topics."""
+    names = {str(topic.id): topic.name for topic in report.backup.cluster.topics}
+    presented = []
+    for finding in sorted(findings, key=lambda finding: (finding.kind, finding.object, finding.first_offset or 0)):
+        subjects = tuple(
+            with_fields(subject, name=names.get(subject.name, subject.name)) for subject in finding.subjects
+        )
+        partition = next((f"{subject.name}-{subject.part}" for subject in subjects), None)
+        step = finding.kind.next_step(report.store)
+        presented.append(with_fields(finding, subjects=subjects, partition=partition, step=step))
+    return tuple(presented)

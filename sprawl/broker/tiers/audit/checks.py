@@ -1,0 +1,122 @@
+"""The individual checks of an audit. Each returns a `TierFinding` for every defect."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Iterator, Mapping
+from functools import partial
+from typing import Final
+
+from crc32c import crc32c
+
+from sprawl.base.contract.diagnosis import Level, Subject
+from sprawl.base.contract.loads import OVERDUE_FACTOR
+from sprawl.base.contract.tiers import TierFinding, Trouble
+from sprawl.base.objects.contract import Content, ListedObject
+from sprawl.base.objects.errors import Archived, Corrupt, NotFound
+from sprawl.base.objects.store import ObjectStore
+from sprawl.base.runtime.durations import duration_text
+from sprawl.broker.tiers.backup.backup import BACKUP, Completeness
+from sprawl.broker.tiers.backup.backup_pages import listed_defects
+from sprawl.broker.tiers.backup.backup_reading import Backup
+from sprawl.broker.tiers.catalog.manifest import BadSegment
+from sprawl.broker.tiers.catalog.segments import LOG, MANIFEST, TierSegment, object_name, objects_of
+from sprawl.broker.tiers.restore.restorable import read_manifest
+from sprawl.cluster.metadata.image import TopicIdPartition
+
+_READ_BYTES: Final = 8 * 1024 * 1024
+
+
+def finding_in(trouble: Trouble, name: str, key: TopicIdPartition, start: int, end: int, cause: str) -> TierFinding:
+    """Returns a finding about offsets of a partition. Its subject has the topic's ID instead of its name."""
+    subjects = (Subject.partition(str(key[0]), key[1]),)
+    last = end - 1 if end >= 0 else None
+    return TierFinding(kind=trouble, subjects=subjects, cause=cause, object=name, first_offset=start, last_offset=last)
+
+
+def check_listing(backup: Backup, objects: Mapping[str, ListedObject]) -> list[TierFinding]:
+    """Finds missing and archived objects, and those of the wrong size. `objects` comes from `list_backed`."""
+    return [
+        finding_in(trouble, name, key, backed.segment.base_offset, backed.segment.end_offset, cause)
+        for key, partition in backup.tier.items()
+        for backed in partition.segments
+        for trouble, name, cause in listed_defects(key, backed.segment, objects)
+    ]
+
+
+def unreferenced(backup: Backup, objects: Mapping[str, ListedObject]) -> list[ListedObject]:
+    """Returns the objects without a segment. They are normal during an upload and before a deletion."""
+    referenced = {
+        name
+        for key, part in backup.tier.items()
+        for backed in part.segments
+        for name in objects_of(key, backed.segment)
+    }
+    return [listed for name, listed in objects.items() if name not in referenced]
+
+
+def check_holes(backup: Backup) -> Iterator[TierFinding]:
+    for key, partition in backup.tier.items():
+        expected = backup.extents[key].start if key in backup.extents else -1
+        for position, backed in enumerate(partition.segments):
+            base = backed.segment.base_offset
+            if position and base > expected:
+                name = objects_of(key, backed.segment)[0]
+                yield finding_in(Trouble.HOLE, name, key, expected, base, "no segment has the offsets before it")
+            expected = max(expected, backed.end_offset)
+
+
+def check_age(complete: Completeness | None, now_ms: int) -> list[TierFinding]:
+    """Finds an overdue backup. An unknown age is no finding, because older versions and second regions record none."""
+    if complete is None or not 0 <= OVERDUE_FACTOR * complete.target_ms < now_ms - complete.until_ms:
+        return []
+    cause = f"a restore may lose the last {duration_text((now_ms - complete.until_ms) / 1000)}"
+    return [TierFinding(kind=Trouble.TOO_OLD, level=Level.WARNING, object=BACKUP, cause=cause)]
+
+
+async def check_content(
+    store: ObjectStore,
+    key: TopicIdPartition,
+    segment: TierSegment,
+    on_read: Callable[[int], Awaitable[None]],
+    *,
+    read_bytes: int = _READ_BYTES,
+    only_chunk: int | None = None,
+) -> list[TierFinding]:
+    """Compares a segment's manifest and chunks with their checksums. Raises `StoreError` if the store is unavailable.
+
+    `on_read` gets the size of each response, and may wait to throttle the reads. `only_chunk` selects a single chunk,
+    modulo the number of chunks."""
+    stem, findings = object_name(*key, segment), list[TierFinding]()
+    name = stem + MANIFEST
+
+    def report(trouble: Trouble, cause: str) -> list[TierFinding]:
+        findings.append(finding_in(trouble, name, key, segment.base_offset, segment.end_offset, cause))
+        return findings
+
+    try:
+        manifest = await read_manifest(store, key, segment)
+        name, chunk_bytes = stem + LOG, manifest.chunk_bytes
+        step = max(1, read_bytes // chunk_bytes) * chunk_bytes if only_chunk is None else chunk_bytes
+        starts = range(0, segment.size, step)
+        for start in starts if only_chunk is None or not starts else [starts[only_chunk % len(starts)]]:
+            size = min(step, segment.size - start)
+            data = await store.get(name, start, size)
+            if len(data) < size:
+                return report(Trouble.SIZE, f"has {start + len(data)} bytes, not {segment.size}")
+            await on_read(size)
+            checksums = await store.in_thread(partial(_checksums, data, chunk_bytes))
+            for number, checksum in enumerate(checksums, start // chunk_bytes):
+                if checksum != manifest.chunks[number].crc32c:
+                    first = number * chunk_bytes
+                    report(Trouble.CHECKSUM, f"bytes {first} to {first + chunk_bytes} differ from the uploaded ones")
+    except NotFound:
+        report(Trouble.MISSING, "is missing")
+    except Archived:
+        report(Trouble.ARCHIVED, "is archived, and cannot be read")
+    except (BadSegment, Corrupt) as problem:
+        report(Trouble.CHECKSUM, f"is damaged: {problem}")
+    return findings
+
+
+def _checksums(data: Content, chunk_bytes: int) -> list[int]:
+    return [crc32c(data[start : start + chunk_bytes]) for start in range(0, len(data), chunk_bytes)]

@@ -1,0 +1,37 @@
+"""Lists and releases the objects that a restore or a recovery has retained, for `sprawl-admin tier release`."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+
+from sprawl.base.contract.tiers import KeptObjects
+from sprawl.base.objects.marker import Marker, read_marker
+from sprawl.base.objects.store import ObjectStore
+from sprawl.broker.tiers.backup.backup import NoBackup
+from sprawl.broker.tiers.backup.backup_reading import Backup, read_backup
+from sprawl.broker.tiers.bucket.former_objects import FormerObjects, former_backup, release
+from sprawl.broker.tiers.catalog.pages import CatalogReader
+from sprawl.broker.tiers.catalog.segments import SegmentName
+
+
+async def release_former_objects(store: ObjectStore, *, execute: bool) -> list[KeptObjects]:
+    """Lists the objects that are kept of a former cluster, and may release them. Raises `BadBackup`, `StoreError`."""
+    backup = await read_backup(store)
+    former = await former_objects_of(store, backup)
+    chains = {key: [backed.segment for backed in partition.segments] for key, partition in backup.tier.items()}
+    reader = CatalogReader(store)
+
+    async def is_used(name: SegmentName) -> bool:
+        return await reader.has(chains.get(name.key, ()), name, if_lost=True)
+
+    topics = list(backup.cluster.topics)
+    with suppress(NoBackup):  # a restore loses no topic, and keeps no such backup
+        topics += (await read_backup(store, former_backup(former.recovery_id()))).cluster.topics
+    kept = await former.summary({topic.id: topic.name for topic in topics}, is_used, whole=True)
+    if execute and former.recovery_id():
+        await release(store, former.recovery_id())
+    return kept
+
+
+async def former_objects_of(store: ObjectStore, backup: Backup) -> FormerObjects:
+    return FormerObjects.of_owner(store, await read_marker(store) or Marker(backup.cluster_id, 0))
