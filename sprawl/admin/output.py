@@ -67,7 +67,7 @@ def show(
         show_one(thing, output)
         return
     if for_people(output):
-        _print_facts(_other_fields(thing, rows) if facts is None else facts)
+        _print_facts(_other_fields(thing, rows) if facts is None else facts, wide=output is Output.WIDE)
     show_rows(rows, output, columns=columns, narrow=narrow)
 
 
@@ -109,7 +109,19 @@ def _other_fields(thing: Struct, rows: object) -> Cells:
     return all_cells(structs.replace(thing, **without_rows))
 
 
-def _print_facts(facts: Cells) -> None:
+def _print_facts(facts: Cells, *, wide: bool) -> None:
+    if sys.stdout.isatty() and not wide:
+        from sprawl.admin.terminal_table import print_terminal_facts  # imports rich, which pipes do not need
+
+        print_terminal_facts(
+            {
+                name: {visible(key): visible(text) for key, text in value.items()}
+                if isinstance(value, dict)
+                else _escaped(value)
+                for name, value in _joined(facts).items()
+            }
+        )
+        return
     for name, value in facts.items():
         if isinstance(value, dict):
             value = ", ".join(f"{key}={text}" for key, text in value.items()) or "-"

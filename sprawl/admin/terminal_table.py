@@ -2,17 +2,23 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
 from typing import Final
 
 from rich import box
-from rich.console import Console
+from rich.cells import cell_len
+from rich.console import Console, JustifyMethod
 from rich.table import Table
 from rich.text import Text
 
 Row = Mapping[str, str | float | None]
 """Cells by the name of their column. Text must be free of control characters."""
 
+_MAX_WORD: Final = 36
+"""The length of a UUID. Longer words may be folded."""
+_PERCENTAGE: Final = re.compile(r"[\d.,]+%")
 _BYTE_COLUMNS: Final = frozenset(("bytes", "total", "usable", "size"))
 _BYTE_RATE_COLUMNS: Final = frozenset(("bytes_in", "bytes_out", "soon"))
 _COUNT_COLUMNS: Final = frozenset(("lag", "records", "objects", "segments", "partitions", "leaders"))
@@ -25,20 +31,68 @@ _STATE_STYLES: Final = {
 
 
 def print_terminal_table(rows: Sequence[Row]) -> None:
+    """A narrow terminal loses the frame first, then empty columns, and then the last columns. Words stay whole."""
     console = Console()
-    table = _table(rows, box.ROUNDED)
-    if console.measure(table, options=console.options.update(width=10_000)).maximum > console.width:
-        table = _table(rows, None)  # the frame costs a character per column
-    console.print(table)
+    columns = [_Column.of(name, [row.get(name) for row in rows]) for name in rows[0]]
+    if sum(column.width + 3 for column in columns) + 1 <= console.width:
+        console.print(_table(columns, box.ROUNDED, gap=1))
+        return
+    hidden: list[_Column] = []
+    while len(columns) > 1 and sum(column.min_width + 1 for column in columns) - 1 > console.width:
+        hidden.append(next((column for column in columns if column.is_empty), columns[-1]))
+        columns.remove(hidden[-1])
+    has_room = sum(column.min_width + 2 for column in columns) - 2 <= console.width
+    console.print(_table(columns, None, gap=2 if has_room else 1))
+    if titles := [column.title for column in reversed(hidden) if not column.is_empty]:
+        console.print(Text(f"Not shown at this width: {', '.join(titles)}. Use -o wide.", style="dim"))
 
 
-def _table(rows: Sequence[Row], frame: box.Box | None) -> Table:
-    table = Table(box=frame, border_style="dim", header_style="bold", pad_edge=frame is not None)
-    for name in rows[0]:
-        is_numeric = any(type(row.get(name)) in (int, float) for row in rows)
-        table.add_column(Text(_title(name)), justify="right" if is_numeric else "left", overflow="fold")
-    for row in rows:
-        table.add_row(*(_cell(name, value) for name, value in row.items()))
+def print_terminal_facts(facts: Mapping[str, str | float | Mapping[str, str] | None]) -> None:
+    """Prints the fields above a table. Settings get one line each."""
+    grid = Table.grid(padding=(0, 2))
+    grid.add_column(style="bold")
+    grid.add_column(overflow="fold")
+    for name, value in facts.items():
+        text = "\n".join(f"{key}={setting}" for key, setting in value.items()) if isinstance(value, Mapping) else value
+        grid.add_row(Text(name.replace("_", " ")), _cell(name, text))
+    Console().print(grid, "")
+
+
+@dataclass(frozen=True, slots=True, eq=False)
+class _Column:
+    title: str
+    cells: Sequence[Text]
+    is_numeric: bool
+    is_empty: bool
+
+    @classmethod
+    def of(cls, name: str, values: Sequence[str | float | None]) -> _Column:
+        is_numeric = any(type(value) in (int, float) or _PERCENTAGE.fullmatch(str(value)) for value in values)
+        is_empty = all(value in (None, "") for value in values)
+        return cls(_title(name), [_cell(name, value) for value in values], is_numeric, is_empty)
+
+    @property
+    def width(self) -> int:
+        return max(cell_len(self.title), *(cell.cell_len for cell in self.cells))
+
+    @property
+    def min_width(self) -> int:
+        texts = [cell.plain for cell in self.cells]
+        words = [*self.title.split(), *(texts if self.is_numeric else " ".join(texts).split())]
+        return min(max(map(cell_len, words), default=1), _MAX_WORD)
+
+
+def _table(columns: Sequence[_Column], frame: box.Box | None, gap: int) -> Table:
+    padding = (0, gap) if frame else (0, gap, 0, 0)
+    table = Table(box=frame, padding=padding, pad_edge=frame is not None, border_style="dim", header_style="bold")
+    spare = Console().width - sum(column.min_width + gap for column in columns) + gap
+    for column in columns:
+        extra = column.width - column.min_width if frame else min(column.width - column.min_width, max(spare, 0))
+        spare -= extra
+        justify: JustifyMethod = "right" if column.is_numeric else "left"
+        table.add_column(Text(column.title), justify=justify, overflow="fold", width=column.min_width + extra)
+    for cells in zip(*(column.cells for column in columns), strict=True):
+        table.add_row(*cells)
     return table
 
 

@@ -46,8 +46,11 @@ def test_terminal_gets_units_and_names_stay_text(monkeypatch):
     assert len(set(map(cell_len, lines))) == 1
 
 
-def test_table_fits_a_narrow_terminal(monkeypatch):
-    assert max(map(cell_len, printed(monkeypatch, Terminal(), 50))) <= 50
+def test_narrow_terminal_keeps_words_whole_and_names_hidden_columns(monkeypatch):
+    header, row, *note = printed(monkeypatch, Terminal(), 42)
+    assert header.split() == ["NAME", "LAG", "END", "DISK"]
+    assert row.split()[1:] == ["1,234,567", "1234567", "1.2", "MB"]
+    assert " ".join(" ".join(note).split()) == "Not shown at this width: INTERNAL. Use -o wide."
 
 
 @pytest.mark.parametrize(("stream", "wide"), [(io.StringIO, False), (Terminal, True)])

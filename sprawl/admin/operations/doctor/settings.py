@@ -162,7 +162,7 @@ def _topic_settings(facts: Facts) -> Iterator[Finding]:
         if widths.get(topic, 0) >= 3 and settings.get("min.insync.replicas") == "1"
     )
     if risky:
-        cause = "min.insync.replicas=1: acknowledged records may have only one copy"
+        cause = "with min.insync.replicas=1, the leader alone acknowledges writes if its followers fail"
         command = f"sprawl-admin config alter topic {risky[0]} --set min.insync.replicas=2"
         step = 'change the default with `config alter broker ""`, or run this for each of these topics'
         yield ONE_COPY.about(topics_of(risky), cause, step if len(risky) > 1 else None, command)
