@@ -9,7 +9,7 @@ from urllib.error import HTTPError
 from urllib.request import Request, urlopen
 
 import pytest
-from azure.storage.blob import ContainerClient
+from azure.storage.blob import BlobServiceClient, ContainerClient, RetentionPolicy
 from click.testing import CliRunner
 from confluent_kafka import Consumer, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient
@@ -17,13 +17,13 @@ from confluent_kafka.admin import AdminClient
 from compat_tests import brokers
 from compat_tests.conftest import create_topic
 from sprawl.admin import cli
-from sprawl.base.objects.errors import AccessDenied, NoSuchBucket, WrongCredentials
+from sprawl.base.objects.errors import AccessDenied, Archived, NoSuchBucket, WrongCredentials
 from sprawl.base.objects.opening import open_store, open_store_here
 from sprawl.base.objects.probe import probe
-from sprawl.base.objects.store import Policy
+from sprawl.base.objects.store import ObjectStore, Policy
 from sprawl.base.runtime import Runtime
 from tests.base.objects.conftest import cloud_environment
-from tests.base.objects.contract import PART, judge, pattern, pieces
+from tests.base.objects.contract import PART, judge, judge_versions, pattern, pieces
 from tests.base.runtime.conftest import RealPlace
 from tools import emulators
 from tools.harness.waiting import until
@@ -170,3 +170,36 @@ def table_of(server) -> dict:
 
 def rows_in(metadata: dict) -> int:
     return int(metadata["snapshots"][-1]["summary"]["total-records"]) if metadata.get("snapshots") else 0
+
+
+def test_versions_on_google_and_soft_delete_and_archives_on_azure(
+    emulator: tuple[str, str], url: str, bucket: str, real: RealPlace
+) -> None:
+    """Each emulator implements only some of these features."""
+    scheme, endpoint = emulator
+
+    async def run(runtime: Runtime) -> None:
+        store = await open_store(url.replace(bucket, f"{bucket}-v") if scheme == "gs" else url, runtime, POLICY)
+        try:
+            await (judge_versions(store) if scheme == "gs" else check_azure(store))
+        finally:
+            await store.close()
+
+    async def check_azure(store: ObjectStore) -> None:
+        await store.put("cold", b"records")
+        credential = {"account_name": emulators.ACCOUNT, "account_key": emulators.KEY}
+        with BlobServiceClient(endpoint, credential) as service:
+            service.get_blob_client(bucket, "some/prefix/cold").set_standard_blob_tier("Archive")
+            service.set_service_properties(delete_retention_policy=RetentionPolicy(enabled=True, days=1))
+            try:
+                assert (await store.describe()).soft_delete is True
+            finally:
+                service.set_service_properties(delete_retention_policy=RetentionPolicy(enabled=False))
+        assert [(row.storage_class, row.is_archived) for row in (await store.list()).objects] == [("Archive", True)]
+        with pytest.raises(Archived):
+            await store.get("cold", 0, 1)
+
+    if scheme == "gs":
+        body = json.dumps({"name": f"{bucket}-v", "versioning": {"enabled": True}}).encode()
+        urlopen(Request(f"{endpoint}/storage/v1/b", body, {"Content-Type": "application/json"})).close()
+    real.run(run, seconds=60)

@@ -24,11 +24,13 @@ from sprawl.base.objects.errors import (
     NotFound,
     StoreError,
     StoreUnavailable,
+    Unsupported,
     WrongCredentials,
 )
 from sprawl.base.objects.opening import open_store_here
-from sprawl.base.objects.probe import probe
+from sprawl.base.objects.probe import check_conditions, probe
 from sprawl.base.objects.s3 import S3
+from sprawl.base.objects.s3_client import new_session
 from sprawl.base.objects.store import ObjectStore, Policy
 from sprawl.base.runtime import Runtime
 from tests.base.objects.contract import PART, keys, pattern, pieces
@@ -313,5 +315,37 @@ def test_credentials_that_changed_in_their_file_need_no_restart(
             monkeypatch.setattr(type(runtime.clock), "monotonic", staticmethod(lambda: time.monotonic() + 6))
             await store.put("a", b"x")
             assert await store.get("a") == b"x"
+
+    real.run(scenario)
+
+
+@pytest.mark.parametrize("versioning", [True, False])
+def test_without_the_optional_permissions_settings_are_unknown(
+    real: RealPlace, only_minio: Minio, bucket: str, monkeypatch: pytest.MonkeyPatch, versioning: bool
+) -> None:
+    async def scenario(runtime: Runtime) -> None:
+        async with opened(bucket, runtime) as store:
+            await check_conditions(store, "x")
+            description = store.description
+            assert (description.versioning, description.object_lock) == (versioning or None, None)
+            assert "s3:GetBucketObjectLockConfiguration" in description.unknown_reason
+
+    asyncio.run(make_bucket(bucket, versioning=versioning))
+    act_as(real, monkeypatch, bucket, "s3:ListBucket", "s3:GetObject", "s3:PutObject", "s3:DeleteObject")
+    real.run(scenario)
+
+
+def test_a_locked_version_cannot_be_deleted(real: RealPlace, only_minio: Minio, bucket: str) -> None:
+    async def scenario(runtime: Runtime) -> None:
+        await make_bucket(bucket, object_lock=True)
+        lock = {"ObjectLockEnabled": "Enabled", "Rule": {"DefaultRetention": {"Mode": "COMPLIANCE", "Days": 1}}}
+        async with new_session().create_client("s3") as client:
+            await client.put_object_lock_configuration(Bucket=bucket, ObjectLockConfiguration=lock)
+        async with opened(bucket, runtime) as store:
+            await store.put("locked", b"value")
+            await store.delete("locked")
+            (version,) = (await store.old_versions("")).versions
+            with pytest.raises((AccessDenied, Unsupported)):
+                await store.delete_version(version)
 
     real.run(scenario)

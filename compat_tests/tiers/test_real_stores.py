@@ -84,7 +84,7 @@ def undelete(cluster: Cluster, url: str) -> None:
         rows = succeed(cluster, "tier", "trash", "--from", url)
         return any((row["topic"], row["reason"], row["last_offset"]) == ("orders", "retention", 199) for row in rows)
 
-    succeed(cluster, "config", "alter", "topic", "orders", "--set", "retention.ms=1000", "--yes")
+    succeed(cluster, "config", "alter", "topic", "orders", "--set", "retention.ms=1000")
     until("the records in the trash", is_in_trash, DEADLINE, pause=1)
     assert consume(cluster, "orders") == []
     succeed(cluster, "tier", "undelete", "orders", "--from", url, "--yes")
@@ -109,7 +109,7 @@ def restore(cluster: Cluster, url: str) -> None:
         node.wipe()
     first = cluster.node(1)
     command = ("cluster", "restore", "--from", url, "--data-dir", str(first.data_directory), "--with-nodes", "2,3")
-    plan = succeed(None, *command, "--yes")
+    plan = succeed(None, *command, "--yes", "--force")  # skips the wait for signs of a running cluster
     shutil.copy(first.data_directory / "cluster.secret", cluster.secret)
     for node in cluster.others(1):
         node.format(plan["new_cluster_id"], cluster.secret)

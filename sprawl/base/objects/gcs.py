@@ -247,7 +247,8 @@ class GoogleCloudStorage:
         is_soft_deleted = kind == _SOFT_DELETED
 
         def list_page(_: Any) -> VersionPage:
-            selection = {"soft_deleted": True} if is_soft_deleted else {"versions": True}
+            # The library would send `True` capitalized, which Google accepts but its emulator ignores.
+            selection = {"soft_deleted" if is_soft_deleted else "versions": "true"}
             blobs = self._bucket.list_blobs(
                 prefix=self._prefix + prefix, page_token=token or None, **selection, **_ONCE
             )

@@ -178,3 +178,22 @@ def test_unfinished_uploads_are_found(real: RealPlace, monkeypatch: pytest.Monke
             assert [each.key for each in await store.uploads("topics/b.log")] == ["topics/b.log"]
 
     real.run(run)
+
+
+@pytest.mark.parametrize("dialect", [AWS, CEPH_SQUID], ids=named)
+def test_the_etag_form_is_detected_and_a_real_conflict_is_never_retried(
+    real: RealPlace, monkeypatch: pytest.MonkeyPatch, dialect: Dialect
+) -> None:
+    async def run(runtime: Runtime) -> None:
+        async with opened(dialect, runtime, monkeypatch) as (server, store):
+            stale = await store.put("key", b"first")
+            current = await store.put("key", b"second")
+            with pytest.raises(PreconditionFailed):
+                await store.put("key", b"lost update", if_match=stale.etag)
+            assert server.asked.count("PutObject") == 3
+            assert (await store.describe()).bare_etags is None
+            await store.put("key", b"third", if_match=current.etag)
+            assert await store.get("key") == b"third"
+            assert (await store.describe()).bare_etags is dialect.bare_etags
+
+    real.run(run)

@@ -18,7 +18,6 @@ from typing import Final
 
 from crc32c import crc32c
 
-from sprawl.base.contract.diagnosis import Level
 from sprawl.base.contract.fields import with_fields
 from sprawl.base.contract.stores import StoreDescription
 from sprawl.base.contract.tiers import TierFinding, Trouble
@@ -131,28 +130,16 @@ class BucketAudit:
         findings = await store.in_thread(partial(checks.check_listing, backup, objects))
         entries = await store.in_thread(partial(self._entries_to_read, backup, findings, suspects))
         read_bytes = await self._read(entries, findings)
-        lacks_journals = not contents.has_journals and any(gap.diskless for gap in contents.gaps)
-        unsettled = 0
+        unreferenced = [] if is_sample else checks.unreferenced(backup, objects)
+        orphans = [listed for listed in unreferenced if listed.modified_ms < self.orphans_before_ms]
         if is_sample:
             findings += await self._check_expiration(backup, entries)
         else:
-            findings += checks.check_holes(backup)
-            unreferenced = checks.unreferenced(backup, objects)
-            orphans = [listed for listed in unreferenced if listed.modified_ms < self.orphans_before_ms]
-            unsettled = len(unreferenced) - len(orphans)
-            for orphan in orphans:
-                cause = f"{orphan.size} bytes without a segment"
-                findings.append(TierFinding(kind=Trouble.ORPHANED, level=Level.WARNING, object=orphan.key, cause=cause))
+            findings += [*checks.check_holes(backup), *map(checks.orphan, orphans)]
             findings += checks.check_age(backup.completeness, now_ms)
-        explained = {finding.subjects for finding in findings}
-        for gap in contents.gaps:
-            hole = checks.finding_in(Trouble.HOLE, gap.name, gap.key, gap.loss.start, gap.loss.end, gap.loss.why)
-            # Only the first region has journals, and only there do brokers run the sample.
-            if hole.subjects not in explained and (is_sample or not (gap.diskless and lacks_journals)):
-                findings.append(hole)
-        findings += [
-            TierFinding(kind=Trouble.MISSING, object=key, cause=why) for key, why in contents.unreadable.items()
-        ]
+        lacks_journals = not contents.has_journals and any(gap.diskless for gap in contents.gaps)
+        # A second region has no journals, but brokers sample only the first.
+        findings += checks.check_plan(contents, findings, ignore_diskless=lacks_journals and not is_sample)
         chain = await store.in_thread(
             lambda: [entry.segment for part in backup.tier.values() for entry in part.segments]
         )
@@ -164,7 +151,7 @@ class BucketAudit:
             objects=await store.in_thread(partial(count_objects, backup, objects)),
             bytes=sum(entry.size for entry in chain),
             read_bytes=read_bytes,
-            unsettled=unsettled,
+            unsettled=len(unreferenced) - len(orphans),
             records_in_journals=sum(part.in_journal for topic in contents.plan.topics for part in topic.partitions),
             lacks_journals=lacks_journals,
             age_seconds=None if backup.completeness is None else max(now_ms - backup.completeness.until_ms, 0) / 1000,

@@ -109,6 +109,7 @@ class BucketAuditor:
             await self._quorum.until_leading()
             await self._measure_usage()
             await sleep(_SETTLE_SECONDS)
+            next_measurement = 0.0
             while self._quorum.leading:
                 if not self._risks:  # another sample could miss the damage
                     seed = self._bucket.runtime.token_bytes(8)
@@ -118,7 +119,9 @@ class BucketAuditor:
                     sample_log.error("a restore from %s is at risk: %s", self._bucket.store.url, causes)
                 else:
                     self.passed_at = self._clock.monotonic()
-                await self._measure_usage()
+                if self._clock.monotonic() >= next_measurement:  # it lists all versions, so not after every retry
+                    next_measurement = self._clock.monotonic() + _SAMPLE_SECONDS
+                    await self._measure_usage()
                 await sleep(_AFTER_RISK_SECONDS if self._risks else _SAMPLE_SECONDS)
             self._risks, self._usage = (), None
 

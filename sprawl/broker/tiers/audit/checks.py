@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Iterator, Mapping
+from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping
 from functools import partial
 from typing import Final
 
@@ -20,7 +20,7 @@ from sprawl.broker.tiers.backup.backup_pages import listed_defects
 from sprawl.broker.tiers.backup.backup_reading import Backup
 from sprawl.broker.tiers.catalog.manifest import BadSegment
 from sprawl.broker.tiers.catalog.segments import LOG, MANIFEST, TierSegment, object_name, objects_of
-from sprawl.broker.tiers.restore.restorable import read_manifest
+from sprawl.broker.tiers.restore.restorable import Restorable, read_manifest
 from sprawl.cluster.metadata.image import TopicIdPartition
 
 _READ_BYTES: Final = 8 * 1024 * 1024
@@ -52,6 +52,23 @@ def unreferenced(backup: Backup, objects: Mapping[str, ListedObject]) -> list[Li
         for name in objects_of(key, backed.segment)
     }
     return [listed for name, listed in objects.items() if name not in referenced]
+
+
+def orphan(listed: ListedObject) -> TierFinding:
+    cause = f"{listed.size} bytes without a segment"
+    return TierFinding(kind=Trouble.ORPHANED, level=Level.WARNING, object=listed.key, cause=cause)
+
+
+def check_plan(contents: Restorable, known: Iterable[TierFinding], *, ignore_diskless: bool) -> list[TierFinding]:
+    """Finds unreadable journals, and the gaps of a restore in partitions without a `known` finding."""
+    explained = {finding.subjects for finding in known}
+    holes = (
+        finding_in(Trouble.HOLE, gap.name, gap.key, gap.loss.start, gap.loss.end, gap.loss.why)
+        for gap in contents.gaps
+        if not (gap.diskless and ignore_diskless)
+    )
+    unreadable = (TierFinding(kind=Trouble.MISSING, object=key, cause=why) for key, why in contents.unreadable.items())
+    return [*(hole for hole in holes if hole.subjects not in explained), *unreadable]
 
 
 def check_holes(backup: Backup) -> Iterator[TierFinding]:

@@ -85,16 +85,13 @@ class TierBucket:
         Raises as `BackupReferences.of`."""
         if await self.references.of([SegmentName.of(key, entry.segment)]):
             return None
-        if not entry.segment.paged:
-            return [entry]
         try:
             members = [member async for member in self.pages.walk(key, [entry])]
         except LostPage as problem:
             log.warning("%s-%d: the segments of a page will be deleted as orphans: %s", *key, problem)
             return []
-        return (
-            None if await self.references.of([SegmentName.of(key, member.segment) for member in members]) else members
-        )
+        names = [SegmentName.of(key, member.segment) for member in members if member is not entry]
+        return None if await self.references.of(names) else members
 
     async def discard_segment(self, name: str, reason: TrashReason, newest_record_ms: int = -1) -> None:
         """Moves a segment to the trash. Raises `StoreError`."""
