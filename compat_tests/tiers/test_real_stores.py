@@ -67,6 +67,7 @@ def upload(cluster: Cluster, url: str, bucket: str) -> None:
     producer.produce("members", KEPT, b"m16")
     producer.produce("members", ERASED, b"m17")
     assert producer.flush(DEADLINE) == 0
+    del producer  # it would keep reconnecting to the killed brokers
     wait_for_backup(cluster, url, {"orders": len(VALUES), "members": 2})
     assert asyncio.run(bucket_has(bucket, ERASED))
 
@@ -129,15 +130,16 @@ def wait_for_backup(cluster: Cluster, url: str, end_offsets: dict[str, int]) -> 
 
 
 def admin(cluster: Cluster | None, *words: str) -> Result:
+    """Commands print JSON here, because their output is not a terminal."""
     address = {} if cluster is None else {"SPRAWL_BOOTSTRAP": cluster.bootstrap}
     http = {} if cluster is None else {"SPRAWL_HTTP": f"127.0.0.1:{cluster.node(1).http_port}"}
-    return CliRunner().invoke(cli.app, [*words, "-o", "json"], env=address | http)
+    return CliRunner().invoke(cli.app, words, env=address | http)
 
 
 def succeed(cluster: Cluster | None, *words: str) -> Any:
     result = admin(cluster, *words)
     assert result.exit_code == 0, result.output
-    return json.loads(result.stdout)
+    return json.loads(result.stdout) if result.stdout.startswith(("[", "{")) else None
 
 
 def consume(cluster: Cluster, topic: str) -> list[bytes | None]:
