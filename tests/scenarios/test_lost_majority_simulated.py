@@ -419,6 +419,20 @@ def test_transaction_that_only_the_bucket_knows_is_aborted_and_former_producers_
 
 
 @pytest.mark.long
+def test_recovery_rejects_a_bucket_that_unreachable_brokers_still_write_to() -> None:
+    async def story(disaster: Disaster) -> None:
+        await disaster.begin(settings=dict(TOPIC_SETTINGS))
+        await asyncio.sleep(3)
+        disaster.survivor.kill()
+        disaster.world.links.split(["n1"], ["n2", "n3"])
+        with pytest.raises(RecoveryRefusedError, match=r"still running: broker [23] .*--force"):
+            await disaster.command(accept_loss=True)
+        await disaster.stop_producers()
+
+    tell(story, tiered=True)
+
+
+@pytest.mark.long
 def test_older_retention_of_a_stale_survivor_deletes_no_object() -> None:
     async def story(disaster: Disaster) -> None:
         await disaster.begin(settings={**TOPIC_SETTINGS, "retention.ms": "30000"})

@@ -37,6 +37,34 @@ async def test_doctor_tells_the_age_and_the_topics_without_a_tier(tmp_path):
         assert api.world.values()["sprawl_backup_age_seconds"] >= backup["age_seconds"] - 1.1
 
 
+async def test_every_view_reports_a_missing_bucket_until_the_reset(tmp_path):
+    bucket = tmp_path / "bucket"
+    settings = {"sprawl_tier_url": f"file://{bucket}", "sprawl_tier_backup_interval_ms": "100"}
+    async with asked(tmp_path / "node", remote_log_storage_system_enable="true", **settings) as api:
+        tier = api.world.built[0].tiers.service
+        await eventually(lambda: tier.backup_age >= 0)
+        [before] = await api.get("/v1/bucket")
+        assert (before["usable"], before["problem"]) == (True, None)
+        bucket.rename(tmp_path / "unmounted")
+        bucket.mkdir()
+        await eventually(lambda: tier.backup.no_bucket)
+
+        [status], backup = await api.get("/v1/bucket"), await api.get("/v1/backup")
+        assert (status["usable"], backup["age_seconds"], backup["without_bucket"][0]["broker"]) == (False, None, 1)
+        findings = [finding for finding in await api.get("/v1/doctor") if finding["check"] == "backup"]
+        assert [(finding["kind"], finding["level"]) for finding in findings] == [("no-bucket", "critical")]
+        values = api.world.values()
+        assert (values["sprawl_tier_usable"], values["sprawl_backup_age_seconds"]) == (0, -1)
+        watch = {"services.tiers.service": tier}
+        names = ("SprawlBucketMissing", "SprawlBackupOld", "SprawlBackupAtRisk")
+        assert [len(holding(name, watch)) for name in names] == [1, 0, 0]
+
+        assert (await api.ask("POST", "/v1/bucket/reclaim", {}))[0] == 400
+        assert (await api.ask("POST", "/v1/bucket/reset", {"execute": True}))[1]["done"]
+        await eventually(lambda: tier.usable)
+        assert (await api.get("/v1/bucket"))[0]["bucket_id"] not in (None, before["bucket_id"])
+
+
 def test_age_is_unknown_if_any_part_of_it_is():
     answers = {1: FRESH, 2: replace(FRESH, age_seconds=300.0, oldest="orders-1")}
     whole = backup_row(answers, [1, 2], [], [])

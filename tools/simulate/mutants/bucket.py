@@ -13,7 +13,86 @@ def _bug(name: str, mistake: str, where: str, old: str, new: str, **world: objec
     return Mutant(name, where, old, new, story="mistake", world={"mistake": mistake, "workloads": (), **world})
 
 
+def _identity_bug(name: str, step: str, where: str, old: str, new: str, **world: object) -> Mutant:
+    options = {
+        "step": step,
+        "workloads": (),
+        "nodes": 1,
+        "replicas": 1,
+        "min_isr": 1,
+        "starts_unshared": False,
+        **world,
+    }
+    return Mutant(name, f"sprawl.{where}", old, new, story="bucket", world=options)
+
+
+_IDENTITY: Final = (
+    _identity_bug(
+        "empty-store-is-adopted",
+        "swap_stores",
+        "broker.tiers.bucket.identity:ExpectedBucket.accept",
+        "not wanted.bucket_id and trace.metadata_offset < self.binding.offset",
+        "False",
+    ),
+    _identity_bug(
+        "any-bucket-id-passes",
+        "swap_stores",
+        "broker.tiers.bucket.identity:ExpectedBucket.accept",
+        "wanted.bucket_id and wanted.bucket_id != self.binding.id",
+        "False",
+    ),
+    _identity_bug(
+        "upload-is-not-verified",
+        "swap_stores",
+        "broker.tiers.upload.uploads:Uploads._put",
+        "await self._bucket.fence.verify(name + LOG, name + MANIFEST)",
+        "pass",
+        is_directory=True,
+        diskless=(),
+    ),
+    _identity_bug(
+        "journal-is-not-verified",
+        "swap_stores",
+        "broker.diskless.writer:JournalWriter._store_object",
+        "not await self._is_in_bucket(key)",
+        "False",
+        is_directory=True,
+        diskless=("invoices", "ledger"),
+    ),
+    _identity_bug(
+        "right-store-is-rejected",
+        "swap_stores",
+        "broker.tiers.bucket.fence:BucketFence._closing_on_loss",
+        "except (ForeignBucket, NoSuchBucket) as problem:\n        self._close(problem)",
+        "except StoreError as problem:\n        self._close(ForeignBucket(str(problem)))\n        await sleep(1)",
+        fault_pause=2.0,
+    ),
+    _identity_bug(
+        "disk-drops-segments-without-bucket",
+        "start_over",
+        "broker.tiers.service:TierService.tiered_until",
+        "or not self.usable",
+        "",
+    ),
+    _identity_bug(
+        "reset-keeps-the-former-catalog",
+        "start_over",
+        "broker.tiers.catalog.catalog:Catalog.is_abandoned",
+        "bool(segment_tag)",
+        "False",
+    ),
+    _identity_bug(
+        "restore-ignores-writers",
+        "restore_as_drill",
+        "broker.tiers.restore.bucket_writers:find_writer",
+        "if not deadlines:",
+        "if True:",
+    ),
+)
+
+
 MUTANTS: Final = (
+    *_IDENTITY,
     _bug(
         "restore-forgets-defaults",
         "forget_retention",

@@ -29,7 +29,7 @@ from tools.history.ledger import HistoryError
 from tools.simulate.cluster import CLUSTER_ID, DIRECTORY, SimulatedMember
 from tools.simulate.link_incidents import eventually
 from tools.simulate.objects import Bucket, InMemory
-from tools.simulate.operators.applications import INVOICES, LEDGER
+from tools.simulate.operators.applications import INVOICES, LEDGER, ORDERS
 from tools.simulate.operators.mistakes import ARCHIVE, fill_archive, until_backed_up, until_in_sync
 from tools.simulate.operators.repairs import restore_all
 from tools.simulate.operators.world import OperatorBuckets, OperatorStory, OperatorWorld, Step
@@ -42,6 +42,7 @@ _DETECTION_SECONDS: Final = 20.0
 _IN_FLIGHT_SECONDS: Final = 12.0
 """Time for which a check may continue after its last response from a wrong store."""
 _ON_DISK_MS: Final = 40_000
+_OWN_TOPICS: Final = (ARCHIVE, INVOICES, LEDGER, ORDERS)
 
 
 class MountedBuckets(OperatorBuckets):
@@ -210,6 +211,7 @@ async def swap_stores(world: OperatorWorld) -> None:
     await asyncio.gather(*map(swap, rng.sample(world.members, rng.randint(1, len(world.members)))))
     async with world.calm:
         await world.until_all_have_bucket()
+        _check_catalogs(world)
 
 
 async def start_over(world: OperatorWorld) -> None:
@@ -319,16 +321,22 @@ async def _expect_rejection(world: OperatorWorld, reason: str) -> None:
 async def _check_archive(world: OperatorWorld, kept: dict[int, bytes]) -> None:
     if lost := kept.items() - (await read_log(world.stage.links(), ARCHIVE)).items():
         raise HistoryError(f"the reset has lost {len(lost)} records that its plan did not list")
-    stored = {key for key in world.tier.bucket.objects if key.endswith(LOG)}
+    _check_catalogs(world)
+
+
+def _check_catalogs(world: OperatorWorld) -> None:
+    """The auditor would upload a missing segment again, so the check must come soon."""
+    stored, image = {key for key in world.tier.bucket.objects if key.endswith(LOG)}, world.image
+    own_topics = {topic.id for name, topic in (image.topics if image else {}).items() if name in _OWN_TOPICS}
     for tier in filter(None, map(_tier_of, world.members)):
         listed = {
             object_name(*key, entry.segment) + LOG
             for key in tier.catalogs.keys()  # noqa: SIM118 - not a mapping
             for entry in tier.catalogs[key].chain
-            if world.image and key[0] == world.image.topics[ARCHIVE].id and not entry.segment.paged
+            if key[0] in own_topics and not entry.segment.paged
         }
         if listed - stored:
-            raise HistoryError(f"the catalog lists segments that the new bucket lacks: {min(listed - stored)}")
+            raise HistoryError(f"the catalog lists segments that the bucket lacks: {min(listed - stored)}")
 
 
 def _tier_of(member: SimulatedMember) -> TierService | None:

@@ -29,7 +29,7 @@ from sprawl_protocol.messages import (
 )
 from sprawl_protocol.records import Record, records_of
 from tools.history.ledger import HistoryError
-from tools.simulate.clients import create
+from tools.simulate.clients import ClientLinks, create
 from tools.simulate.cluster import COPY_REFUSED, PORT, SimulatedMember
 from tools.simulate.link_incidents import eventually
 from tools.simulate.links import delete_records
@@ -52,7 +52,7 @@ from tools.simulate.workload import SETTLING
 from tools.simulated_runtime.disk import SimulatedDisk
 
 ARCHIVE: Final = "archive"
-_READERS: Final = "archivists"
+READERS: Final = "archivists"
 _WITNESSED_SECONDS: Final = 11.0
 """Age from which on witnesses tell a copy from its original."""
 _MONTH_MS: Final = 30 * 86_400_000
@@ -258,14 +258,14 @@ async def recover_behind_groups(world: OperatorWorld) -> None:
         await until_backed_up(world)
         world.take_out(survivor)
         await eventually("the trim", partial(delete_records, world.stage.links(), 0, start, topic=ARCHIVE))
-        await _commit(world, position)
+        await commit(world.stage.links(), ARCHIVE, position)
         await until_backed_up(world)
         await lose_all_but(world, [survivor])
     await resume(world, [survivor], await recover_on(world, survivor))
     async with world.calm:
         if min(await read_log(world.stage.links(), ARCHIVE)) < start:
             raise HistoryError("trimmed records are back")
-        if not start <= (offset := await stable_offset(world.stage.links(), _READERS, ARCHIVE)) <= position:
+        if not start <= (offset := await stable_offset(world.stage.links(), READERS, ARCHIVE)) <= position:
             raise HistoryError(f"a group had offset {position} in the bucket, and is at {offset}")
 
 
@@ -342,13 +342,13 @@ async def _enable_tier(world: OperatorWorld) -> None:
         raise ClientError(str(answer))
 
 
-async def _commit(world: OperatorWorld, offset: int) -> None:
+async def commit(links: ClientLinks, name: str, offset: int) -> None:
     partition = OffsetCommitRequestPartition(partition_index=0, committed_offset=offset)
-    topic = OffsetCommitRequestTopic(name=ARCHIVE, partitions=[partition])
-    request = OffsetCommitRequest(group_id=_READERS, generation_id_or_member_epoch=-1, topics=[topic])
+    topic = OffsetCommitRequestTopic(name=name, partitions=[partition])
+    request = OffsetCommitRequest(group_id=READERS, generation_id_or_member_epoch=-1, topics=[topic])
     await ask_coordinator(
-        world.stage.links(),
-        _READERS,
+        links,
+        READERS,
         request,
         OffsetCommitResponse,
         8,

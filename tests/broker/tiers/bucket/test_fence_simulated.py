@@ -6,14 +6,19 @@ import asyncio
 
 import pytest
 
+from sprawl.base.config.broker import BrokerConfig
 from sprawl.base.config.identity import new_secret
 from sprawl.base.objects.marker import MARKER
 from sprawl.base.objects.probe import TRIALS
 from sprawl.broker.tiers.bucket.fence import STAMPS
+from sprawl.server.recover_quorum import recover_nodes
 from sprawl.storage.files.directory_stamps import STAMPS_FILE
 from tests.broker.tiers.restore.test_restore_simulated import write
 from tests.broker.tiers.world import tell
+from tools.simulate.clients import TOPIC
 from tools.simulate.cluster import DIRECTORY
+from tools.simulate.operators.mistakes import READERS, commit
+from tools.simulate.transactions import stable_offset
 
 SOON = {"sprawl.tier.backup.age.ms": "4000", "broker.heartbeat.interval.ms": "2000"}
 
@@ -49,6 +54,31 @@ def test_old_copy_serves_without_its_bucket_and_stops_when_the_bucket_is_back():
         assert world.bucket.objects == before
 
     tell(1, story, settings=SOON)
+
+
+def test_recovery_of_a_copy_from_before_the_first_group_has_the_offsets_of_the_bucket():
+    async def story(world):
+        await world.start()
+        member = world.cluster.members[1]
+        await write(world, 0, 40)
+        await asyncio.sleep(5)
+        fixture = member.machine.disk.copy()
+        await commit(world.operator.links, TOPIC, 20)
+        await asyncio.sleep(15)
+        member.crash()
+        member.machine.disk = fixture
+        fixture.lose_power()
+        member.restart()
+        await world.until(lambda: not member.up)
+        member.kill()
+        config, runtime = BrokerConfig.of({"log.dirs": DIRECTORY}), member.machine.boot()
+        await member.machine.run(
+            recover_nodes(config, runtime, [DIRECTORY], (), print, world.open_store, execute=True, accept_loss=False)
+        )
+        member.restart()
+        assert await stable_offset(world.operator.links, READERS, TOPIC) == 20
+
+    tell(5, story, settings=SOON)
 
 
 def test_old_copy_stops_also_if_an_older_version_has_left_no_stamp():

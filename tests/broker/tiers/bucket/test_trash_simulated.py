@@ -9,7 +9,7 @@ import pytest
 
 from sprawl.admin.tier_undelete import offsets_in
 from sprawl.broker.tiers.audit.audit import verify
-from sprawl.broker.tiers.bucket.trash import TRASH, TrashNote
+from sprawl.broker.tiers.bucket.trash import TRASH, SegmentTrash, TrashNote
 from sprawl.broker.tiers.catalog.segments import LOG, ROOT
 from sprawl.broker.tiers.restore.trash_reading import read_trash, trash_rows, trashed_batches
 from sprawl.cluster.metadata.image import ConfigKind
@@ -95,6 +95,44 @@ def test_records_that_only_a_journal_has_reach_the_trash_after_a_mistake(mistake
         assert world.seen.acknowledged.items() <= (await in_trash(world)).items()
 
     tell(6, story, settings=WITH_TRASH | {"diskless.storage.system.enable": "true"})
+
+
+@pytest.mark.parametrize("mistake", [{"retention.ms": "7"}, {"cleanup.policy": "compact"}], ids=str)
+def test_old_records_stay_by_their_own_age_however_recent_their_upload(mistake):
+    async def story(world):
+        await world.start(configs={"remote.storage.enable": "false"})
+        world.produce(keys=3)
+        await world.acknowledged(60)
+        await world.stop_producing()
+        await asyncio.sleep(120)
+        await world.alter(TOPIC, {"remote.storage.enable": "true"})
+        await world.until(lambda: world.tier_end() >= 60)
+        await world.alter(TOPIC, mistake)
+        await asyncio.sleep(80)
+        assert min((await in_trash(world)).values()) == 0
+
+    tell(7, story, settings=WITH_TRASH)
+
+
+def test_slow_deletions_do_not_delay_uploads(monkeypatch):
+    async def story(world):
+        await world.start()
+        await write(world, 0, 60)
+        hanging = asyncio.Event()
+
+        async def hang(*_):
+            hanging.set()
+            await asyncio.Event().wait()
+
+        monkeypatch.setattr(SegmentTrash, "discard", hang)
+        await world.alter(TOPIC, {"retention.ms": "7"})
+        await hanging.wait()
+        await world.alter(TOPIC, {"retention.ms": "-1"})
+        seen = await write(world, 0, 60)
+        async with asyncio.timeout(10):
+            await world.until(lambda: world.tier_end() > max(seen.acknowledged.values()))
+
+    tell(8, story, settings=WITH_TRASH)
 
 
 def test_trash_outlives_all_disks():

@@ -1,0 +1,76 @@
+"""Upgrades a cluster with a bucket from version 0.6.0 under load. It gets its bucket ID, and a broker can go back."""
+
+from __future__ import annotations
+
+import json
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from compat_tests.cluster.journeys import create_topic
+from compat_tests.cluster.load import Load
+from compat_tests.cluster.nodes import SPRAWL, Cluster, Node
+from compat_tests.cluster.test_upgrade import PAUSE, until_in_sync
+from compat_tests.tiers.test_restore_cluster import admin
+from tools.earlier_version import earlier_version
+from tools.harness.waiting import until
+
+pytestmark = pytest.mark.needs("history")
+
+PARTITIONS = 3
+TIERED = {"remote.storage.enable": "true", "internal.segment.bytes": "20000", "local.retention.bytes": "0"}
+
+
+@pytest.mark.timeout(500, func_only=True)
+def test_cluster_with_a_bucket_is_upgraded_under_load(tmp_path: Path) -> None:
+    released, bucket = earlier_version("48fbe8b", tmp_path / "released"), tmp_path / "bucket"
+    settings = {
+        "default.replication.factor": "3",
+        "min.insync.replicas": "2",
+        "remote.log.storage.system.enable": "true",
+        "diskless.storage.system.enable": "true",
+        "sprawl.tier.url": f"file://{bucket}",
+        "sprawl.tier.backup.age.ms": "8000",
+        "log.retention.check.interval.ms": "500",
+    }
+
+    def marker_id() -> str:
+        return str(
+            json.JSONDecoder().raw_decode((bucket / "cluster.json").read_text("latin-1"))[0].get("bucket_id", "")
+        )
+
+    def status() -> Any:
+        return admin("tier", "status", "-b", cluster.bootstrap)[1] or []
+
+    def replace(node: Node, program: Path) -> None:
+        node.stop()
+        node.program = program
+        node.start()
+        until_in_sync(cluster)
+        manifests = set(bucket.rglob("*.manifest"))
+        tiered.flows()
+        diskless.flows()
+        until("a new upload", lambda: set(bucket.rglob("*.manifest")) - manifests, 60, pause=0.2)
+
+    with Cluster(tmp_path / "cluster", settings, program=released) as cluster:
+        create_topic(cluster.bootstrap, "orders", PARTITIONS, TIERED)
+        create_topic(cluster.bootstrap, "clicks", PARTITIONS, {"diskless.enable": "true"})
+        with (
+            Load(cluster.bootstrap, "orders", PARTITIONS, pause=PAUSE) as tiered,
+            Load(cluster.bootstrap, "clicks", PARTITIONS, pause=10 * PAUSE) as diskless,
+        ):
+            for node in cluster.nodes:
+                assert not marker_id(), "the ID waits for the last broker"
+                replace(node, SPRAWL)
+            bucket_id = until("the bucket has an ID", marker_id, 60, pause=0.2)
+            bound = [(True, bucket_id)] * 3
+            until(
+                "all have it", lambda: [(row["usable"], row["bucket_id"]) for row in status()] == bound, 60, pause=0.5
+            )
+            replace(cluster.nodes[0], released)
+        assert tiered.check() > 100
+        assert diskless.check() > 10
+        assert marker_id() == bucket_id
+        code, summary, errors = admin("tier", "verify", "--deep", "--from", str(bucket))
+        assert (code, summary["findings"]) == (0, []), errors

@@ -1,0 +1,246 @@
+"""A broker uses only the cluster's bucket, and the operator can move, reset and reclaim it."""
+
+from __future__ import annotations
+
+import asyncio
+from copy import deepcopy
+from dataclasses import replace
+
+import pytest
+
+from sprawl.admin.cluster_restore import RestoreRequest, restore
+from sprawl.admin.operations.errors import ClusterRefusedError
+from sprawl.base.config.definitions import ConfigError
+from sprawl.base.contract.buckets import BucketOrder, Region
+from sprawl.base.objects.marker import MARKER, read_marker
+from sprawl.base.security.access import NODE, Principal
+from sprawl.broker.tiers.backup.backup_reading import newest_backed_cluster
+from sprawl.broker.tiers.catalog.segments import LOG
+from sprawl.cluster.calls.node_calls import CallUser
+from sprawl.cluster.metadata.capabilities import Capability
+from sprawl_protocol.errors import ApiError
+from tests.broker.tiers.restore.test_restore_simulated import DISKLESS, lose_disk_and_restore, write
+from tests.broker.tiers.world import SECOND, tell
+from tools.simulate.clients import TOPIC, check, read_whole
+from tools.simulate.cluster import CLUSTER_ID, DIRECTORY
+from tools.simulate.objects import Bucket
+
+SOON = {"sprawl.tier.backup.age.ms": "4000", "broker.heartbeat.interval.ms": "2000"}
+WITH_SECOND = SOON | {"sprawl.tier.replica.url": SECOND}
+
+
+async def order(world, action, **fields):
+    member = world.cluster.members[1]
+    carry_out = getattr(member.node.services.tiers, action)
+    return await member.machine.run(carry_out(CallUser(Principal(NODE, "1")), BucketOrder(**fields)))
+
+
+async def restart_with(world, bucket, node_id=1):
+    world.bucket = bucket
+    member = world.cluster.members[node_id]
+    member.restart()
+    await world.until(lambda: member.ready and (world.tiering(node_id).usable or world.tiering(node_id).fence.problem))
+
+
+async def drill(world, **options):
+    machine = world.world.node(f"drill-{world.world.now}")
+    machine.runtime.files.make_dirs(DIRECTORY)
+    store = await world.open_store("s3://shared/prefix", machine.runtime)
+    request = RestoreRequest(DIRECTORY, 1, (), "", accept_loss=False, execute=True, **options)
+    return await machine.run(restore(store, machine.runtime, request))
+
+
+def segments_in(bucket):
+    return [name for name in bucket.names() if name.endswith(LOG)]
+
+
+def test_broker_with_an_empty_store_serves_from_disk_and_resumes_with_a_copy_of_its_bucket():
+    async def story(world):
+        await world.start()
+        await write(world, 0, 80)
+        await world.until(world.left_disk)
+        original = world.bucket
+        await restart_with(world, Bucket("empty"))
+        on_disk_from = world.leader.log.local_start_offset
+        await write(world, 0, 80)
+        await asyncio.sleep(20)
+        assert not world.bucket.objects
+        assert world.leader.log.local_start_offset == on_disk_from
+        assert "tier reset" in world.tiering(1).backup.no_bucket.step
+        assert world.tiering(1).backup_age == -1
+
+        await restart_with(world, replace(deepcopy(original), name="copy"))
+        await world.until(lambda: world.leader and world.leader.log.local_start_offset > on_disk_from)
+        assert world.tiering(1).backup.no_bucket is None
+        records, _ = await world.read_from(0, world.leader.log.log_end_offset)
+        assert [offset for offset, _ in records] == list(range(world.leader.log.log_end_offset))
+
+    tell(1, story, settings=SOON)
+
+
+def test_reset_loses_what_its_plan_lists_and_the_new_bucket_can_be_restored():
+    async def story(world):
+        await world.start()
+        seen = await write(world, 0, 80)
+        await world.until(world.left_disk)
+        await asyncio.sleep(6)
+        await restart_with(world, Bucket("new"))
+        await world.until(lambda: world.leader)
+        (row,) = (await order(world, "reset_bucket")).partitions
+        assert (row.topic, row.lost_from, row.lost_to + 1) == (TOPIC, 0, row.upload_from)
+        assert not world.bucket.objects, "a plan changes nothing"
+
+        await order(world, "reset_bucket", execute=True)
+        assert world.cluster.members[1].node.image.features[Capability.BUCKET_IDS.feature] == 1
+        await asyncio.sleep(15)
+        (restored,) = (await lose_disk_and_restore(world)).partitions
+        assert (restored.start, restored.last_offset) == (row.upload_from, row.upload_to)
+        records, _ = await world.read_from(row.upload_from, row.upload_to + 1)
+        assert {(at, value) for value, at in seen.acknowledged.items() if at >= row.upload_from} <= set(records)
+
+    tell(2, story, settings=SOON)
+
+
+@pytest.mark.parametrize(
+    ("settings", "configs", "reason"),
+    [
+        (SOON | {"diskless.storage.system.enable": "true"}, DISKLESS, "diskless topics"),
+        (WITH_SECOND, {}, "second region may have the records"),
+    ],
+    ids=["diskless", "second region"],
+)
+def test_reset_is_rejected_if_it_would_destroy_more_than_the_bucket_has_lost(settings, configs, reason):
+    async def story(world):
+        await world.start(configs=configs)
+        await write(world, 0, 80)
+        await asyncio.sleep(6)
+        with pytest.raises(ApiError, match="still has the cluster's bucket"):
+            await order(world, "reset_bucket", execute=True)
+        await restart_with(world, Bucket("new"))
+        with pytest.raises(ApiError, match=reason):
+            await order(world, "reset_bucket", execute=True)
+        assert not world.bucket.objects
+
+    tell(3, story, settings=settings)
+
+
+def test_second_region_is_bound_too_and_is_refilled_after_its_reset():
+    async def story(world):
+        await world.start()
+        await write(world, 0, 80)
+        await world.until(lambda: segments_in(world.second_bucket))
+        first = world.bucket
+        await restart_with(world, world.second_bucket)
+        assert world.tiering(1).backup.no_bucket, "the second region's bucket is not the first's"
+        with pytest.raises(ApiError, match="has a backup"):
+            await order(world, "reset_bucket", execute=True)
+
+        world.second_bucket = Bucket("new")
+        await restart_with(world, first)
+        await asyncio.sleep(10)
+        assert not world.second_bucket.objects
+        await order(world, "reset_bucket", region=Region.SECOND, execute=True)
+        await world.until(lambda: segments_in(world.second_bucket))
+        assert not world.cluster.members[1].node.image.features.get(Capability.BUCKET_IDS.feature)
+
+    tell(4, story, settings=WITH_SECOND)
+
+
+@pytest.mark.long
+def test_registered_broker_starts_with_a_new_url_only_if_no_other_has_the_bucket():
+    async def story(world):
+        await world.start(replicas=3)
+        members = list(world.cluster.members.values())
+        await world.until(lambda: all(member.ready and world.tiering(member.node_id).usable for member in members))
+        for member in members:
+            member.config["sprawl.tier.url"] = SECOND
+        members[0].restart()
+        with pytest.raises(ConfigError, match="not the bucket of this cluster"):
+            await members[0].life
+        for member in members:
+            member.restart()
+        await world.until(lambda: all(m.ready and world.tiering(m.node_id).backup.no_bucket for m in members))
+        await order(world, "reset_bucket", execute=True)
+        await world.until(lambda: all(world.tiering(member.node_id).usable for member in members))
+
+    tell(5, story, nodes=3, settings=SOON)
+
+
+def test_marker_that_version_0_6_0_has_rewritten_gets_its_id_back():
+    async def story(world):
+        await world.start()
+        await asyncio.sleep(5)
+        bound = await read_marker(world.store)
+        await world.store.put(MARKER, replace(bound, bucket_id="").pack())
+        await restart_with(world, world.bucket)
+        assert world.tiering(1).usable
+        assert await read_marker(world.store) == bound
+
+    tell(6, story, settings=SOON)
+
+
+@pytest.mark.parametrize("settings", [SOON, {"broker.heartbeat.interval.ms": "2000"}], ids=["short age", "defaults"])
+def test_restore_rejects_an_idle_cluster_waits_after_a_crash_and_not_after_a_shutdown(settings):
+    async def story(world):
+        await world.start()
+        member = world.cluster.members[1]
+        await asyncio.sleep(40)
+        with pytest.raises(ClusterRefusedError, match=r"still running: broker 1 .*--force"):
+            await drill(world)
+        assert (await read_marker(world.store)).cluster_id == CLUSTER_ID
+
+        running = deepcopy(world.bucket)
+        await member.stop()
+        began = world.world.now
+        await drill(world)
+        assert world.world.now - began < 2
+
+        world.bucket = running
+        await drill(world)
+        assert 2 < world.world.now - began < 130
+
+    tell(7, story, settings=settings, limit=400)
+
+
+def test_cluster_reclaims_its_bucket_from_restores_that_never_started():
+    async def story(world):
+        await world.start(configs=DISKLESS)
+        seen = await write(world, 0, 20)
+        await asyncio.sleep(5)
+        with pytest.raises(ApiError, match="no restore has taken"):
+            await order(world, "reclaim_bucket", execute=True)
+        for _ in range(2):
+            await drill(world, force=True)
+        await world.until(lambda: world.tiering(1).backup.no_bucket)
+        await order(world, "reclaim_bucket")
+        assert (await read_marker(world.store)).cluster_id != CLUSTER_ID, "a plan changes nothing"
+        await order(world, "reclaim_bucket", execute=True)
+        await world.until(lambda: world.tiering(1).usable)
+        assert await newest_backed_cluster(world.store) == CLUSTER_ID
+        check(0, seen, await read_whole(world.operator.links, 0, len(seen.acknowledged)))
+        await write(world, 0, 5)
+
+    tell(8, story, settings=SOON | {"diskless.storage.system.enable": "true"})
+
+
+@pytest.mark.parametrize("has_backup", [False, True])
+def test_bucket_is_not_reclaimed_once_the_restored_cluster_has_started(has_backup):
+    async def story(world):
+        await world.start()
+        await asyncio.sleep(5)
+        member = world.cluster.members[1]
+        former_disk = member.machine.disk.copy()
+        await lose_disk_and_restore(world)
+        await world.until(lambda: member.ready and world.tiering(1).usable)
+        if has_backup:  # version 0.6.0 leaves the marker as it is
+            await asyncio.sleep(5)
+        member.crash()
+        if has_backup:
+            await world.store.put(MARKER, replace(await read_marker(world.store), is_pending=True).pack())
+        member.machine.disk = former_disk
+        former_disk.lose_power()
+        await restart_with(world, world.bucket)
+        with pytest.raises(ApiError, match="has been started"):
+            await order(world, "reclaim_bucket", execute=True)
+
+    tell(9, story, settings=SOON)
