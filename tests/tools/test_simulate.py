@@ -185,6 +185,8 @@ def test_mutant_that_fails_by_a_missing_name_is_stale_and_not_caught(words):
         "odd-name-ends-relay",
         "applied-before-it-is-encoded",
         "controller-stays-after-a-failed-write",
+        "any-bucket-id-passes",
+        "reset-keeps-the-former-catalog",
     ],
 )
 def test_a_planted_bug_is_caught(name):

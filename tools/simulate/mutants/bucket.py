@@ -60,12 +60,11 @@ _IDENTITY: Final = (
         diskless=("invoices", "ledger"),
     ),
     _identity_bug(
-        "right-store-is-rejected",
+        "right-store-stays-rejected",
         "swap_stores",
-        "broker.tiers.bucket.fence:BucketFence._closing_on_loss",
-        "except (ForeignBucket, NoSuchBucket) as problem:\n        self._close(problem)",
-        "except StoreError as problem:\n        self._close(ForeignBucket(str(problem)))\n        await sleep(1)",
-        fault_pause=2.0,
+        "broker.tiers.bucket.fence:BucketFence._claim",
+        "if self._first is not None:",
+        "if self.losses:\n        raise ForeignBucket('it was lost once')\n    if self._first is not None:",
     ),
     _identity_bug(
         "disk-drops-segments-without-bucket",

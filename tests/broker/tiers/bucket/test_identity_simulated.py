@@ -130,7 +130,7 @@ def test_second_region_is_bound_too_and_is_refilled_after_its_reset():
         await write(world, 0, 80)
         await world.until(lambda: segments_in(world.second_bucket))
         first = world.bucket
-        await restart_with(world, world.second_bucket)
+        await restart_with(world, replace(world.second_bucket, name="by another URL"))
         assert world.tiering(1).backup.no_bucket, "the second region's bucket is not the first's"
         with pytest.raises(ApiError, match="has a backup"):
             await order(world, "reset_bucket", execute=True)
