@@ -48,10 +48,10 @@ def test_cluster_with_a_bucket_is_upgraded_under_load(tmp_path: Path) -> None:
         node.program = program
         node.start()
         until_in_sync(cluster)
-        manifests = set(bucket.rglob("*.manifest"))
+        manifests = set((bucket / "topics").rglob("*.manifest"))
         tiered.flows()
         diskless.flows()
-        until("a new upload", lambda: set(bucket.rglob("*.manifest")) - manifests, 60, pause=0.2)
+        until("a new upload", lambda: set((bucket / "topics").rglob("*.manifest")) - manifests, 60, pause=0.2)
 
     with Cluster(tmp_path / "cluster", settings, program=released) as cluster:
         create_topic(cluster.bootstrap, "orders", PARTITIONS, TIERED)

@@ -12,10 +12,12 @@ import pytest
 from sprawl.admin.cluster_restore import RestoreRequest, restore
 from sprawl.base.config.broker import BrokerConfig
 from sprawl.base.config.identity import SECRET_FILE, establish, open_kept_twice
+from sprawl.base.contract.tiers import TrashReason
 from sprawl.base.objects.opening import open_store
 from sprawl.base.runtime import Runtime
 from sprawl.broker.tiers.bucket.former_objects import former_backup
 from sprawl.broker.tiers.restore.release import release_former_objects
+from sprawl.broker.tiers.restore.trash_reading import read_trash, trashed_batches
 from sprawl.cluster.controller.survivors import PartitionFate, given_up_directories
 from sprawl.cluster.controller.wanted_replicas import all_wanted
 from sprawl.cluster.metadata.image import MetadataImage
@@ -330,6 +332,9 @@ def test_topic_that_a_stale_survivor_lacks_needs_accept_loss_and_stays_until_its
         await asyncio.sleep(60)
         assert await restorable(former_backup(last_recovery_id(disaster.image))) == before > [0]
         (former,) = disaster.survivor.node.services.tiers.service.former.values()
+        notes = [note for note in await read_trash(store) if note.topic == "late"]
+        assert {note.reason for note in notes} == {TrashReason.FORMER}
+        assert [batch async for batch in trashed_batches(store, notes)]
         kept = await release_former_objects(store, execute=True)
         assert [row.prefix for row in former.listed] == [row.prefix for row in kept]
         (unknown,) = (row.prefix for row in kept if row.content == "late-0")

@@ -65,8 +65,8 @@ class TierConfig:
     sprawl_tier_trash_ms: int = setting(
         LONG,
         86_400_000,
-        "A deleted segment stays in the bucket for as long as it had existed, up to this time, so that `tier undelete` "
-        "can bring its records back. 0: no trash.",
+        "A deleted segment stays in the bucket for as long as it or its newest record had existed, up to this time, so "
+        "that `tier undelete` can restore its records. 0 disables the trash.",
         at_least(0),
         dynamic=True,
     )

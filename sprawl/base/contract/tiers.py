@@ -83,6 +83,8 @@ class TrashReason(StrEnum):
     """The log has other records now, as after an unclean election."""
     DISABLED = "tier disabled"
     ORPHANED = "orphaned"
+    FORMER = "former cluster"
+    """The segment is from before a restore or a recovery, and has no expiry until `tier release`."""
 
 
 class TrashedRecords(Struct, frozen=True):

@@ -375,6 +375,7 @@ class TierService:
                 tasks.create_task(self._first_backups.run())
                 tasks.create_task(self.auditor.run())
                 for former in self.former.values():
+                    former.clear_cache()
                     tasks.create_task(former.watch(lambda: self._quorum.leading, self._topic_names, bucket.has))
                 if self.diskless is not None:
                     tasks.create_task(self.diskless.sweep())

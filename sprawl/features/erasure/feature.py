@@ -83,6 +83,7 @@ class ErasureFeature(OptionalFeature):
         match order.step:
             case KeySearchStep.JOURNAL if config.diskless_enable and store is not None:
                 await search_journals(findings, store, topic.id)
+                await self._tiers.verify_buckets()
             case KeySearchStep.DISK:
                 for index in order.partitions:
                     if (partition := self._partitions.find_by_id(topic.id, index)) is not None:
@@ -93,6 +94,7 @@ class ErasureFeature(OptionalFeature):
                     await search_bucket(findings, store, "tier", key, partial(tier.uploading, key))
                     if tier.second_region is not None:
                         await search_bucket(findings, tier.second_region.store, "second region", key, set)
+                await self._tiers.verify_buckets()
             case KeySearchStep.BUCKETS if config.remote_storage_enable:
                 findings.note_gap("the tier was not searched, because this node lacks its settings")
             case KeySearchStep.TABLE:
@@ -140,6 +142,7 @@ class ErasureFeature(OptionalFeature):
         try:
             lake = Lake(store, location(url), node.runtime, confirm=self._tiers.confirm_history)
             await search_table(findings, node.runtime, lake, topic, old_versions=old_versions)
+            await self._tiers.verify_table_store()
         finally:
             await store.close()
 

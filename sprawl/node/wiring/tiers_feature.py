@@ -182,6 +182,13 @@ class TiersFeature(NodeFeature):
         if self.service is not None:
             await self.service.fence.confirm()
 
+    async def verify_buckets(self) -> None:
+        """Raises `StoreError` unless the stores are the cluster's buckets. A search finds nothing in a wrong one."""
+        if self.service is not None:
+            await self.service.fence.verify()
+            if self.service.second_region is not None:
+                await self.service.second_region.fence.verify()
+
     async def verify_table_store(self) -> None:
         """Raises `StoreError` if the tables are in the tier's store, and that is not the cluster's bucket."""
         config = self._node.config

@@ -116,11 +116,12 @@ class TierBucket:
         return True
 
     async def _give_up(self, name: str) -> bool:
-        """Aborts unfinished uploads of a segment. Returns False for a segment that is kept of a former cluster.
+        """Aborts unfinished uploads of a segment. Retains a segment of a former cluster instead, and returns False.
 
         `OrphanedObjects` does not find all unfinished uploads, because MinIO lists them by the whole key only.
         """
         if await self.former.kept_of([name + LOG]):
+            await self.trash.retain(name)
             return False
         await self.store.abort_uploads(name + LOG)
         return True

@@ -1,8 +1,8 @@
-"""Keeps the objects of a former cluster from all sweeps, after a recovery or a restore, until their release.
+"""Identifies the objects of a former cluster, which have no expiry after a recovery or a restore until their release.
 
-The ids of new segments and journals begin with the id of the recovery. So the name of an object tells who made it,
-whatever the clocks say, and however late it arrives. The cluster deletes only its own objects, and those that the
-recovery has taken over:
+The IDs of new segments and journals begin with the ID of the recovery. So an object's name shows which cluster wrote
+it, regardless of clocks and late arrivals. The cluster deletes only its own objects, and those that the recovery took
+over. It lists all other segments in the trash (`trash.py`).
 
     recoveries/<id>/inherited.json   ids of these segments and journals; in the first region only
     recoveries/<id>/pages.json       pages that list further such segments. Their own objects stay until the release
@@ -87,6 +87,11 @@ class FormerObjects:
 
     def recovery_id(self) -> str:
         return self._recovery_id()
+
+    def clear_cache(self) -> None:
+        """Drops the lists that were read, because they may be from a wrong store."""
+        self._inherited.clear()
+        self._inherited_pages.clear()
 
     async def kept(self, ids: Collection[str]) -> frozenset[str]:
         """Returns the ids of journals and pages that must stay. Segments need `kept_of`. Raises `StoreError`."""

@@ -1,14 +1,15 @@
-"""Keeps deleted segments for as long as they had existed, up to `sprawl.tier.trash.ms`, so that mistakes can be undone.
+"""Retains deleted segments for as long as they or their records had existed, up to `sprawl.tier.trash.ms`.
 
-    topics/<topic id>/<partition>/<offset>-<id>.log        stays where it is
-    topics/<topic id>/<partition>/<offset>-<id>.manifest   goes at once, so that no restore takes the segment
-    trash/<topic id>/<partition>/<offset>-<id>.json        the note: what the segment was, why it goes, and when
+    topics/<topic id>/<partition>/<offset>-<id>.log        stays in place
+    topics/<topic id>/<partition>/<offset>-<id>.manifest   is deleted first, so that no restore uses the segment
+    trash/<topic id>/<partition>/<offset>-<id>.json        the note: what the segment was, why and when it expires
 
-A segment that retention deletes also stays as long as the earlier ones of its partition. After a mistyped
-`retention.ms`, the newest records would otherwise be gone within minutes.
+A segment that retention deletes also stays as long as the earlier ones of its partition, or else a mistyped
+`retention.ms` would destroy the newest records within minutes. The segments of a former cluster have no expiry, and
+keep their manifests, so that this cluster can still be restored (`former_objects.py`).
 
-A note is put first and deleted last, and needs no other state. `cleanup/trash_keeper.py` ends the stays, and
-`restore/trash_reading.py` brings records back.
+A note is written first and deleted last, and needs no other state. `cleanup/trash_keeper.py` deletes expired segments,
+and `restore/trash_reading.py` reads their records.
 """
 
 from __future__ import annotations
@@ -39,6 +40,8 @@ log = logging.getLogger("sprawl.tiers.trash")
 TRASH: Final = "trash/"
 _NOTE: Final = ".json"
 _AT_ONCE: Final = 8
+_NEVER_MS: Final = 253_402_214_400_000
+"""The last day of the year 9999, which older versions can still print."""
 
 
 class TrashNote(msgspec.Struct, frozen=True):
@@ -132,17 +135,29 @@ class SegmentTrash:
         if note is None:
             await self.erase(name)
             return
-        await self._confirm()
-        with suppress(PreconditionFailed):
-            await self._store.put(_in_trash(name) + _NOTE, msgspec.json.encode(note), if_absent=True)
-            self.remember(note)
+        await self._put(note)
         await delete_objects(self._store, [name + MANIFEST], self._confirm)
+
+    async def retain(self, name: str) -> None:
+        """Lists a segment of a former cluster in the trash, and deletes nothing. Raises `StoreError`."""
+        if self.longest_ms() and (note := await self._note_of(name, TrashReason.FORMER, -1)) is not None:
+            await self._put(with_fields(note, until_ms=_NEVER_MS))
 
     async def erase(self, name: str) -> None:
         """Deletes a segment for good. Raises `StoreError`."""
         await delete_objects(self._store, [name + MANIFEST, name + LOG], self._confirm)
+        await self.delete_note(name)
+
+    async def delete_note(self, name: str) -> None:
+        """Raises `StoreError`."""
         await delete_objects(self._store, [_in_trash(name) + _NOTE], self._confirm)
         self.forget(name)
+
+    async def _put(self, note: TrashNote) -> None:
+        await self._confirm()
+        with suppress(PreconditionFailed):
+            await self._store.put(_in_trash(note.name) + _NOTE, msgspec.json.encode(note), if_absent=True)
+            self.remember(note)
 
     async def _note_of(self, name: str, reason: TrashReason, newest_record_ms: int) -> TrashNote | None:
         """Returns None if the bucket has no records of the segment."""

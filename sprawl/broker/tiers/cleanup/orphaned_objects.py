@@ -2,7 +2,7 @@
 
 In: a bucket's lists, the catalogs. Out: deletions. The leader of a partition of `__sprawl_tier` checks the objects
 whose records belong in that partition. An object must be older than the grace time, this node must have read all
-records after it was listed, and the backup in the bucket must not name it. Objects of a former cluster stay
+records after it was listed, and the backup in the bucket must not name it. Those of a former cluster get no expiry
 (`bucket/former_objects.py`).
 
     object unknown    > grace > trash: an upload that outlived its leader, a delete that the store did not do
@@ -72,6 +72,8 @@ class OrphanedObjects:
             kept = await self._bucket.former.kept_of(unknown)
             if orphans := [key for key in unknown if key not in kept]:
                 await self._delete_unknown(orphans, listed)
+            for key in sorted(key for key in kept if key.endswith(LOG)):
+                await self._bucket.trash.retain(key.removesuffix(LOG))
         for upload in await self._store.uploads():
             if upload.started_ms < limit and (
                 upload.key.startswith((TRIALS, PAGES)) or await self._is_over(upload.key)

@@ -13,6 +13,7 @@ from typing import Final
 from uuid import UUID
 
 from sprawl.base.config.topics import FOREVER, TopicConfig
+from sprawl.base.contract.tiers import TrashReason
 from sprawl.base.objects.errors import StoreError
 from sprawl.base.runtime.turns import in_turns
 from sprawl.broker.partitions.partition import Partition
@@ -87,11 +88,15 @@ class TrashKeeper:
                 self._trash.forget(name)
                 continue
             sizes[note.topic_id] += note.size
-            if self._is_over(note, led.get(note.key)):
+            if note.reason == TrashReason.FORMER or self._is_over(note, led.get(note.key)):
                 over.append(note)
         of_former_cluster = await self._bucket.former.kept_of([note.name + LOG for note in over])
         for note in over:
-            if note.name + LOG not in of_former_cluster and not await self._is_used(note):
+            if note.name + LOG in of_former_cluster:
+                continue
+            if note.reason == TrashReason.FORMER:  # released: the next sweep treats it as any other orphan
+                await self._trash.delete_note(note.name)
+            elif not await self._is_used(note):
                 await self._trash.erase(note.name)
                 sizes[note.topic_id] -= note.size
         self.bytes_by_topic = dict(+sizes)
