@@ -96,6 +96,16 @@ def test_dead_node_absent_bucket_and_damaged_object_are_named():
     tell(3, story, nodes=3, settings=QUICK)
 
 
+@pytest.mark.long
+def test_search_in_a_wrong_store_is_no_all_clear():
+    async def story(world):
+        await fill(world, 1, COMPACTED)
+        world.bucket.objects.clear()
+        assert any("is not the cluster's bucket" in gap for gap in (await search(world, b"never")).unsearched)
+
+    tell(4, story, settings=QUICK)
+
+
 def test_records_that_were_set_aside_are_found():
     async def story(world):
         await fill(world, 1, PLAIN | COMPACTED)

@@ -33,7 +33,7 @@ MUTANTS: Final = (
     _bug(
         "backup-lacks-pages",
         "upload.backups:Catalogued.in_bucket",
-        "self._catalogs[key].chain",
-        "[entry for entry in self._catalogs[key].chain if not entry.segment.paged]",
+        "catalog.chain",
+        "[entry for entry in catalog.chain if not entry.segment.paged]",
     ),
 )

@@ -124,6 +124,7 @@ class BucketFence:
         self._runtime = runtime
         self._clock = runtime.clock
         self._first = first
+        self._name = "cloud tier" if first is None else "second region"
         self._marker: Marker | None = None
         self._stamping = asyncio.Lock()
         self._lost = asyncio.Event()
@@ -147,7 +148,7 @@ class BucketFence:
         while True:
             await self._open()
             parts = (work(), self._lost.wait(), self._bind_later(), self._keep_verified())
-            tasks = [asyncio.create_task(part, name=f"bucket of the {self.region} region") for part in parts]
+            tasks = [asyncio.create_task(part, name=self._name) for part in parts]
             try:
                 await until_first_ends(*tasks)
             finally:
@@ -227,7 +228,7 @@ class BucketFence:
                     break
                 continue
             except StoreError as problem:
-                log.error("the store of the %s region is not usable, retrying: %s", self.region, problem)
+                log.error("%s: the store is not usable, retrying: %s", self._name, problem)
                 self.problem = problem
             pause = _SHORT_RETRY_SECONDS if isinstance(self.problem, StoreUnavailable) else _RETRY_SECONDS
             await set_within(self._retry, pause * (0.5 + self._runtime.rng.random()))
@@ -300,7 +301,7 @@ class BucketFence:
 
     def _close(self, problem: StoreError) -> None:
         if self.usable:
-            log.error("uploads and deletions in the %s region stopped: %s", self.region, problem)
+            log.error("%s: uploads and deletions stopped: %s", self._name, problem)
             self.problem = problem
             self.losses += 1
             self.opened.clear()
