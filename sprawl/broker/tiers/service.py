@@ -167,7 +167,12 @@ class TierService:
         self._uploading: Archivers | None = None
         age_ms, look_ms = config.sprawl_tier_backup_age_ms, config.remote_log_manager_task_interval_ms
         self._ages = BackupAges(
-            partitions, self.catalogs, runtime.clock, look_ms / 1000, None if age_ms < 0 else age_ms / 1000
+            partitions,
+            self.catalogs,
+            runtime.clock,
+            look_ms / 1000,
+            None if age_ms < 0 else age_ms / 1000,
+            lambda: self.fence.segment_tag,
         )
         self.former: dict[str, FormerObjects] = {}
         """By the URL of each region's store."""

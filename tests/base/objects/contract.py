@@ -70,7 +70,10 @@ async def judge_versions(store: ObjectStore) -> None:
 
     versions = [version async for version in list_old_versions(store, "v/")]
     contents = {old.key: b"".join([piece async for piece in stream_version(store, old, 5)]) for old in versions}
-    assert (len(versions), contents) == (2, {"v/replaced": b"first", "v/deleted": b"erased value"}), (versions, contents)
+    assert (len(versions), contents) == (2, {"v/replaced": b"first", "v/deleted": b"erased value"}), (
+        versions,
+        contents,
+    )
 
     for version in versions * 2:
         await store.delete_version(version)

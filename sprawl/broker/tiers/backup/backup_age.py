@@ -68,6 +68,7 @@ class BackupAges:
         clock: Clock,
         interval: float,
         target_seconds: float | None,
+        segment_tag: Callable[[], str],
     ) -> None:
         """`interval`: seconds between two looks. `target_seconds`: the limit of the age, if it has one."""
         self.target_seconds = target_seconds
@@ -76,6 +77,7 @@ class BackupAges:
         self._records = NodeBackup(0.0, _OWN_STATE, "the node has just started", target_seconds, ())
         self._partitions = partitions
         self._catalogs = catalogs
+        self._segment_tag = segment_tag
         self._clock = clock
         self._interval = interval
         self._arrivals: dict[Partition, tuple[int, ArrivalTimes]] = {}
@@ -145,4 +147,6 @@ class BackupAges:
         return partition.leader_epoch, ArrivalTimes(first_own, self._looked)
 
     def _uploaded(self, partition: Partition) -> int:
-        return max(self._catalogs[partition.topic_id, partition.index].end_offset, partition.log.log_start_offset)
+        catalog = self._catalogs[partition.topic_id, partition.index]
+        end = -1 if catalog.is_abandoned(self._segment_tag()) else catalog.end_offset
+        return max(end, partition.log.log_start_offset)

@@ -124,6 +124,26 @@ def test_reset_is_rejected_if_it_would_destroy_more_than_the_bucket_has_lost(set
     tell(3, story, settings=settings)
 
 
+@pytest.mark.long
+def test_table_in_the_bucket_waits_for_it_and_is_rebuilt_after_a_reset():
+    async def story(world):
+        def data_files():
+            return [name for name in world.bucket.names() if name.endswith(".parquet")]
+
+        table = {"sprawl.table.mode": "key_value", "sprawl.table.target.lag.ms": "1000", "local.retention.bytes": "-1"}
+        await world.start(configs=table)
+        await write(world, 0, 20)
+        await world.until(data_files)
+        await restart_with(world, Bucket("new"))
+        await write(world, 0, 20)
+        await asyncio.sleep(10)
+        assert not world.bucket.objects
+        await order(world, "reset_bucket", execute=True)
+        await world.until(data_files)
+
+    tell(10, story, settings=SOON)
+
+
 def test_second_region_is_bound_too_and_is_refilled_after_its_reset():
     async def story(world):
         await world.start()

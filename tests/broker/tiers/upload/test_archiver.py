@@ -61,7 +61,7 @@ def archiver_of(
         asyncio.Semaphore(1),
         retention_seconds=1.0,
         upload_seconds=10.0,
-        ages=BackupAges(lambda: [tier.partition], tier.catalogs, runtime.clock, 1.0, None),
+        ages=BackupAges(lambda: [tier.partition], tier.catalogs, runtime.clock, 1.0, None, str),
     )
     return Archiver(tier.partition, dependencies)
 
