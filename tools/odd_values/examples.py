@@ -511,6 +511,7 @@ EXAMPLES: Final = [
     *_example("setPassword", {"body.name": NEW_NAME, "password": PASSWORD, "new": True, "mechanism": "SCRAM-SHA-256"}),
     *_example("deleteUser", _user),
     *_example("silenceAlert", {"body.name": "SprawlDiskFull", "minutes": 1}),
+    *_example("resetBucket, reclaimBucket", status="400"),
     *_example("createLink", _LINK, {"body.name": NEW_NAME, "plan": True}),
     *_example("describeLink, verifyLink, compareRecords, pauseLink, resumeLink", _following_link),
     *_example("alterLink", _following_link, {"settings": {"groups.include": "billing"}}),
