@@ -9,7 +9,8 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections.abc import AsyncIterator, Awaitable, Iterable, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Sequence
+from functools import partial
 from typing import Final, TypeVar
 
 from sprawl.base.objects.contract import ObjectInfo
@@ -72,30 +73,27 @@ async def check_conditions(store: ObjectStore, trial: str) -> None:
 
 
 async def _race(store: ObjectStore, key: str) -> None:
-    first = await _only_winner(
-        store, "If-None-Match", [store.put(key, b"first %d" % n, if_absent=True) for n in range(_WRITERS)]
-    )
-    await _only_winner(
-        store, "If-Match", [store.put(key, b"second %d" % n, if_match=first.etag) for n in range(_WRITERS)]
-    )
+    first = await _only_winner(store, "If-None-Match", lambda n: store.put(key, b"first %d" % n, if_absent=True))
+    await _only_winner(store, "If-Match", lambda n: store.put(key, b"second %d" % n, if_match=first.etag))
 
 
-async def _only_winner(store: ObjectStore, header: str, puts: Sequence[Awaitable[ObjectInfo]]) -> ObjectInfo:
-    winners = [each for each in await _all(map(_unless_refused, puts)) if each is not None]
+async def _only_winner(store: ObjectStore, header: str, put: Callable[[int], Awaitable[ObjectInfo]]) -> ObjectInfo:
+    results = await _all(_unless_refused(partial(put, number)) for number in range(_WRITERS))
+    winners = [info for info in results if info is not None]
     if not winners:
-        raise StoreUnavailable(f"{store.url} refused all of {len(puts)} simultaneous puts with {header}")
+        raise StoreUnavailable(f"{store.url} refused all of {_WRITERS} simultaneous puts with {header}")
     if len(winners) > 1:
         raise Unsupported(
-            f"{store.url} carried out {len(winners)} of {len(puts)} simultaneous puts with {header}, although only one "
+            f"{store.url} carried out {len(winners)} of {_WRITERS} simultaneous puts with {header}, although only one "
             "can meet the condition: nodes could overwrite each other's records",
             OTHER_STORE,
         )
     return winners[0]
 
 
-async def _unless_refused(put: Awaitable[ObjectInfo]) -> ObjectInfo | None:
+async def _unless_refused(put: Callable[[], Awaitable[ObjectInfo]]) -> ObjectInfo | None:
     try:
-        return await put
+        return await put()
     except PreconditionFailed:
         return None
 

@@ -84,7 +84,7 @@ def test_manifests_tell_the_number_of_partitions_also_of_those_without_records()
         with backup_stands_still():
             await add_partitions(world, 4)
             await write(world, 1, 100)
-            await world.until(lambda: any(name.endswith(MANIFEST) for name in world.names()))
+            await world.until(lambda: any(name.endswith(MANIFEST) and f"/{0:020d}-" in name for name in world.names()))
             report = await lose_disk_and_restore(world)
         assert [row.partition for row in report.partitions] == [0, 1, 2, 3]
         end = report.partitions[1].next_offset
