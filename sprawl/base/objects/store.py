@@ -172,7 +172,7 @@ class ObjectStore:
 
             upload = await self._try(f"beginning {key}", begin)
             try:
-                parts, actual = await send_parts(
+                sending = send_parts(
                     self._backend,
                     upload,
                     first,
@@ -183,6 +183,9 @@ class ObjectStore:
                     ),
                     self._runtime,
                 )
+                # Before Python 3.13, a failed `TaskGroup` can leave its task marked as cancelled, and the task's next
+                # timeout then ends it silently. So the group gets a task of its own.
+                parts, actual = await asyncio.create_task(sending, name=f"parts of {key}")
                 if crc32c is not None and crc32c != actual:
                     raise self._damaged_source(key, crc32c, actual)
                 info = await self._try(

@@ -20,6 +20,7 @@ from sprawl.base.objects.errors import Corrupt, NotFound, PreconditionFailed, St
 from sprawl.base.objects.probe import probe
 from sprawl.base.objects.store import ObjectStore, Policy
 from sprawl.base.runtime import Buffer, Runtime
+from sprawl.base.runtime.pauses import set_within
 from tests.base.objects.contract import PART, SCENARIOS, Scenario, keys, pattern, pieces
 from tools.simulate.objects import Bucket, Faulty, InMemory, StoreFaults
 from tools.simulated_runtime import NodeDownError, Simulation
@@ -492,3 +493,19 @@ def test_a_power_failure_leaves_each_object_whole_or_absent(seed: int) -> None:
         node.boot()
         assert acknowledged
         world.run(read(node.runtime), on=node)
+
+
+def test_failed_part_does_not_leave_the_caller_cancelled() -> None:
+    class LosesUploads(InMemory):
+        async def put_part(self, *_: Any) -> Any:
+            await asyncio.sleep(1)
+            raise NotFound("the upload")
+
+    async def story(runtime: Runtime) -> None:
+        store = ObjectStore(LosesUploads(Bucket(), runtime), runtime)
+        with pytest.raises(StoreUnavailable):
+            await store.put_stream("key", pieces(b"data"), always_in_parts=True)
+        assert not await set_within(asyncio.Event(), 1)
+
+    with Simulation(1) as world:
+        world.run(story(world.driver.runtime))
