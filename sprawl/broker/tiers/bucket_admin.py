@@ -23,7 +23,7 @@ from sprawl.base.contract.buckets import (
 )
 from sprawl.base.contract.calls import NoQuery
 from sprawl.base.contract.diagnosis import some_names
-from sprawl.base.objects.errors import ForeignBucket
+from sprawl.base.objects.errors import ForeignBucket, StoreUnavailable
 from sprawl.base.objects.marker import marker_etag, read_marker, refuse_other_cluster, write_marker
 from sprawl.base.objects.probe import probe
 from sprawl.base.runtime import Runtime
@@ -134,7 +134,7 @@ class BucketAdmin:
                 f"to it. To abandon it anyway, stop all brokers and start them with a new {fence.region.setting}"
             )
         if not isinstance(fence.problem, ForeignBucket):
-            raise _rejected(f"{fence.store.url} cannot be checked: {self._status_of(fence).problem}")
+            raise fence.problem or StoreUnavailable(f"{fence.store.url} has not been checked yet", "Retry")
 
     async def _plan(self, url: str) -> BucketChange:
         image = self._quorum.image

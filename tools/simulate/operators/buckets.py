@@ -240,7 +240,8 @@ async def start_over(world: OperatorWorld) -> None:
     await asyncio.sleep(_ON_DISK_MS / 1000 + 10)
     async with world.calm:
         await until_in_sync(world)
-        if (now_on_disks := _local_starts(world.members)) != on_disks:
+        now_on_disks = _local_starts(world.members)  # a power failure may also bring deleted segments back
+        if any(now > before for now, before in zip(now_on_disks, on_disks, strict=True)):
             raise HistoryError(f"segments have left the disks without a bucket: {on_disks} became {now_on_disks}")
         change = await _order(world, "reset_bucket")
     await asyncio.sleep(world.rng.uniform(0, 5))  # faults strike the new upload
@@ -251,7 +252,7 @@ async def start_over(world: OperatorWorld) -> None:
         await asyncio.sleep(5)
         (row,) = (row for row in change.partitions if row.topic == ARCHIVE)
         # After a failover, the new leader's disk counts.
-        first_kept = max(on_disks) if len(set(on_disks)) > 1 else row.lost_offsets
+        first_kept = max(on_disks) if len({*on_disks, *now_on_disks}) > 1 else row.lost_offsets
         await _check_archive(world, {offset: value for offset, value in values.items() if offset >= (first_kept or 0)})
         if abandoned.objects != untouched:
             raise HistoryError("the abandoned bucket has changed")
