@@ -28,6 +28,7 @@ from sprawl.server.api.keys import KeyRoutes
 from sprawl.server.api.loads import BackupRoutes, DiskRoutes, LoadRoutes
 from sprawl.server.api.login_routes import LoginRoutes
 from sprawl.server.api.nodes import NodeRoutes
+from sprawl.server.api.overlay import OverlayRoutes
 from sprawl.server.api.queues import QueueRoutes
 from sprawl.server.api.record_search import SearchRoutes
 from sprawl.server.api.records import RecordRoutes
@@ -61,6 +62,7 @@ ROUTES: Final[tuple[type[HttpRoutes], ...]] = (
     QuotaRoutes,
     HistoryRoutes,
     LoadRoutes,
+    OverlayRoutes,
     BackupRoutes,
     BucketRoutes,
     DiskRoutes,

@@ -1,4 +1,4 @@
-"""The state of each node as gossip sees it."""
+"""The peer-to-peer layer: the gossip state of each broker, and its share of partitions according to the DHT."""
 
 from __future__ import annotations
 
@@ -17,6 +17,36 @@ class GossipFinding(Struct):
     life: Annotated[str, "Tells the runs of the node apart, and its answers to suspicions."]
 
 
+class PeerStatus(Struct):
+    """A registered broker in the peer-to-peer layer."""
+
+    id: Annotated[int, "Node id."]
+    host: Annotated[str, "The broker's `sprawl.host`."]
+    rack: str | None
+    voter: Annotated[bool, "True if the broker votes in the metadata quorum."]
+    gossip: Annotated[
+        dict[str, list[int]],
+        "The other brokers, grouped by the state that they report for this one: `alive`, `suspect`, `dead` or `left`. "
+        "Omits brokers that do not respond, run version 0.6.0 or earlier, or have no state for this one.",
+    ]
+    weight: Annotated[float, "Current weight in the DHT. 0: the broker is drained."]
+    leaders: Annotated[int, "Number of partitions that the broker leads."]
+    replicas: Annotated[int, "Number of replicas that the broker stores."]
+    dht_leaders: Annotated[float, "The broker's fair share of leaders, given weights, hosts and racks."]
+    dht_replicas: Annotated[float, "The broker's fair share of replicas."]
+
+
+class PartitionRanking(Struct):
+    partition: int
+    brokers: Annotated[
+        list[int],
+        "Up to 32 brokers in the DHT's order of preference. Placement skips brokers that already hold their fair "
+        "share, or that share a host or rack with another replica.",
+    ]
+
+
+GOSSIP_STATES: Final = NodeCall[NoQuery, dict[int, str]]("gossip-states")
+"""Returns the state of each member, by node id. Empty if the node does not gossip."""
 GOSSIP_FINDINGS: Final = NodeCall[NoQuery, list[GossipFinding]]("gossip-findings")
 PEER_ADDRESSES: Final = NodeCall[dict[int, tuple[str, int]], None](
     "peer-addresses", seconds=2.0, lane="addresses", needs_metadata=False

@@ -28,6 +28,20 @@ class TopicSums(Struct, array_like=True):
 class TierSums(Struct, array_like=True):
     memory: int = 0
     bucket: int = 0
+    memory_records: int | None = None
+    """Offsets in memory. None from nodes before 0.7.0, as is `disk_records`."""
+    disk_records: int | None = None
+
+    def add(self, other: TierSums) -> None:
+        """A record count that either side lacks becomes unknown."""
+        self.memory += other.memory
+        self.bucket += other.bucket
+        self.memory_records = _sum(self.memory_records, other.memory_records)
+        self.disk_records = _sum(self.disk_records, other.disk_records)
+
+
+def _sum(first: int | None, second: int | None) -> int | None:
+    return None if first is None or second is None else first + second
 
 
 class NodeActivity(Struct):

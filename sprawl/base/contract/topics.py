@@ -114,6 +114,8 @@ class ActiveTopic(TopicSummary, kw_only=True):
     records_in: Annotated[float | None, "Records from producers per second, in the last minute."] = None
     memory_bytes: Annotated[int | None, "Newest records in the leaders' memory; null: a leader does not tell."] = None
     bucket_bytes: Annotated[int | None, "Segments in the object store; null likewise."] = None
+    memory_records: Annotated[int | None, "The newest of `records`, which are in memory; null: unknown."] = None
+    disk_records: Annotated[int | None, "Those on disk or in memory. Older ones are only in the object store."] = None
     groups: Annotated[list[str], "Groups that have committed offsets of the topic."]
 
 

@@ -325,7 +325,7 @@ class Healing:
 
     def _candidates(self, image: MetadataImage, gone: set[int]) -> list[dht.Candidate]:
         present = (broker for broker in image.brokers.values() if broker.id not in gone)
-        return [_candidate(image, broker, self._weight_in(image, broker.id), self._host_of) for broker in present]
+        return [dht_candidate(image, broker, self._weight_in(image, broker.id), self._host_of) for broker in present]
 
     def _next_steps(self, image: MetadataImage, ramping: set[int], now: float) -> Iterable[SetRamp]:
         """Yields the next step for each node that has all replicas of its present step."""
@@ -387,7 +387,7 @@ def _elsewhere(
     return new if len(new) == len(old) else old
 
 
-def _candidate(image: MetadataImage, broker: BrokerImage, weight: float, host_of: Label) -> dht.Candidate:
+def dht_candidate(image: MetadataImage, broker: BrokerImage, weight: float, host_of: Label) -> dht.Candidate:
     ramp = setting_of(image, broker.id, RAMP, FULL) / FULL
     return dht.Candidate(id=broker.id, weight=weight, host=host_of(broker), rack=broker.rack or "", ramp=ramp)
 
@@ -424,7 +424,7 @@ class RingPlacement:
         slow = stepped_aside(image)
         well = [broker for broker in active if broker.id not in slow]
         chosen = next((some for some in (well, active) if len(some) >= replication_factor), fit)
-        candidates = [_candidate(image, broker, self._weight_of(broker.id), self._host_of) for broker in chosen]
+        candidates = [dht_candidate(image, broker, self._weight_of(broker.id), self._host_of) for broker in chosen]
         self._count(image)
         load = dht.Load(self._replicas, self._leaders)
         try:

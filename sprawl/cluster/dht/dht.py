@@ -18,7 +18,17 @@ from sprawl.cluster.dht.placements import Bounds, Placements, bounds, whole
 from sprawl.cluster.dht.rebalancing import Rebalancing
 from sprawl.cluster.dht.ring import SLOTS, Candidate, first_slot, ring_of
 
-__all__ = ["Candidate", "Load", "ReplicaMove", "TooFewNodes", "crowded", "propose", "rebalance"]
+__all__ = [
+    "Candidate",
+    "Load",
+    "ReplicaMove",
+    "TooFewNodes",
+    "crowded",
+    "fair_shares",
+    "propose",
+    "ranking",
+    "rebalance",
+]
 
 T = TypeVar("T", int, float)
 Assignments = Mapping[tuple[UUID, int], tuple[int, ...]]
@@ -108,10 +118,7 @@ def rebalance(
         nodes = assignments[topic_id, partition]
         placements.add((starts[topic_id] + partition) % SLOTS, [placements.place_of(node) for node in nodes])
         factors[len(nodes)] += 1
-    fair = leaders = [0.0] * placements.live
-    for factor, number in sorted(factors.items()):
-        portion = placements.portion(factor)
-        fair, leaders = _sum(fair, portion.replicas, number), _sum(leaders, portion.leaders, number)
+    fair, leaders = _fair_shares(placements, factors)
     placements.judge(bounds(fair), bounds(leaders))
 
     rebalancing = Rebalancing(placements, budget)
@@ -140,6 +147,33 @@ def crowded(assignments: Assignments, candidates: Sequence[Candidate]) -> set[tu
         if nodes and any(_surplus(placements, [placements.place_of(node) for node in nodes]))
     }
     return {key for key, nodes in assignments.items() if nodes in crowded_sets}
+
+
+def fair_shares(factors: Mapping[int, int], candidates: Sequence[Candidate]) -> dict[int, tuple[float, float]]:
+    """Returns the replicas and leaders that `rebalance` aims at, for each node with weight.
+
+    `factors` is the number of partitions for each replication factor.
+    """
+    placements = Placements(ring_of(tuple(candidates)))
+    if not placements.live:
+        return {}
+    return dict(zip(placements.ids, zip(*_fair_shares(placements, factors), strict=True), strict=True))
+
+
+def ranking(topic_id: UUID, partition: int, candidates: Sequence[Candidate]) -> list[int]:
+    """Returns node ids in the order in which placement considers them for a partition."""
+    ring = ring_of(tuple(candidates))
+    if not ring.candidates:
+        return []
+    return [ring.candidates[place].id for place in ring.order((first_slot(topic_id) + partition) % SLOTS)]
+
+
+def _fair_shares(placements: Placements, factors: Mapping[int, int]) -> tuple[list[float], list[float]]:
+    replicas = leaders = [0.0] * placements.live
+    for factor, number in sorted(factors.items()):
+        portion = placements.portion(factor)
+        replicas, leaders = _sum(replicas, portion.replicas, number), _sum(leaders, portion.leaders, number)
+    return replicas, leaders
 
 
 def _place(placements: Placements, slot: int, replication_factor: int) -> None:

@@ -6,7 +6,7 @@ from collections.abc import Iterable
 
 from sprawl.base.contract.calls import NoQuery
 from sprawl.base.contract.client_facts import CLIENT_FACTS
-from sprawl.base.contract.gossip import GOSSIP_FINDINGS, GossipFinding
+from sprawl.base.contract.gossip import GOSSIP_FINDINGS, GOSSIP_STATES, GossipFinding
 from sprawl.base.contract.groups import EARLIER_LAGS, LAG_HISTORY, LAG_SECONDS, LAGS, OneGroup, SentLag
 from sprawl.base.contract.loads import KEPT_TRAFFIC, LOAD, TRAFFIC, NodeLoad, TrafficQuery
 from sprawl.base.contract.topic_activity import TOPIC_ACTIVITY, TOPIC_WRITERS
@@ -40,6 +40,7 @@ class MonitoringFeature(NodeFeature):
     ) -> None:
         self._authorizer = metadata.authorizer
         self._gossip_findings = node.gossip.findings
+        self._gossip_members = node.gossip.members
         self.client_telemetry = ClientTelemetry(
             node.runtime,
             node.config.telemetry_max_bytes,
@@ -58,6 +59,7 @@ class MonitoringFeature(NodeFeature):
         metadata.calls.serve(CLIENT_FACTS, ClientQueries(metadata, records, self.history, node.runtime.clock).facts)
         metadata.calls.serve(LOAD, self._load)
         metadata.calls.serve(GOSSIP_FINDINGS, self._gossip)
+        metadata.calls.serve(GOSSIP_STATES, self._gossip_states)
         metadata.calls.serve(TRAFFIC, self._traffic)
         metadata.calls.serve(KEPT_TRAFFIC, self._kept_traffic)
         metadata.calls.serve(LAGS, self._lags)
@@ -72,6 +74,10 @@ class MonitoringFeature(NodeFeature):
     async def _gossip(self, requester: Requester, _: NoQuery) -> list[GossipFinding]:
         check_access(self._authorizer, requester, Operation.DESCRIBE, CLUSTER)
         return self._gossip_findings()
+
+    async def _gossip_states(self, requester: Requester, _: NoQuery) -> dict[int, str]:
+        check_access(self._authorizer, requester, Operation.DESCRIBE, CLUSTER)
+        return {member.node_id: state.name.lower() for member, state in self._gossip_members()}
 
     async def _traffic(self, requester: Requester, query: TrafficQuery) -> list[Counts | None]:
         self._check_traffic(requester, query)

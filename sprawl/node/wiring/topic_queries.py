@@ -52,9 +52,7 @@ class TopicQueries:
                 records = max(partition.high_watermark - partition.log.log_start_offset, 0)
                 sums.bytes += partition.log.size_bytes
                 sums.records += records
-                in_tiers = tiers.setdefault(name, TierSums())
-                in_tiers.memory += partition.log.tail.size_bytes
-                in_tiers.bucket += self._tiers.size_bytes(partition.topic_id, partition.index)
+                tiers.setdefault(name, TierSums(0, 0, 0, 0)).add(self._tier_sums(partition, records))
                 sums.newest = max(sums.newest, partition.log.segments[-1].newest_ms if records else -1)
         groups = {
             name: sorted({topic_name for topic_name, _ in lags})
@@ -79,6 +77,16 @@ class TopicQueries:
         partition = self._records.router.leader(query.topic, query.partition)  # it may have moved meanwhile
         partition.log.flusher.write_logged()
         return locate_segments(partition.log.segments, in_tier)
+
+    def _tier_sums(self, partition: Partition, records: int) -> TierSums:
+        log, end = partition.log, partition.high_watermark
+        memory_start = log.tail.start_offset
+        return TierSums(
+            memory=log.tail.size_bytes,
+            bucket=self._tiers.size_bytes(partition.topic_id, partition.index),
+            memory_records=0 if memory_start is None else max(0, min(records, end - memory_start)),
+            disk_records=max(0, min(records, end - log.local_start_offset)),
+        )
 
     def _traffic(self, name: str) -> TopicSums:
         now_ms = self._node.runtime.clock.wall_ms()

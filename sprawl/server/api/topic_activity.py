@@ -41,10 +41,14 @@ class TopicActivity:
     """Nodes that did not answer, or are too old to tell their tiers."""
 
     def tiers_of(self, health: TopicHealth) -> TierSums | None:
-        return (self.tiers.get(health.topic.name) or TierSums()) if _is_told(health, self.without_tiers) else None
+        return (self.tiers.get(health.topic.name) or _no_tiers()) if _is_told(health, self.without_tiers) else None
 
     def of(self, health: TopicHealth) -> TopicSums | None:
         return self.sums.get(health.topic.name, _NOTHING) if _is_told(health, self.silent) else None
+
+
+def _no_tiers() -> TierSums:
+    return TierSums(0, 0, 0, 0)
 
 
 def _is_told(health: TopicHealth, silent: frozenset[int]) -> bool:
@@ -119,6 +123,7 @@ class TopicActivityRoutes(HttpRoutes):
             row.newest = max(sums.newest, 0) if sums.records else None
         if tiers := known.tiers_of(health):
             row.memory_bytes, row.bucket_bytes = tiers.memory, tiers.bucket
+            row.memory_records, row.disk_records = tiers.memory_records, tiers.disk_records
         return row
 
     @route("GET", "/v1/topics/{topic}/clients", problems=(404,))
@@ -137,7 +142,7 @@ class TopicActivityRoutes(HttpRoutes):
         """Adds up the answers of all nodes about the named topics, or about all."""
         answers = await self._cluster.calls.ask(TOPIC_ACTIVITY, ActivityQuery(names), caller)
         sums: dict[str, TopicSums] = {}
-        tiers: defaultdict[str, TierSums] = defaultdict(TierSums)
+        tiers: defaultdict[str, TierSums] = defaultdict(_no_tiers)
         groups: defaultdict[str, list[str]] = defaultdict(list)
         for answer in answers.by_node.values():
             async for part in in_turns(answer.topics):
@@ -148,8 +153,7 @@ class TopicActivityRoutes(HttpRoutes):
                 total.bytes_in += part.bytes_in
                 total.records_in += part.records_in
                 if answer.tiers is not None:
-                    tiers[part.name].memory += answer.tiers[part.name].memory
-                    tiers[part.name].bucket += answer.tiers[part.name].bucket
+                    tiers[part.name].add(answer.tiers[part.name])
             for group, topics in answer.groups.items():
                 for name in topics:
                     groups[name].append(group)
