@@ -20,7 +20,7 @@ import psutil
 from sprawl.admin.operations.groups.seeking import seek
 from sprawl.admin.session import Target, connected
 from sprawl.admin.tui.app import AdminApp
-from sprawl.admin.tui.command_line import NAMES, offered, view_of
+from sprawl.admin.tui.names import NAMES, offered, view_of
 from sprawl.admin.tui.screen import ViewScreen
 from sprawl.admin.tui.view import ClusterAccess, View, ViewContent
 from sprawl.base.runtime import collector

@@ -1,8 +1,11 @@
-"""Pictures of the screens of `sprawl-admin`, for the docs: each screen, once it has something to show, as SVG.
+"""Takes pictures of the terminal UI on a running cluster.
 
-    python -m tools.screens --bootstrap-server 127.0.0.1:9092 docs/screens
+    sprawl demo --keep
+    python -m tools.screens -b 127.0.0.1:9092 docs/screens           # the manual's pictures, while the demo runs
+    python -m tools.screens -b HOST:PORT --review build/screens      # every screen at three sizes, dark and light
 
-takes them from a cluster that runs and does something. Looks only; changes nothing there.
+For the manual, the tool adds a healthy and a slow consumer group to the demo. With `--review` it only reads, and writes
+one contact sheet per screen.
 """
 
 from __future__ import annotations
@@ -10,68 +13,141 @@ from __future__ import annotations
 import argparse
 import asyncio
 import re
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import contextmanager
 from pathlib import Path
+from threading import Event, Thread
+from typing import Final
 
-from textual.widgets import Static
+from confluent_kafka import Consumer
+from textual.pilot import Pilot
 
 from sprawl.admin.session import Target
 from sprawl.admin.tui.app import AdminApp
-from sprawl.admin.tui.dialogs import Agree
+from sprawl.admin.tui.dialogs import PlanDialog
+from sprawl.admin.tui.names import NAMES, view_of
+from sprawl.admin.tui.palette import theme_name
+from tools.console.browser import Browser, browser
 
-SIZE = (96, 26)
-WATCHED = 60.0
-"""Seconds that the pulse is left to collect some history."""
-SCREENS = {
-    "group": "group {group}",
-    "rebalances": "rebalances {group}",
-    "segments": "segments {topic}",
-    "messages": "messages {topic}",
-    "doctor": "doctor",
+SIZES: Final = ((80, 24), (120, 36), (200, 50))
+MANUAL: Final = {
+    "overview": "pulse",
+    "topics": "topics",
+    "messages": "messages orders",
+    "groups": "groups",
+    "brokers": "brokers",
+    "storage": "storage",
 }
+_GROUPS: Final = (("billing", "clicks", 0.0), ("fraud-check", "orders", 0.05))
+"""Name, topic, and seconds per record."""
 
 
 def main() -> None:
-    arguments = argparse.ArgumentParser(description=(__doc__ or "").partition("\n")[0])
-    arguments.add_argument("--bootstrap-server", "-b", required=True)
-    arguments.add_argument("--topic", default="orders")
-    arguments.add_argument("--group", default="billing")
-    arguments.add_argument("--idle-group", default="audit", help="a group without members, for the plan of a seek")
-    arguments.add_argument("into", type=Path)
-    given = arguments.parse_args()
-    given.into.mkdir(parents=True, exist_ok=True)
-    asyncio.run(take(given))
+    parser = argparse.ArgumentParser(description=(__doc__ or "").partition("\n")[0])
+    parser.add_argument("--bootstrap-server", "-b", required=True)
+    parser.add_argument("--review", action="store_true", help="write contact sheets of all screens")
+    parser.add_argument("--topic", default="orders")
+    parser.add_argument("--group", default="fraud-check")
+    parser.add_argument("--warm-up", type=float, default=120, help="seconds in which charts collect data")
+    parser.add_argument("into", type=Path)
+    options = parser.parse_args()
+    options.into.mkdir(parents=True, exist_ok=True)
+    app = AdminApp(Target((options.bootstrap_server,), 30.0), where="demo")
+    if options.review:
+        arguments = {"topic": options.topic, "group": options.group}
+        lines = [
+            f"{name} {arguments[screen.argument or '']}" if screen.needs_argument else name
+            for name, screen in NAMES.items()
+        ]
+        sheets = asyncio.run(review(app, lines, options.warm_up))
+    else:
+        with _consumers(options.bootstrap_server):
+            sheets = asyncio.run(_manual(app, options.warm_up))
+    with browser() as page:
+        for name, pictures in sheets.items():
+            save(page, pictures, options.into / f"{name}.png", 2440 if options.review else 1488)
 
 
-async def take(given: argparse.Namespace) -> None:
-    app = AdminApp(Target((given.bootstrap_server,), 30.0), where="demo", readonly=False)
-    async with app.run_test(size=SIZE) as pilot:
-        await pilot.pause(WATCHED)
-        while "all in sync" not in str(app.screen.query_one("#notes", Static).content):
-            await pilot.pause(0.5)
-        save(app, given.into / "pulse.svg")
-        for name, command in SCREENS.items():
-            await pilot.press("colon", *command.format(topic=given.topic, group=given.group), "enter")
-            screen = app.screens_open()[-1]
-            while not screen.listing.shown:
+async def review(app: AdminApp, lines: Sequence[str], warm_up: float) -> Mapping[str, list[str]]:
+    """Returns the pictures of each screen, as SVG."""
+    sheets: dict[str, list[str]] = {line.split()[0]: [] for line in lines}
+    async with app.run_test(size=SIZES[0]) as pilot:
+        await asyncio.sleep(warm_up)
+        for theme in ("dark", "light"):
+            app.theme = theme_name(theme, {})
+            for size in SIZES:
+                await pilot.resize_terminal(*size)
+                for line in lines:
+                    sheets[line.split()[0]].append(await _picture(app, pilot, line))
+    return sheets
+
+
+async def _manual(app: AdminApp, warm_up: float) -> Mapping[str, list[str]]:
+    async with app.run_test(size=SIZES[1]) as pilot:
+        await asyncio.sleep(warm_up)
+        sheets = {f"tui-{name}": [await _picture(app, pilot, line)] for name, line in MANUAL.items()}
+        await _picture(app, pilot, "groups")
+        await pilot.press("S", *"latest", "enter")
+        async with asyncio.timeout(30):
+            while not isinstance(app.screen, PlanDialog):
                 await pilot.pause(0.2)
-            await pilot.pause(5)  # rates need two looks
-            save(app, given.into / f"{name}.svg")
-        await pilot.press("colon", *f"group {given.idle_group}", "enter")
-        while not app.screens_open()[-1].listing.shown:
-            await pilot.pause(0.2)
-        await pilot.press("S", *"earliest", "enter")
-        while not isinstance(app.screen, Agree):
-            await pilot.pause(0.2)
-        await pilot.pause(2)
-        save(app, given.into / "plan.svg")
-        await pilot.press("n")
+        await pilot.pause(0.2)
+        return {**sheets, "tui-plan": [app.export_screenshot()]}
 
 
-def save(app: AdminApp, path: Path) -> None:
-    """Saves the screen without the fonts that Textual would load from the internet."""
-    svg = re.sub(r"\s*@font-face\s*{.*?}", "", app.export_screenshot(title="sprawl-admin"), flags=re.DOTALL)
-    path.write_text(svg + "\n", encoding="utf-8")
+async def _picture(app: AdminApp, pilot: Pilot[None], line: str) -> str:
+    app.frame.go_to(view_of(line))
+    async with asyncio.timeout(60):
+        while not all(pane.live.is_loaded for pane in app.frame.panes if pane.display and pane.live):
+            await pilot.pause(0.1)
+    await pilot.pause()
+    return app.export_screenshot()
+
+
+def save(page: Browser, pictures: Sequence[str], path: Path, width: int) -> None:
+    """Draws SVG screenshots in rows of `width` pixels. Uses a local font instead of the one that they would download."""
+    html = re.sub(r"@font-face\s*{.*?}", "", "".join(pictures), flags=re.DOTALL)
+    html = re.sub(r'<svg class="rich-terminal" viewBox="0 0 ([\d.]+) ([\d.]+)"', _without_title_bar, html)
+    html = html.replace("Fira Code, monospace", "DejaVu Sans Mono, monospace").replace(
+        "font-size: 20px", "font-size: 20.3px"
+    )
+    page.open("about:blank")
+    page.resize(width, 100)
+    page.run(
+        "document.body.style = 'margin: 0; line-height: 0; width: fit-content'; document.body.innerHTML = arguments[0]",
+        html,
+    )
+    page.resize(*page.run("return [document.body.scrollWidth, document.body.scrollHeight]"))
+    page.picture(path)
     print(path)
+
+
+def _without_title_bar(svg: re.Match[str]) -> str:
+    width, height = float(svg[1]) - 18, float(svg[2]) - 50
+    return f'<svg width="{width:.0f}" height="{height:.0f}" viewBox="9 42 {width} {height}"'
+
+
+@contextmanager
+def _consumers(bootstrap: str) -> Iterator[None]:
+    stop = Event()
+
+    def consume(group: str, topic: str, seconds: float) -> None:
+        settings = {"group.id": group, "client.id": f"{group}-1", "auto.offset.reset": "earliest"}
+        consumer = Consumer({"bootstrap.servers": bootstrap, **settings})
+        consumer.subscribe([topic])
+        while not stop.wait(seconds):
+            consumer.poll(1)
+        consumer.close()
+
+    threads = [Thread(target=consume, args=group) for group in _GROUPS]
+    for thread in threads:
+        thread.start()
+    try:
+        yield
+    finally:
+        stop.set()
+        for thread in threads:
+            thread.join()
 
 
 if __name__ == "__main__":

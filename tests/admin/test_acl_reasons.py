@@ -11,8 +11,8 @@ import pytest
 from sprawl.admin.operations.access.acl_reasons import Settings, answered, questions
 from sprawl.admin.operations.access.acls import THE_CLUSTER, Rule, What
 from sprawl.admin.operations.errors import USAGE, ClusterRefusedError
-from sprawl.admin.tui.command_line import view_of
 from sprawl.admin.tui.listing import Row
+from sprawl.admin.tui.names import view_of
 from sprawl.admin.tui.view import ClusterAccess
 from sprawl.base.security.access import CLUSTER, Operation, ResourceType, topic
 from sprawl.base.security.acl import AccessQuestion, AclEntry, Pattern, Permission
@@ -128,7 +128,7 @@ def access(**settings: str | None) -> ClusterAccess:
 
 
 async def rows(view: Any, broker: ClusterAccess) -> dict[str, Any]:
-    return {row.key: row.cells[1:] for row in (await view.look(broker)).rows}
+    return {row.key: (row.cells[1].text[2:], row.cells[2]) for row in (await view.fetch(broker)).rows}
 
 
 async def test_the_screen_shows_each_operation_and_why() -> None:
@@ -147,11 +147,11 @@ async def test_without_an_authorizer_everybody_may_do_everything() -> None:
 async def test_security_view_plans_acl_creation() -> None:
     view = view_of("security User:ann topic news")
     broker = access(authorizer_class_name="some")
-    found = await view.look(broker)
+    found = await view.fetch(broker)
     (change,) = view.changes()
     by_key = {row.key: row for row in found.rows}
     assert (await change.plan(broker, by_key["write"], "")).command == "acl create User:ann write --topic news"
-    with pytest.raises(ClusterRefusedError, match="allowed already"):
+    with pytest.raises(ClusterRefusedError, match="Already allowed"):
         await change.plan(broker, by_key["read"], "")
 
 
@@ -169,7 +169,7 @@ def test_acl_row_opens_acl_explain_for_its_principal() -> None:
 
 @pytest.mark.parametrize("text", ["User:alice", "alice topic orders", "User:alice orders", "User:alice topic a b c"])
 def test_security_view_explains_wrong_arguments(text: str) -> None:
-    with pytest.raises(ValueError, match="say who and what, such as"):
+    with pytest.raises(ValueError, match="Specify a principal and a resource"):
         view_of(f"security {text}")
 
 

@@ -12,8 +12,8 @@ from msgspec import convert
 
 from sprawl.admin import cli
 from sprawl.admin.operations.cluster.gossip import joined_findings
+from sprawl.admin.tui.view import ClusterAccess
 from sprawl.admin.tui.views.hotspots import HotspotsView
-from sprawl.admin.tui.views.pulse import hotspot_notes
 from sprawl.base.contract.gossip import GossipFinding
 from sprawl.base.contract.hotspots import ClusterHotspots
 from sprawl.intelligence import hotspot_commands as hotspots
@@ -38,14 +38,13 @@ def test_wording_of_a_hotspot_with_its_chart_and_record(monkeypatch: pytest.Monk
     assert "expected |▂▃▆▇▇▆" in lines
     assert lines[-1].startswith("record: 7 foreseen, 5 missed, 4 false, 1 open since 2026-06-19")
     assert ANSWER.summary.startswith("clicks.placed-3 gets hot in about 10 min (85% sure): from 2.0 MB/s to 9.1 MB/s")
-    assert hotspot_notes(ANSWER)[0].text.endswith("UTC (85%), orders.placed-1 now; see :hotspots")
 
 
 async def test_screen_has_a_heat_map_that_continues_into_the_forecast() -> None:
-    content = await HotspotsView().look(AsyncMock(get=AsyncMock(return_value=ANSWER)))
+    content = await HotspotsView().fetch(ClusterAccess(AsyncMock(http=AsyncMock(return_value=ANSWER))))
     sale, keyed, *calm = content.rows
-    assert sale.cells[1] == "░" * 12 + "|░░████"
-    assert keyed.cells[-3:] == ("tenant-42 90%", "shop-7 96%", "writes")
+    assert "".join(span.text for span in sale.cells[1].draw(19)) == "▂" * 12 + "│▂▃▆▇▇▆"
+    assert {"tenant-42 90%", "shop-7 96%", "writes"} <= set(keyed.cells[2:])
     assert [len(row.cells) for row in calm] == [len(HotspotsView.columns)] * 3
 
 

@@ -1,9 +1,10 @@
-"""`sprawl-admin` without a command: the screens, on this terminal or in a browser."""
+"""`sprawl-admin tui`, which is also the default command: the terminal UI, locally or in a browser."""
 
 from __future__ import annotations
 
 import shlex
 import sys
+from os import environ
 from typing import Annotated, Final
 
 from sprawl.admin.declarations import Argument, CommandSet, Option
@@ -25,18 +26,21 @@ app = CommandSet()
 def tui(
     screen: Annotated[
         list[str] | None,
-        Argument(help="The first screen, as behind `:`, such as `topics` or `messages orders`. Default: pulse."),
+        Argument(help="The first screen, such as `topics` or `messages orders`. Default: the overview."),
     ] = None,
     readonly: Annotated[bool, Option("--readonly", help="Disable all changes.")] = False,
+    theme: Annotated[
+        str | None, Option("--theme", help="Color theme: dark, light, or a Textual theme such as nord.", metavar="NAME")
+    ] = None,
     http: Http = "",
     web: Annotated[
-        str | None, Option(_WEB, help="Serve the screens to browsers on this machine.", metavar="HOST:PORT")
+        str | None, Option(_WEB, help="Serve the TUI to browsers on this host.", metavar="HOST:PORT")
     ] = None,
     registry: RegistryOption = None,
     bootstrap: Bootstrap = LOCAL,
     timeout: Timeout = 10.0,
 ) -> None:
-    """Open interactive screens. `sprawl-admin` without a command does the same. `?` shows the keys.
+    """Open the terminal UI. This is the default command. Press `?` for the keys.
 
     Example: `sprawl-admin tui messages orders --readonly`
     """
@@ -46,18 +50,20 @@ def tui(
     from textual import constants
 
     if constants.DRIVER is None and not sys.stdout.isatty():  # a browser brings a driver of its own
-        fail("the screens need a terminal; `sprawl-admin --help` lists the commands.", USAGE)
+        fail("the TUI needs a terminal; `sprawl-admin --help` lists the commands.", USAGE)
     from sprawl.admin.tui.app import AdminApp
-    from sprawl.admin.tui.command_line import view_of
+    from sprawl.admin.tui.names import view_of
+    from sprawl.admin.tui.palette import theme_name
 
     where = target(bootstrap, timeout, http)
     first = " ".join(screen or ["pulse"])
     with wrong_usage(ValueError):
         view_of(first)
+        theme_name(theme, environ)
     name = cluster_name(bootstrap)
     collector.calm()
     schemas = registry_for(registry, bootstrap)
-    AdminApp(where, where=name or "", registry=schemas, readonly=readonly, first=first).run()
+    AdminApp(where, where=name or "", registry=schemas, readonly=readonly, first=first, theme=theme).run()
 
 
 def _serve(address: str) -> None:

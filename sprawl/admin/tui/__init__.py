@@ -1,6 +1,7 @@
-"""The screens of `sprawl-admin`: a cluster at a glance, and changes that show their plan first.
+"""The terminal UI of `sprawl-admin`.
 
-`view` says what a screen is: rows, a few notes, keys. `listing` orders and filters rows, `table` draws them, `screen`
-keeps one view fresh, `app` puts them together; `views/` has one module per noun. Only `app`, `screen`, `table` and
-`dialogs` know Textual; it is imported when the screens are opened, so that commands stay quick to start.
+Read `view.py` first: a view fetches rows, notes and plots, and declares its keys. `views/` has one module per subject.
+`screen.py` is the frame, which shows each open view in a `pane.py` at the place that `layout.py` computes. Views run in
+the thread of `connection.py` and never touch a widget. Commands do not import this package, so they start without
+Textual.
 """

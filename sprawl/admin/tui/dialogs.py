@@ -1,94 +1,95 @@
-"""Dialogs in front of a screen: a question, a form, a plan to confirm, the list of keys."""
+"""Modal dialogs: a question, a form, a plan to confirm, and the list of keys."""
 
 from __future__ import annotations
 
-from collections.abc import Sequence
-from typing import ClassVar
+from collections.abc import Iterable, Sequence
+from typing import ClassVar, Final, TypeVar
 
-from rich.text import Text
 from textual.app import ComposeResult
 from textual.binding import Binding, BindingType
 from textual.containers import Horizontal, Vertical, VerticalScroll
+from textual.content import Content
 from textual.screen import ModalScreen
+from textual.widget import Widget
 from textual.widgets import Input, Static
 
+from sprawl.admin.output import visible
 from sprawl.admin.tui.view import FormEntry, Plan
 
-_BOX = """
-{name} {{ align: center middle; }}
-{name} > Vertical {{ width: 76; max-width: 100%; height: auto; max-height: 90%; border: round $accent; padding: 0 1;
-    background: $surface; }}
-{name} VerticalScroll {{ height: auto; max-height: 16; }}
-"""
+T = TypeVar("T")
+_GENERAL_KEYS: Final = (
+    ("1-8", "switch tabs"),
+    ("[ ]", "previous or next view in the tab"),
+    (":", "go to a screen by name; Tab completes"),
+    ("tab", "next pane"),
+    ("enter", "open the selected row"),
+    ("esc", "clear the filter, or go back"),
+    ("/", "filter: all words must occur, !word must not"),
+    ("< >", "sort by the previous or next column"),
+    ("j k g G", "down, up, first row, last row"),
+    ("r", "refresh now"),
+    ("ctrl+t", "choose a theme"),
+    ("q", "quit (also :q and ctrl+c)"),
+)
 
 
-class Question(ModalScreen[str | None]):
-    """A line of text; None if nothing is to happen."""
+class Dialog(ModalScreen[T]):
+    def box(self, title: str, keys: str, *children: Widget) -> Vertical:
+        box = Vertical(*children)
+        box.border_title, box.border_subtitle = Content(visible(title)), Content(keys)
+        return box
 
-    CSS = _BOX.format(name="Question")
+
+class Question(Dialog[str | None]):
+    """Asks for one line of text. Returns None if it is canceled."""
+
     BINDINGS: ClassVar[list[BindingType]] = [Binding("escape", "dismiss(None)")]
 
-    def __init__(self, question: str, given: str) -> None:
+    def __init__(self, title: str, question: str, default: str = "") -> None:
         super().__init__()
-        self._question = question
-        self._given = given
+        self._parts = title.capitalize(), question, default
 
     def compose(self) -> ComposeResult:
-        with Vertical():
-            yield Static(Text(self._question))
-            yield Input(self._given, select_on_focus=False)
+        title, question, default = self._parts
+        line = Input(default, select_on_focus=False, compact=True)
+        yield self.box(title, "enter continue · esc cancel", _text([question, ""]), line)
 
     def on_input_submitted(self, event: Input.Submitted) -> None:
         self.dismiss(event.value.strip())
 
 
-class Filled(ModalScreen[dict[str, str] | None]):
-    """A form; None if nothing is to happen."""
+class FormDialog(Dialog[dict[str, str] | None]):
+    """Returns the values by field name, or None if it is canceled."""
 
-    CSS = (
-        _BOX.format(name="Filled")
-        + """
-        Filled Horizontal { height: 1; }
-        Filled Horizontal > Static { width: 14; color: $text-muted; }
-        Filled Input { width: 1fr; height: 1; border: none; padding: 0; background: $boost; }
-        """
-    )
     BINDINGS: ClassVar[list[BindingType]] = [
         Binding("escape", "dismiss(None)"),
-        Binding("down", "app.focus_next", show=False),
-        Binding("up", "app.focus_previous", show=False),
+        Binding("down", "app.focus_next"),
+        Binding("up", "app.focus_previous"),
     ]
 
     def __init__(self, title: str, entries: Sequence[FormEntry], problem: str) -> None:
         super().__init__()
-        self._title = title
         self.entries = entries
         self.problem = problem
-        self._lines = [
-            Input(each.given, placeholder=each.hint, select_on_focus=False, compact=True) for each in entries
-        ]
+        self._title = title
+        self._inputs = {
+            entry.name: Input(entry.value, placeholder=entry.hint, select_on_focus=False, compact=True)
+            for entry in entries
+        }
 
     def compose(self) -> ComposeResult:
-        with Vertical():
-            yield Static(Text(f"{self._title}\n", style="bold"))
-            with VerticalScroll(can_focus=False):
-                for each, line in zip(self.entries, self._lines, strict=True):
-                    with Horizontal():
-                        yield Static(Text(each.name))
-                        yield line
-            if self.problem:
-                yield Static(Text(f"\n{self.problem}", style="bold red"))
-            yield Static(Text("\nenter: go on    tab: next line    esc: leave it", style="bold"))
+        fields = [Horizontal(_text([name.capitalize()]), line) for name, line in self._inputs.items()]
+        problem = [_text(["", f"✖ {self.problem}"], "problem")] if self.problem else []
+        yield self.box(self._title, "enter continue · tab next field · esc cancel", *fields, *problem)
 
     def on_input_submitted(self, event: Input.Submitted) -> None:
         event.stop()
-        self.dismiss({each.name: line.value for each, line in zip(self.entries, self._lines, strict=True)})
+        self.dismiss({name: line.value for name, line in self._inputs.items()})
 
 
-class Agree(ModalScreen[bool]):
-    """A plan, and whether it is to be done: only `y` does it."""
+class PlanDialog(Dialog[bool]):
+    """Only `y` confirms the plan."""
 
-    CSS = _BOX.format(name="Agree")
     BINDINGS: ClassVar[list[BindingType]] = [Binding("y", "dismiss(True)"), Binding("n,escape", "dismiss(False)")]
 
     def __init__(self, plan: Plan) -> None:
@@ -96,23 +97,28 @@ class Agree(ModalScreen[bool]):
         self.plan = plan
 
     def compose(self) -> ComposeResult:
-        with Vertical():
-            yield Static(Text(self.plan.title, style="bold"))
-            with VerticalScroll():
-                yield Static(Text("\n".join(self.plan.lines)))
-            yield Static(Text(f"\n$ sprawl-admin {self.plan.command}", style="dim"))
-            yield Static(Text("\ny: do it    n, esc: leave it", style="bold"))
+        lines = VerticalScroll(_text([self.plan.title], "question"), _text(["", *self.plan.lines]))
+        yield self.box(
+            "Confirm", "y apply · n cancel", lines, _text(["", f"$ sprawl-admin {self.plan.command}"], "command")
+        )
 
 
-class Keys(ModalScreen[None]):
-    CSS = _BOX.format(name="Keys")
-    BINDINGS: ClassVar[list[BindingType]] = [Binding("escape,question_mark,enter", "dismiss(None)")]
+class KeysDialog(Dialog[None]):
+    BINDINGS: ClassVar[list[BindingType]] = [Binding("escape,question_mark,enter,q", "dismiss(None)")]
 
-    def __init__(self, lines: Sequence[tuple[str, str]]) -> None:
+    def __init__(self, view_title: str, view_keys: Sequence[tuple[str, str]]) -> None:
         super().__init__()
-        self._lines = lines
+        self._sections = [(view_title, view_keys), ("Everywhere", _GENERAL_KEYS)]
 
     def compose(self) -> ComposeResult:
-        with Vertical(), VerticalScroll():
-            for key, label in self._lines:
-                yield Static(Text.assemble((f"{key:>14}", "bold cyan"), f"  {label}"))
+        lines: list[Content] = []
+        for title, keys in self._sections:
+            if keys:
+                lines += [Content(""), Content.styled(visible(title), "bold")]
+                lines += [Content.assemble((f"{key:>9}", "bold $text-primary"), f"  {label}") for key, label in keys]
+        yield self.box("Keys", "esc close", VerticalScroll(Static(Content("\n").join(lines[1:]))))
+
+
+def _text(lines: Iterable[str], classes: str = "") -> Static:
+    """Returns a widget that interprets neither markup nor control characters."""
+    return Static(Content("\n".join(visible(part) for line in lines for part in line.split("\n"))), classes=classes)

@@ -1,78 +1,59 @@
-"""The rows of a screen as they are shown: filtered, sorted, with a cursor that stays on its row while others come.
-
-In: rows, words to filter by, a column to sort by, how wide the screen is. Out: what to draw, and where. Draws nothing.
-"""
+"""The state of a table: filtered and sorted rows, column widths, and a cursor that stays on its row across updates."""
 
 from __future__ import annotations
 
-import enum
-import textwrap
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
-from itertools import zip_longest
 from operator import attrgetter
 from typing import Any, Final, NamedTuple
 
-Cell = str | int | float | None
-_GAP: Final = 2
+from rich.cells import cell_len
+
+from sprawl.admin.tui.cells import Cell, Graphic, Styled, Tone, text_of
+
+GAP: Final = 2
 _LAST: Final = attrgetter("last")
-_LEAST: Final = 6
-"""No column is squeezed below this."""
-
-
-class Tone(enum.Enum):
-    PLAIN = enum.auto()
-    GOOD = enum.auto()
-    FAINT = enum.auto()
-    WARNING = enum.auto()
-    BAD = enum.auto()
+_MIN_WIDTH: Final = 6
+_LONG_TEXT: Final = 48
+"""Longer text is cut before an optional column is dropped."""
+_MIN_GRAPHIC: Final = 12
+_MAX_GRAPHIC: Final = 48
 
 
 @dataclass(frozen=True, slots=True)
 class Column:
     title: str
     right: bool = False
-    """Numbers that are compared."""
-    spare: bool = False
-    """Left out first where there is no room."""
+    optional: bool = False
+    """Dropped if the table is too narrow, starting from the right."""
+    graphic: bool = False
+    """Grows into unused space."""
 
 
 def header(*titles: str) -> tuple[Column, ...]:
-    """Returns the columns with these titles. `LAG>` has numbers on the right, and `(RACK)` is spare."""
+    """Parses column titles: `LAG>` is right-aligned, `LOAD~` holds a graphic, and `(RACK)` is optional."""
     bare = [title.strip("()") for title in titles]
     return tuple(
-        Column(words.removesuffix(">"), words.endswith(">"), title.startswith("("))
+        Column(words.rstrip(">~"), words.endswith(">"), title.startswith("("), words.endswith("~"))
         for title, words in zip(titles, bare, strict=True)
     )
 
 
 class Row(NamedTuple):
-    """A tuple, because a screen makes 10,000 of them at once, and compares them with those it shows."""
+    """A tuple, because a view builds 10,000 rows at a time and compares them with the previous ones."""
 
     key: str
     cells: tuple[Cell, ...]
     tone: Tone = Tone.PLAIN
     last: bool = False
-    """True if the row stays at the end with every sort order."""
-
-
-def text_of(cell: Cell) -> str:
-    match cell:
-        case None:
-            return "-"
-        case str():
-            return cell
-        case float():
-            return f"{cell:,.1f}"
-        case _:
-            return f"{cell:,}"
+    """True if the row stays at the end in every sort order."""
+    source: Any = None
+    """The object that the row describes, for the view's actions."""
 
 
 class Listing:
-    def __init__(self, columns: Sequence[Column], *, follows: bool = False, wraps: bool = False) -> None:
-        """`follows`: new rows come at the end, and a cursor that stands there stays there.
-        `wraps`: a long cell takes several lines, and is not cut."""
-        self.wraps = wraps
+    def __init__(self, columns: Sequence[Column], *, follows: bool = False) -> None:
+        """With `follows`, a cursor on the last row moves on to new rows."""
         self.columns = tuple(columns)
         self.shown: list[Row] = []
         self.cursor = 0
@@ -84,27 +65,29 @@ class Listing:
         self._needed = [len(column.title) for column in self.columns]
 
     def __len__(self) -> int:
-        """Returns the number of rows, including hidden ones."""
+        """Returns the number of rows, including those that the filter hides."""
         return len(self._rows)
 
     @property
     def current(self) -> Row | None:
         return self.shown[self.cursor] if self.shown else None
 
-    def take(self, rows: tuple[Row, ...]) -> bool:
+    @property
+    def header_height(self) -> int:
+        return int(any(column.title for column in self.columns))
+
+    def update(self, rows: tuple[Row, ...]) -> bool:
         """Replaces the rows. Returns True if anything changed."""
         if rows == self._rows:
             return False
         self._rows = rows
-        cells: Sequence[tuple[Cell, ...]] = list(zip(*(row.cells for row in rows), strict=False))
-        self._needed = [
-            max(len(column.title), _longest(cells[at]) if rows else 0) for at, column in enumerate(self.columns)
-        ]
+        if rows:
+            by_column = zip(self.columns, zip(*(row.cells for row in rows), strict=True), strict=True)
+            self._needed = [_needed_width(column, cells) for column, cells in by_column]
         self._arrange()
         return True
 
     def filter(self, words: str) -> None:
-        """Rows that have these words."""
         self.words = words
         self._arrange()
 
@@ -115,85 +98,82 @@ class Listing:
         self._arrange()
 
     def sort_next(self, step: int) -> None:
-        """Sorts by the next column to the right or left. Beyond the ends, restores the original order."""
-        places = len(self.columns) + 1
-        at = (0 if self.sorted_by is None else self.sorted_by + 1) + step
-        self.sorted_by, self.descending = None, False
-        self.sort(at % places - 1 if at % places else None)
+        """Sorts by the next column to the right or left. Past either end, restores the original order."""
+        position = ((0 if self.sorted_by is None else self.sorted_by + 1) + step) % (len(self.columns) + 1)
+        self.sorted_by = None
+        self.sort(position - 1 if position else None)
 
-    def go(self, place: int) -> bool:
+    def go(self, index: int) -> bool:
         """Moves the cursor. Returns False if it stays."""
-        before, self.cursor = self.cursor, max(0, min(place, len(self.shown) - 1))
+        before, self.cursor = self.cursor, max(0, min(index, len(self.shown) - 1))
         return self.cursor != before
 
     def widths(self, room: int) -> list[int]:
-        """Returns the width of each column; 0: left out. The widest columns give up what does not fit."""
+        """Returns the width of each column, or 0 for a dropped one. If they do not fit, the widest ones shrink."""
         widths = list(self._needed)
 
-        def over() -> int:
-            return sum(widths) + _GAP * (sum(width > 0 for width in widths) - 1) - room
+        def excess(widths: Sequence[int]) -> int:
+            return sum(widths) + GAP * (sum(map(bool, widths)) - 1) - room
 
-        for at in range(len(widths) - 1, 0, -1):
-            if over() > 0 and self.columns[at].spare:
-                widths[at] = 0
-        while over() > 0 and max(widths) > _LEAST:
-            widest = widths.index(max(widths))
-            others = max((width for at, width in enumerate(widths) if at != widest), default=0)
-            widths[widest] -= max(1, min(over(), widths[widest] - max(others, _LEAST)))
+        for index in range(len(widths) - 1, -1, -1):
+            if self.columns[index].optional and excess([min(width, _LONG_TEXT) for width in widths]) > 0:
+                widths[index] = 0
+        while excess(widths) > 0 and max(widths, default=0) > _MIN_WIDTH:
+            widths[widths.index(max(widths))] -= 1
+        graphics = [index for index, column in enumerate(self.columns) if column.graphic and widths[index]]
+        spare = max(0, -excess(widths))
+        for index in graphics:
+            if self._needed[index] >= _MIN_GRAPHIC:
+                widths[index] = min(widths[index] + spare // len(graphics), _MAX_GRAPHIC)
         return widths
 
     def _arrange(self) -> None:
         before = self.current
         at_end = self._follows and self.cursor >= len(self.shown) - 1
-        rows = having(self._rows, self.words)
-        if self.sorted_by is not None:
-            at = self.sorted_by
-            rows.sort(key=lambda row: _rank(row.cells[at]), reverse=self.descending)
+        rows = matching(self._rows, self.words)
+        if (column := self.sorted_by) is not None:
+            rows.sort(key=lambda row: _sort_key(row.cells[column]), reverse=self.descending)
         rows.sort(key=_LAST)
         self.shown = rows
         if at_end:
             self.cursor = max(0, len(rows) - 1)
         elif before is not None and not (self.cursor < len(rows) and rows[self.cursor].key == before.key):
-            place = next((at for at, row in enumerate(rows) if row.key == before.key), self.cursor)
-            self.cursor = max(0, min(place, len(rows) - 1))
+            self.go(next((index for index, row in enumerate(rows) if row.key == before.key), self.cursor))
 
 
-def wrapped(row: Row, widths: Sequence[int]) -> list[tuple[str, ...]]:
-    """Returns the lines of a row whose cells are wrapped to these widths. Each line has a text for each column."""
-    cells = [
-        [line for part in text_of(cell).split("\n") for line in textwrap.wrap(part, width, break_on_hyphens=False)]
-        if width
-        else []
-        for cell, width in zip(row.cells, widths, strict=True)
-    ]
-    return list(zip_longest(*cells, fillvalue="")) or [("",) * len(widths)]
+def matching(rows: Iterable[Row], words: str) -> list[Row]:
+    """Returns the rows that contain all words. A word that starts with `!` must be absent."""
+    terms = words.lower().split()
+    return [row for row in rows if _matches(row, terms)] if terms else list(rows)
 
 
-def _longest(cells: Sequence[Cell]) -> int:
-    """Returns the length of the longest cell. Among numbers of a kind, only the extremes can be the longest."""
-    kinds = set(map(type, cells))
-    longest = 0
-    for kind in kinds:
-        same: Sequence[Any] = cells if len(kinds) == 1 else [cell for cell in cells if type(cell) is kind]
-        if kind is not str:
-            same = [text_of(cell) for cell in ((min(same), max(same)) if kind in (int, float) else same[:1])]
-        longest = max(longest, max(map(len, same)))
-    return longest
-
-
-def having(rows: Iterable[Row], words: str) -> list[Row]:
-    """Returns the rows that contain all words. A word behind `!` must be absent."""
-    wanted = words.lower().split()
-    return [row for row in rows if _has(row, wanted)] if wanted else list(rows)
-
-
-def _has(row: Row, words: Sequence[str]) -> bool:
+def _matches(row: Row, terms: Sequence[str]) -> bool:
     text = " ".join([text_of(cell) for cell in row.cells]).lower()
-    return all((word[1:] not in text) if len(word) > 1 and word[0] == "!" else word in text for word in words)
+    return all((term[1:] not in text) if len(term) > 1 and term[0] == "!" else term in text for term in terms)
 
 
-def _rank(cell: Cell) -> tuple[int, float, str]:
-    """Nothing, then numbers, then words."""
-    if cell is None:
-        return 0, 0, ""
-    return (2, 0, cell.lower()) if isinstance(cell, str) else (1, cell, "")
+def _needed_width(column: Column, cells: Sequence[Cell]) -> int:
+    """Returns 0 for an optional column without values."""
+    distinct: Any = {cell for cell in cells if cell is not None and not isinstance(cell, Graphic)}
+    if column.graphic and any(isinstance(cell, Graphic) for cell in cells):
+        return max(len(column.title), _MIN_GRAPHIC)
+    if column.optional and not distinct:
+        return 0
+    if distinct and set(map(type, distinct)) in ({int}, {float}):
+        distinct = min(distinct), max(distinct)
+    return max(len(column.title), 1, *(cell_len(text_of(cell)) for cell in distinct))
+
+
+def _sort_key(cell: Cell) -> tuple[int, float, str]:
+    """Orders unknown values first, then numbers, then text."""
+    match cell:
+        case None:
+            return 0, 0, ""
+        case int() | float():
+            return 1, cell, ""
+        case str():
+            return (1, int(cell), "") if cell.isdecimal() and len(cell) < 20 else (2, 0, cell.lower())
+        case Styled(order=None):
+            return 2, 0, cell.text.lower()
+        case _:
+            return 1, cell.order or 0, ""

@@ -1,211 +1,279 @@
-"""Collects data that many screens need: the layout of partitions, log starts and ends, and offsets of groups.
+"""Caches the data that several views share, and limits how often the brokers are asked for it.
 
-Returns the newest answer. If fetching takes longer than a screen may wait, returns the previous answer, and fetches the
-newer one after the screen was drawn. Runs in the connection's thread. So a screen on a cluster of ten thousand
-partitions opens at once, and the history of throughput continues from screen to screen.
+A view gets the previous response immediately while a slow refresh runs in the background. Requests whose cost grows
+with the cluster are repeated less often on large clusters, which keeps an open TUI below 2% of a broker's core.
 """
 
 from __future__ import annotations
 
 import asyncio
 from asyncio.tasks import sleep
-from collections import deque
+from collections import defaultdict, deque
 from collections.abc import Awaitable, Callable, Container, Mapping, Sequence
 from contextlib import suppress
 from typing import Final, Generic, TypeVar
 
+from msgspec import Struct
+
+from sprawl.admin.operations.cluster.alerts import list_alerts
+from sprawl.admin.operations.cluster.events import events
 from sprawl.admin.operations.cluster.hotspots import HOTSPOTS_ROUTE
+from sprawl.admin.operations.cluster.loads import list_loads
 from sprawl.admin.operations.doctor.examination import facts_of
 from sprawl.admin.operations.doctor.facts import Facts
-from sprawl.admin.operations.errors import ClusterRefusedError
-from sprawl.admin.operations.groups.group_lags import GroupLagSummary, known_verdicts, lags_of, read_by_groups
+from sprawl.admin.operations.errors import DENIED, USAGE, ClusterRefusedError
+from sprawl.admin.operations.groups.group_lags import GroupLagSummary, lags_of, read_by_groups
 from sprawl.admin.operations.groups.groups import marker_ends
 from sprawl.admin.operations.layout import Placed, layout, leaders
-from sprawl.admin.operations.listings import active_brokers
+from sprawl.admin.operations.listings import registered_brokers
 from sprawl.admin.operations.offsets import EARLIEST, LATEST, Partition, by_topic, known_offsets
+from sprawl.admin.operations.topics.tiered import topic_activity
 from sprawl.admin.session import Session
+from sprawl.base.contract.events import ListedEvent
+from sprawl.base.contract.gossip import GossipFinding, PeerStatus
+from sprawl.base.contract.groups import TotalLag
 from sprawl.base.contract.hotspots import ClusterHotspots
+from sprawl.base.contract.loads import ClusterBackup, ClusterTraffic, DiskRow
 from sprawl.base.contract.verdicts import Verdict
+from sprawl_protocol.messages import DescribeClusterBroker
 
 T = TypeVar("T")
 
 PATIENCE: Final = 0.05
-"""Seconds for which a screen waits for new data if it can show older data."""
+"""Seconds for which a view waits for a refresh if it has older data to show."""
 DRAWN: Final = 0.25
-"""Seconds after which a screen has drawn its data. Reading a large answer earlier would delay the drawing,
-because Python runs one thread at a time."""
-_SHARE: Final = 0.1
-"""Largest part of the time that repeated requests may take."""
-_YOUNG: Final = 1.0
+"""Delay of a slow refresh. Parsing a large response any sooner would hold the GIL while the screen is drawn."""
+DENIED_SECONDS: Final = 60.0
+"""Pause after a denial, because brokers audit each denied request."""
+PEERS: Final = "/v1/peers"
+TRAFFIC: Final = "/v1/traffic?minutes=10"
+_FIRST_PEEK: Final = 1.0
+_MAX_BUSY_FRACTION: Final = 0.1
+_PARTITIONS_PER_SECOND: Final = 150
+"""Pace of the requests that cover all partitions: with 4,500 partitions, each is repeated every 30 s."""
+_MAX_SIZE_INTERVAL: Final = 120.0
+_RATE_SAMPLES: Final = 120
+_RECENT_EVENTS: Final = 40
 
 
-class Kept(Generic[T]):
-    """One answer. Slow data are requested less often."""
-
-    def __init__(self, ask: Callable[[Session], Awaitable[T]], young: float = _YOUNG, first: T | None = None) -> None:
-        """`young`: seconds for which an answer is new, at least. Screens show `first` until an answer arrives."""
-        self._ask = ask
-        self._young = young
-        self._answers: list[T] = [] if first is None else [first]
-        """The last one."""
+class CachedQuery(Generic[T]):
+    def __init__(
+        self, fetch: Callable[[Session], Awaitable[T]], interval: float = 1.0, pace: Callable[[], float] = float
+    ) -> None:
+        """Repeats `fetch` at most every `interval` seconds, or every `pace()` seconds if that is longer."""
+        self.failure: ClusterRefusedError | None = None
+        """The error of the latest request. It stays set until a request succeeds."""
+        self._fetch = fetch
+        self._interval = interval
+        self._pace = pace
+        self._latest: list[T] = []
         self._due = 0.0
-        self._slow = False
-        """True if the next answer will take longer than `PATIENCE`."""
-        self._asked: Session | None = None
-        self._asking: asyncio.Task[ClusterRefusedError | None] | None = None
+        self._is_slow = False
+        self._session: Session | None = None
+        self._refresh: asyncio.Task[ClusterRefusedError | None] | None = None
 
-    async def get(self, session: Session, patience: float = 0.0) -> T:
-        """Raises what the question raises. `patience` lengthens the wait, unless the answer is known to be slow."""
-        if self._asked is not session:  # the connection is gone, so the request has no caller
-            self._asked, self._asking, self._due = session, None, 0.0
-        self._take_back(self._asking)
-        if self._asking is None and asyncio.get_running_loop().time() >= self._due:
-            self._asking = asyncio.create_task(self._renew(session, DRAWN if self._slow and self._answers else 0.0))
-        if (asking := self._asking) is not None and not (self._slow and self._answers):
-            await asyncio.wait({asking}, timeout=PATIENCE + patience if self._answers else None)
-            self._take_back(asking)
-        return self._answers[-1]
+    async def get(self, session: Session) -> T:
+        """Waits for the first response. Raises `ClusterRefusedError` if the latest request failed."""
+        await self._update(session, None)
+        return self._latest[0]
+
+    async def peek(self, session: Session) -> T | None:
+        """Returns None instead of failing or waiting long. Use it for data that a view can do without."""
+        with suppress(ClusterRefusedError):
+            await self._update(session, PATIENCE + _FIRST_PEEK)
+            return self.latest
+        return None
 
     @property
-    def renewing(self) -> bool:
-        return self._asking is not None and not self._asking.done()
+    def latest(self) -> T | None:
+        return next(iter(self._latest), None)
 
-    def forget(self) -> None:
-        """Call this after a change. Screens show the old answer only until a new one arrives."""
-        self._due, self._slow = 0.0, False
+    @property
+    def is_refreshing(self) -> bool:
+        return self._refresh is not None and not self._refresh.done()
 
-    def _take_back(self, asking: asyncio.Task[ClusterRefusedError | None] | None) -> None:
-        if asking is None or not asking.done():
-            return
-        if self._asking is asking:
-            self._asking = None
-        if (problem := asking.result()) is not None:
-            raise problem
+    def expire(self) -> None:
+        self._due, self._is_slow = 0.0, False
 
-    async def _renew(self, session: Session, delay: float) -> ClusterRefusedError | None:
-        """Fetches new data. Reports a failure to the waiting screens, or else to the next one."""
-        await sleep(delay)
-        loop = asyncio.get_running_loop()
-        begun = loop.time()
+    async def _update(self, session: Session, first_timeout: float | None) -> None:
+        if self._session is not session:
+            self._session, self._refresh, self._due = session, None, 0.0
+        if not self.is_refreshing and asyncio.get_running_loop().time() >= self._due:
+            self._refresh = asyncio.create_task(self._refreshed(session))
+        refresh = self._refresh
+        if refresh is not None and not refresh.done() and not self._is_slow:
+            await asyncio.wait({refresh}, timeout=PATIENCE if self._latest or self.failure else first_timeout)
+        if failure := refresh.result() if refresh is not None and refresh.done() else self.failure:
+            raise failure.with_traceback(None)
+
+    async def _refreshed(self, session: Session) -> ClusterRefusedError | None:
+        await sleep(DRAWN if self._is_slow else 0)
+        clock = asyncio.get_running_loop().time
+        started = clock()
         try:
-            answer = await self._ask(session)
-        except ClusterRefusedError as problem:
-            return problem
-        self._answers = [answer]
-        spent = loop.time() - begun
-        self._due, self._slow = loop.time() + max(self._young, spent / _SHARE), spent > PATIENCE
+            self._latest = [await self._fetch(session)]
+        except ClusterRefusedError as failure:
+            if session is self._session:
+                self.failure = failure
+                self._due = clock() + (DENIED_SECONDS if failure.exit_code in (DENIED, USAGE) else self._interval)
+            return failure
+        spent = clock() - started
+        backoff = min(spent / _MAX_BUSY_FRACTION, 5 * self._interval)
+        self.failure, self._is_slow = None, spent > PATIENCE
+        self._due = clock() + max(self._interval, self._pace(), backoff)
         return None
+
+
+class _OpenApiDocument(Struct):
+    paths: dict[str, object]
+
+
+def _route(path: str, answer: type[T]) -> Callable[[Session], Awaitable[T]]:
+    return lambda session: session.http("GET", path, answer=answer)
 
 
 class Survey:
     def __init__(self) -> None:
         self.rates = Rates()
-        """Rates of all partitions since the first screen that asked for log ends."""
-        self.layout: Kept[Sequence[Placed]] = Kept(layout)
-        self.ends = Kept(self._ask_ends)
-        self.begins = Kept(self._ask_begins, young=10.0)
-        self.groups = Kept(read_by_groups)
-        self.verdicts: Kept[list[Verdict]] = Kept(known_verdicts, young=10.0, first=[])
-        self.facts = Kept(self._ask_facts, young=10.0)
-        """Facts for the doctor."""
-        self.silent: Kept[list[int]] = Kept(_ask_silent, young=4.0, first=[])
-        """Brokers that do not answer, but are not fenced yet."""
-        self.hotspots: Kept[ClusterHotspots] = Kept(_ask_hotspots, young=5.0, first=ClusterHotspots("asking"))
-        self._all = (self.layout, self.ends, self.begins, self.groups, self.verdicts, self.facts, self.silent)
-
-    async def prepare(self, session: Session) -> None:
-        """Fetches data before a screen needs it. Hides errors, because the screen asks again."""
-        with suppress(ClusterRefusedError):
-            for each in (self.begins, self.facts):
-                await each.get(session)
+        self.paths: frozenset[str] | None = None
+        """Routes of the HTTP API. None until the cluster has been asked."""
+        self._partitions = 0
+        self._membership: object = None
+        pace = self._size_interval
+        self.brokers = CachedQuery(self._fetch_brokers, 1.5)
+        self.silent = CachedQuery(self._fetch_silent, 4)
+        """Brokers that do not respond, but are not fenced yet."""
+        self.layout = CachedQuery(self._fetch_layout, 1, pace)
+        self.ends = CachedQuery(self._fetch_ends, 1, pace)
+        self.begins = CachedQuery(self._fetch_begins, 10, lambda: 3 * pace())
+        self.groups = CachedQuery(read_by_groups, 1, pace)
+        self.facts = CachedQuery(self._fetch_facts, 10, lambda: 3 * pace())
+        """Input of the doctor."""
+        self.routes = CachedQuery(self._fetch_routes, 10, lambda: 3600)
+        self.alerts = CachedQuery(list_alerts, 5)
+        self.loads = CachedQuery(list_loads, 5)
+        self.events = CachedQuery(_recent_events, 10)
+        self.activity = CachedQuery(topic_activity, 5, lambda: 2 * pace())
+        self.verdicts = CachedQuery(_route("/v1/verdicts", list[Verdict]), 10, pace)
+        self.lags = CachedQuery(_route("/v1/lags", list[TotalLag]), 10)
+        self.traffic = CachedQuery(_route(TRAFFIC, ClusterTraffic), 10)
+        self.hotspots = CachedQuery(_route(HOTSPOTS_ROUTE, ClusterHotspots), 10)
+        self.peers = CachedQuery(_route(PEERS, list[PeerStatus]), 3, lambda: pace() / 3)
+        self.gossip = CachedQuery(_route("/v1/gossip", list[GossipFinding]), 10)
+        self.backup = CachedQuery(_route("/v1/backup", ClusterBackup), 10, pace)
+        self.disks = CachedQuery(_route("/v1/disks", list[DiskRow]), 30, lambda: 2 * pace())
+        self._queries = [query for query in vars(self).values() if isinstance(query, CachedQuery)]
+        self._queries.remove(self.routes)
 
     async def group_lags(self, session: Session) -> list[GroupLagSummary]:
         """Raises `ClusterRefusedError`."""
-        read, placed, begins, ends = await asyncio.gather(
-            self.groups.get(session), self.layout.get(session), self.begins.get(session), self.ends.get(session)
+        groups, placed, begins, ends, verdicts = await asyncio.gather(
+            self.groups.get(session),
+            self.layout.get(session),
+            self.begins.get(session),
+            self.ends.get(session),
+            self.verdicts.peek(session),
         )
-        return lags_of(read, by_topic(leaders(placed)), begins, ends, marker_ends(await self.verdicts.get(session)))
+        return lags_of(groups, by_topic(leaders(placed)), begins, ends, marker_ends(verdicts or ()))
 
     @property
-    def renewing(self) -> bool:
-        """Newer answers are on their way: it is worth looking again soon."""
-        return any(each.renewing for each in self._all)
+    def is_refreshing(self) -> bool:
+        return any(query.is_refreshing for query in self._queries)
 
-    def forget(self) -> None:
-        for each in self._all:
-            each.forget()
+    def expire(self) -> None:
+        for query in self._queries:
+            query.expire()
 
-    async def _ask_ends(self, session: Session) -> Mapping[Partition, int]:
+    def _size_interval(self) -> float:
+        return min(self._partitions / _PARTITIONS_PER_SECOND, _MAX_SIZE_INTERVAL)
+
+    async def _fetch_brokers(self, session: Session) -> tuple[int, list[DescribeClusterBroker]]:
+        controller, brokers = await registered_brokers(session)
+        membership = [(broker.broker_id, broker.is_fenced) for broker in brokers]
+        if self._membership not in (None, membership):  # leaders have changed, so the slow pace must not apply
+            self.expire()
+        self._membership = membership
+        return controller, brokers
+
+    async def _fetch_silent(self, session: Session) -> list[int]:
+        _, brokers = await self.brokers.get(session)
+        return await session.silent([broker.broker_id for broker in brokers if not broker.is_fenced])
+
+    async def _fetch_layout(self, session: Session) -> Sequence[Placed]:
+        placed = await layout(session)
+        self._partitions = len(placed)
+        return placed
+
+    async def _fetch_ends(self, session: Session) -> Mapping[Partition, int]:
         ends = await known_offsets(session, leaders(await self.layout.get(session)), LATEST)
-        self.rates.take(session.now_ms() / 1000, ends)
+        self.rates.record(session.now_ms() / 1000, ends)
         return ends
 
-    async def _ask_begins(self, session: Session) -> Mapping[Partition, int]:
+    async def _fetch_begins(self, session: Session) -> Mapping[Partition, int]:
         return await known_offsets(session, leaders(await self.layout.get(session)), EARLIEST)
 
-    async def _ask_facts(self, session: Session) -> Facts:
+    async def _fetch_facts(self, session: Session) -> Facts:
         placed, lags = await asyncio.gather(self.layout.get(session), self.group_lags(session))
         return await facts_of(session, placed, lags)
 
-
-async def _ask_silent(session: Session) -> list[int]:
-    return await session.silent(await active_brokers(session))
-
-
-async def _ask_hotspots(session: Session) -> ClusterHotspots:
-    """Returns the reason in place of hotspots if a node refuses or does not answer."""
-    try:
-        return await session.http("GET", HOTSPOTS_ROUTE, answer=ClusterHotspots)
-    except ClusterRefusedError as problem:
-        return ClusterHotspots(f"unknown: {problem}")
+    async def _fetch_routes(self, session: Session) -> None:
+        try:
+            self.paths = frozenset((await session.http("GET", "/v1/openapi.json", answer=_OpenApiDocument)).paths)
+        except ClusterRefusedError:
+            self.paths = frozenset()
+            raise
 
 
-KEPT: Final = 120
-_SPARK: Final = "▁▂▃▄▅▆▇█"
+async def _recent_events(session: Session) -> list[ListedEvent]:
+    return [event async for event in events(session, last=_RECENT_EVENTS, follow=False, kinds=())]
 
 
 class Rates:
-    """Computes the growth of partitions from their log ends at successive times.
-
-    Works with any Kafka broker. Returns records per second, for each partition and in total, now and for the recent
-    past. A partition counts from its first measurement.
-    """
+    """Derives records/s from successive log end offsets, which works with any Kafka broker."""
 
     def __init__(self) -> None:
         self._ends: Mapping[Partition, int] = {}
-        self._at: float | None = None
-        self._moving: deque[dict[Partition, float]] = deque(maxlen=KEPT)
-        """Only those that grew."""
+        self._times: deque[float] = deque(maxlen=_RATE_SAMPLES + 1)
+        self._partitions: deque[dict[Partition, float]] = deque(maxlen=_RATE_SAMPLES)
+        """One sample per interval, with only the partitions that grew."""
+        self._topics: deque[dict[str, float]] = deque(maxlen=_RATE_SAMPLES)
 
-    def take(self, now: float, ends: Mapping[Partition, int]) -> None:
-        if self._at is not None and now > self._at:
-            seconds = now - self._at
-            before = self._ends
-            self._moving.append(
-                {part: (end - before[part]) / seconds for part, end in ends.items() if end > before.get(part, end)}
-            )
-        self._ends, self._at = ends, now
+    def record(self, now: float, ends: Mapping[Partition, int]) -> None:
+        if self._times and now > self._times[-1]:
+            seconds, before = now - self._times[-1], self._ends
+            rates = {part: (end - before[part]) / seconds for part, end in ends.items() if end > before.get(part, end)}
+            topics: defaultdict[str, float] = defaultdict(float)
+            for (topic, _), rate in rates.items():
+                topics[topic] += rate
+            self._partitions.append(rates)
+            self._topics.append(topics)
+        self._ends = ends
+        self._times.append(now)
 
-    def whole(self, without: Container[str] = ()) -> tuple[float, ...]:
-        """Returns the rates of all topics together but those in `without`, the latest last."""
-        return tuple(sum(rate for part, rate in rates.items() if part[0] not in without) for rates in self._moving)
+    @property
+    def step(self) -> float:
+        """Mean seconds between two samples."""
+        return (self._times[-1] - self._times[0]) / len(self._topics) if self._topics else 0.0
 
-    def latest(self) -> Mapping[Partition, float]:
-        """Returns the latest rates of partitions that grew."""
-        return self._moving[-1] if self._moving else {}
+    def total(self, without: Container[str] = ()) -> tuple[float, ...]:
+        return tuple(sum(rate for topic, rate in rates.items() if topic not in without) for rates in self._topics)
 
-    def hottest(self, most: int, without: Container[str] = ()) -> list[tuple[Partition, float]]:
-        rates = [(part, rate) for part, rate in self.latest().items() if part[0] not in without]
-        return sorted(rates, key=lambda one: (-one[1], one[0]))[:most]
+    def latest(self, partition: Partition) -> float | None:
+        """Returns None before the second sample, and for a partition whose leader did not respond."""
+        return self._partitions[-1].get(partition, 0.0) if self._partitions and partition in self._ends else None
 
-    def of(self, part: Partition) -> tuple[float, ...]:
-        return tuple(one.get(part, 0.0) for one in self._moving)
+    def busiest(self, limit: int, without: Container[str] = ()) -> list[tuple[Partition, float]]:
+        latest = self._partitions[-1] if self._partitions else {}
+        rates = [(part, rate) for part, rate in latest.items() if part[0] not in without]
+        return sorted(rates, key=lambda item: (-item[1], item[0]))[:limit]
 
+    def peak(self, *, of_topics: bool = False) -> float:
+        """Returns the highest rate of any partition or topic in the latest sample, as a common scale."""
+        samples = self._topics if of_topics else self._partitions
+        return max(samples[-1].values(), default=0) if samples else 0
 
-def spark(values: Sequence[float], width: int) -> str:
-    """The last `width` values as a line of blocks, the highest one full."""
-    last = values[-width:]
-    most = max(last, default=0.0)
-    if most <= 0:
-        return _SPARK[0] * len(last)
-    return "".join(_SPARK[round(value / most * (len(_SPARK) - 1))] for value in last)
+    def of_partition(self, partition: Partition) -> tuple[float, ...]:
+        return tuple(rates.get(partition, 0.0) for rates in self._partitions)
+
+    def of_topic(self, topic: str) -> tuple[float, ...]:
+        return tuple(rates.get(topic, 0.0) for rates in self._topics)

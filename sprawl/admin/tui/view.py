@@ -1,41 +1,42 @@
-"""Base class of screens. A view fetches rows and notes, names the equivalent command, and offers actions.
+"""The interface of views. A view fetches content, names the equivalent command, and declares its keys.
 
-Views run in the connection's own thread and never touch the terminal. If the cluster does not answer, they raise
-`ClusterRefusedError`; the screen shows the error and asks again.
+`fetch` and plans run in the connection's thread. If they raise `ClusterRefusedError` or `ValueError`, the pane shows
+the message and retries.
 """
 
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import dataclass, field
+from time import monotonic
 from typing import ClassVar
 
 from sprawl.admin.http_api import A
+from sprawl.admin.operations.errors import ClusterRefusedError
 from sprawl.admin.operations.groups.group_lags import GroupLagSummary
 from sprawl.admin.operations.layout import Placed
 from sprawl.admin.operations.offsets import Partition
 from sprawl.admin.operations.records.record_schemas import RecordSchemas
 from sprawl.admin.session import Session
-from sprawl.admin.tui.listing import Column, Row, Tone, header
+from sprawl.admin.tui.cells import BLANK, Graphic, Samples, Styled, Tone, compact, text_of
+from sprawl.admin.tui.listing import Column, Row
 from sprawl.admin.tui.survey import Survey
 
 
 @dataclass(frozen=True, slots=True)
 class ClusterAccess:
-    """Ways to the cluster: Kafka's protocol, and Sprawl's HTTP API for what Kafka lacks.
-
-    All methods raise `ClusterRefusedError`."""
+    """Kafka's protocol, Sprawl's HTTP API, and the shared cache. Methods raise `ClusterRefusedError`."""
 
     session: Session
     survey: Survey = field(default_factory=Survey)
     schemas: RecordSchemas | None = None
-    """None: there is no schema registry."""
+    """None if there is no schema registry."""
 
     async def layout(self) -> Sequence[Placed]:
         return await self.survey.layout.get(self.session)
 
     async def begins(self) -> Mapping[Partition, int]:
-        """Leaves out partitions whose leaders do not answer, as `ends` does."""
+        """Omits partitions whose leaders do not respond, as `ends` does."""
         return await self.survey.begins.get(self.session)
 
     async def ends(self) -> Mapping[Partition, int]:
@@ -47,12 +48,23 @@ class ClusterAccess:
     async def get(self, path: str, *, answer: type[A], broker: int | None = None) -> A:
         return await self.session.http("GET", path, answer=answer, broker=broker)
 
+    async def get_optional(self, path: str, *, answer: type[A]) -> A | None:
+        """Returns None instead of an error, for extras such as charts that not every cluster or user can provide."""
+        if not self.survey.paths:
+            return None
+        try:
+            return await self.get(path, answer=answer)
+        except ClusterRefusedError:
+            return None
+
     async def post(self, path: str, body: object = None, *, answer: type[A], timeout: float | None = None) -> A:
         return await self.session.http("POST", path, body, answer=answer, timeout=timeout)
 
 
 @dataclass(frozen=True, slots=True)
 class Note:
+    """A labeled paragraph above the table."""
+
     name: str
     text: str
     tone: Tone = Tone.PLAIN
@@ -61,142 +73,167 @@ class Note:
 @dataclass(frozen=True, slots=True)
 class Plot:
     title: str
-    values: tuple[float, ...]
+    values: Samples
+    step: float
+    """Seconds between two values."""
+    unit: Callable[[float], str] = compact
+    tone: Tone = Tone.PRIMARY
+    forecast: Samples = ()
 
 
 @dataclass(frozen=True, slots=True)
 class ViewContent:
-    rows: tuple[Row, ...]
+    rows: tuple[Row, ...] = ()
     notes: tuple[Note, ...] = ()
-    plot: Plot | None = None
+    plots: tuple[Plot, ...] = ()
+    summary: Styled = BLANK
+    """The conclusion, shown next to the title. On the overview, its tone ranks the pane."""
+    body: tuple[str, ...] = ()
+    """Preformatted lines below the notes."""
+    legend: tuple[Styled, ...] = ()
+    created: float = field(default_factory=monotonic, compare=False)
 
 
 @dataclass(frozen=True, slots=True)
 class Plan:
-    """Describes a change before it is made."""
+    """Describes a change, so that the user can confirm it."""
 
     title: str
     lines: Sequence[str]
     command: str
-    """Command that does the same."""
+    """The equivalent command."""
     do: Callable[[ClusterAccess], Awaitable[object]]
     done: str
 
 
 @dataclass(frozen=True, slots=True)
 class Change:
-    """A key that changes the cluster: asks for a text if it needs one, shows the plan, and does it if told to."""
+    """A key that changes the cluster. It may ask a question first, and always shows its plan for confirmation."""
 
     key: str
     label: str
     plan: Callable[[ClusterAccess, Row, str], Awaitable[Plan]]
     question: str = ""
-    """Empty: nothing needs to be asked. `{name}` stands for the row that the cursor is on."""
-    given: Callable[[Row], str] = field(default=lambda row: "")
-    """Returns the initial text of the answer."""
+    """`{name}` stands for the selected row."""
+    default: Callable[[Row], str] = field(default=lambda row: "")
     anywhere: bool = False
-    """True if the action needs no row."""
+    """True if the action needs no selected row."""
 
 
 @dataclass(frozen=True, slots=True)
 class FormEntry:
-    """One line of a form."""
-
     name: str
     hint: str
-    """Shown while the line is empty."""
-    given: str = ""
+    """Shown while the field is empty."""
+    value: str = ""
 
 
 @dataclass(frozen=True, slots=True)
 class Form:
-    """A key that changes the cluster and needs several answers. The form comes back with the reason if they cannot be
-    used. Otherwise it shows the plan, and does it if told to."""
+    """A `Change` with several fields. If its plan fails, the form reopens with the error."""
 
     key: str
     label: str
     title: str
-    """`{name}` stands for the row that the cursor is on."""
+    """`{name}` stands for the selected row."""
     entries: Callable[[ClusterAccess, Row], Awaitable[Sequence[FormEntry]]]
     plan: Callable[[ClusterAccess, Row, Mapping[str, str]], Awaitable[Plan]]
-    """Gets the answers by the names of their entries."""
     anywhere: bool = False
-    """True if the action needs no row."""
 
 
 @dataclass(frozen=True, slots=True)
-class Turn:
-    """A key that shows something else, or the same in another way. Raises `ValueError` for an answer it cannot use."""
+class Jump:
+    """A key that opens another view. `to` raises `ValueError` for an invalid answer."""
 
     key: str
     label: str
     to: Callable[[Row | None, str], View]
     question: str = ""
-    instead: bool = False
-    """True if the view replaces this screen, so that `esc` does not return to it."""
+    replaces: bool = False
+    """True if the new view takes the place of the current one, so that Esc does not return to it."""
 
 
 def selected(row: Row | None) -> Row:
     if row is None:
-        raise ValueError("no row is selected")
+        raise ValueError("Select a row first.")
     return row
 
 
 class View:
-    """One screen. The same view is asked again and again; it may keep what it needs to compare."""
+    """One instance is polled repeatedly, so it may keep state between fetches."""
 
     name: str
     title = ""
-    """Shown above the rows. Empty: the name."""
+    """Defaults to the name."""
     command: str
-    """The command line that shows the same, without `sprawl-admin`."""
-    columns: ClassVar[Sequence[Column]]
-    every: ClassVar[float] = 2.0
-    """Seconds between two looks."""
+    """The equivalent command, without `sprawl-admin`."""
+    columns: ClassVar[Sequence[Column]] = ()
+    interval: ClassVar[float] = 2.0
+    """Seconds between two fetches."""
     follows: ClassVar[bool] = False
-    """New rows come at the end."""
-    wraps: ClassVar[bool] = False
-    """True if long cells take several lines. Otherwise they are cut."""
-    empty: str = "nothing to show"
+    """True if new rows arrive at the end."""
+    has_detail: ClassVar[bool] = False
+    """True if a detail pane previews what `open` returns for the selected row."""
+    detail_beside: ClassVar[bool] = False
+    """True if a wide window shows that pane beside the list instead of below it."""
+    is_dashboard: ClassVar[bool] = False
+    urgency: ClassVar[int] = 0
+    """Ranks the panes of a dashboard while nothing is wrong."""
+    empty = "Nothing to show."
     profile: str | None = None
-    """Profile of another cluster, to which the screens change with this view."""
+    """If set, opening the view switches to the cluster of this profile."""
 
     @property
-    def what(self) -> str:
-        """Returns a unique title. Several views may have the same command."""
+    def identity(self) -> str:
+        """Equal for views that show the same content. The command alone is not unique."""
         return f"{self.name}: {self.command}"
 
-    def known(self) -> ViewContent | None:
-        """Returns rows that no cluster is needed for. None: the cluster is asked. Raises `ValueError`."""
+    @property
+    def heading(self) -> str:
+        return self.title or self.name.capitalize()
+
+    def local_content(self) -> ViewContent | None:
+        """Returns content that needs no cluster, or None if `fetch` provides it. May raise `ValueError`."""
         return None
 
-    async def look(self, access: ClusterAccess) -> ViewContent:
+    async def fetch(self, access: ClusterAccess) -> ViewContent:
         raise NotImplementedError
 
+    def companions(self) -> Sequence[View]:
+        """Returns the views of further panes on the same screen."""
+        return ()
+
     def open(self, row: Row) -> View | None:
-        """Returns the view that `enter` opens."""
+        """Returns the view that Enter opens."""
         return None
+
+    def detail(self, row: Row) -> View | None:
+        return self.open(row)
 
     def changes(self) -> Sequence[Change | Form]:
         return ()
 
-    def turns(self) -> Sequence[Turn]:
+    def jumps(self) -> Sequence[Jump]:
         return ()
 
 
-class OneRowView(View):
-    """A row of a listing whose cells are too long for a line: each in full, folded."""
+class TextView(View):
+    """Shows fixed notes in full, such as the cells of a row that are too long for one line."""
 
-    every = 3600.0
-    wraps = True
-    columns = header("", "")
+    interval = 3600.0
 
-    def __init__(self, name: str, columns: Sequence[Column], row: Row, command: str) -> None:
+    def __init__(self, name: str, notes: Sequence[Note], command: str, plots: tuple[Plot, ...] = ()) -> None:
         self.name = name
-        self._titles = [column.title.lower() for column in columns]
-        self._row = row
         self.command = command
+        self._content = ViewContent(notes=tuple(notes), plots=plots)
 
-    async def look(self, access: ClusterAccess) -> ViewContent:
-        cells = zip(self._titles, self._row.cells, strict=True)
-        return ViewContent(tuple(Row(title, (title, cell)) for title, cell in cells))
+    @classmethod
+    def of_row(cls, name: str, columns: Sequence[Column], row: Row, command: str) -> TextView:
+        cells = zip(columns, row.cells, strict=True)
+        notes = [
+            Note(column.title.capitalize(), text_of(cell)) for column, cell in cells if not isinstance(cell, Graphic)
+        ]
+        return cls(name, notes, command)
+
+    def local_content(self) -> ViewContent:
+        return self._content

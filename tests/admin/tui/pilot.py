@@ -1,4 +1,4 @@
-"""The screens under a test's hands: a terminal of 80 by 24, and waiting for what must come."""
+"""Drives the real TUI application in a test: presses keys, reads the screen, and waits for conditions."""
 
 from __future__ import annotations
 
@@ -7,12 +7,12 @@ from contextlib import asynccontextmanager
 from typing import Any
 
 from textual.pilot import Pilot
-from textual.widgets import Static
 
 from sprawl.admin.session import Target
 from sprawl.admin.tui.app import AdminApp
-from sprawl.admin.tui.screen import ViewScreen
-from sprawl.admin.tui.table import Table
+from sprawl.admin.tui.cells import text_of
+from sprawl.admin.tui.listing import Row
+from sprawl.admin.tui.pane import LiveView
 
 
 class Hands:
@@ -21,31 +21,26 @@ class Hands:
         self.pilot = pilot
 
     @property
-    def screen(self) -> ViewScreen:
-        return self.app.screens_open()[-1]
+    def screen(self) -> LiveView:
+        """The main view of the current page."""
+        return self.app.frame.page.main
 
     @property
     def keys(self) -> list[str]:
         return [row.key for row in self.screen.listing.shown]
 
     @property
-    def said(self) -> str:
-        """Returns all lines of the dialog in front."""
-        return "\n".join(str(each.content) for each in self.app.screen.query(Static))
+    def lines(self) -> list[str]:
+        """The lines that the terminal shows."""
+        return [strip.text for strip in self.app.screen._compositor.render_strips()]
 
     @property
-    def told(self) -> str:
-        """Returns the notifications so far."""
-        return "\n".join(each.message for each in self.app._notifications)
+    def text(self) -> str:
+        return "\n".join(self.lines)
 
     @property
-    def drawn(self) -> list[str]:
-        """Returns the lines of the table, as the terminal shows them."""
-        table = self.screen.query_one(Table)
-        return [table.render_line(y).text.rstrip() for y in range(table.size.height)]
-
-    def text(self, name: str) -> str:
-        return str(self.app.screen.query_one(name, Static).content)
+    def notifications(self) -> str:
+        return "\n".join(notification.message for notification in self.app._notifications)
 
     async def press(self, *keys: str) -> None:
         await self.pilot.press(*keys)
@@ -54,21 +49,26 @@ class Hands:
         await self.press(*text)
 
     async def say(self, command: str) -> None:
-        await self.press("colon")
-        await self.type(command)
-        await self.press("enter")
+        await self.press("colon", *command, "enter")
+
+    async def shows(self, *texts: str) -> None:
+        await self.until(lambda: all(text in self.text for text in texts), f"the screen shows {texts}")
 
     async def until(self, condition: Callable[[], object], what: str) -> None:
         for _ in range(600):
             if condition():
                 return
-            await self.pilot.pause(0.05)
-        raise AssertionError(f"{what}; the screen says: {self.text('#status')!r}, rows: {self.keys[:5]}")
+            await self.pilot.pause(0.1)
+        raise AssertionError(f"expected: {what}\n{self.text}")
+
+
+def texts(row: Row) -> list[str]:
+    return [text_of(cell) for cell in row.cells]
 
 
 @asynccontextmanager
-async def screens(servers: str, **options: Any) -> AsyncIterator[Hands]:
-    app = AdminApp(Target(tuple(servers.split(",")), 30.0), **options)
-    async with app.run_test(size=(80, 24)) as pilot:
+async def screens(servers: str | Target, size: tuple[int, int] = (80, 24), **options: Any) -> AsyncIterator[Hands]:
+    app = AdminApp(Target(tuple(servers.split(",")), 30.0) if isinstance(servers, str) else servers, **options)
+    async with app.run_test(size=size) as pilot:
         await pilot.pause()
         yield Hands(app, pilot)

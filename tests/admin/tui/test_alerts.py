@@ -2,13 +2,12 @@
 
 from __future__ import annotations
 
-from types import SimpleNamespace
-from typing import Any, cast
+from unittest.mock import AsyncMock
 
 import pytest
 
 from sprawl.admin.operations.errors import ClusterRefusedError
-from sprawl.admin.tui.listing import Tone
+from sprawl.admin.tui.cells import Tone
 from sprawl.admin.tui.view import ClusterAccess
 from sprawl.admin.tui.views.alerts import AlertsView
 from sprawl.base.contract.alerts import Alert
@@ -19,32 +18,28 @@ ALERT = alert_of("SprawlDiskFull")
 
 
 def access(alerts: list[Alert] | None, *, silent: tuple[int, ...] = (), fenced=()) -> ClusterAccess:
-    async def firing() -> Any:
-        return alerts
-
-    async def ask(*_):
-        brokers = [DescribeClusterBroker(broker_id=node, is_fenced=node in fenced) for node in (1, 2, 3)]
-        return DescribeClusterResponse(brokers=brokers)
-
-    async def without_answer(_: list[int]) -> list[int]:
-        return list(silent)
-
-    session = SimpleNamespace(alerts=firing, ask=ask, silent=without_answer)
-    return cast("ClusterAccess", SimpleNamespace(session=session))
+    brokers = [DescribeClusterBroker(broker_id=node, is_fenced=node in fenced) for node in (1, 2, 3)]
+    session = AsyncMock()
+    session.alerts.return_value, session.silent.return_value = alerts, list(silent)
+    session.ask.return_value = DescribeClusterResponse(brokers=brokers)
+    return ClusterAccess(session)
 
 
-async def test_a_broker_whose_alerts_are_missing_is_named() -> None:
-    found = await AlertsView().look(access([], silent=(2,)))
-    assert [note.text for note in found.notes] == ["without the alerts of broker 2, which does not answer"]
-    (note,) = (await AlertsView().look(access([], silent=(2,), fenced=(3,)))).notes
-    assert note.text == "without the alerts of broker 2, which does not answer, and of broker 3, which is fenced"
-    assert (await AlertsView().look(access([]))).notes == ()
+async def test_brokers_whose_alerts_are_missing_are_named() -> None:
+    (note,) = (await AlertsView().fetch(access([], silent=(2,), fenced=(3,)))).notes
+    assert "no alerts from brokers 2, 3" in note.text
+    assert (await AlertsView().fetch(access([]))).notes == ()
+
+
+async def test_identical_alerts_from_several_brokers_share_a_row() -> None:
+    (row,) = (await AlertsView().fetch(access([alert_of(ALERT.kind, node=node) for node in (1, 3)]))).rows
+    assert "1,3" in row.cells
 
 
 async def test_an_alert_can_be_silenced() -> None:
     view = AlertsView()
-    found = await view.look(access([ALERT, alert_of(ALERT.kind, silenced_until=1)]))
-    assert [row.tone for row in found.rows] == [Tone.BAD, Tone.FAINT]
+    found = await view.fetch(access([ALERT, alert_of(ALERT.kind, silenced_until=1)]))
+    assert [row.tone for row in found.rows] == [Tone.PLAIN, Tone.FAINT]
     (silence,) = view.changes()
     plan = await silence.plan(access([]), found.rows[0], "60")
     assert plan.command == "alert silence SprawlDiskFull --subject node --minutes 60"
@@ -54,4 +49,4 @@ async def test_an_alert_can_be_silenced() -> None:
 
 async def test_a_cluster_without_http_says_how_to_get_alerts() -> None:
     with pytest.raises(ClusterRefusedError, match="start them with --http"):
-        await AlertsView().look(access(None))
+        await AlertsView().fetch(access(None))

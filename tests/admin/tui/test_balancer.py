@@ -63,8 +63,8 @@ def access(answers: Answers) -> ClusterAccess:
 
 
 async def test_balancer_view_lists_pending_moves_before_completed_ones() -> None:
-    found = await BalancerView().look(access(Answers(SEEN)))
-    assert [row.cells[0] for row in found.rows] == ["waits", "moved"]
+    found = await BalancerView().fetch(access(Answers(SEEN)))
+    assert [row.cells[0] for row in found.rows] == ["proposed", "moved"]
     assert [row.cells[6:8] for row in found.rows] == [("70% 60%", None), ("70% 60%", "72% 55%")]
     assert "1: 80% / -  2: 30% / -" in found.notes[1].text
 
@@ -81,7 +81,7 @@ async def test_a_plan_is_approved_by_its_id() -> None:
 
 async def test_balancer_view_refuses_approve_and_undo_without_moves() -> None:
     approve = next(each for each in BalancerView().changes() if each.label == "approve")
-    with pytest.raises(ClusterRefusedError, match="no plan waits"):
+    with pytest.raises(ClusterRefusedError, match="No plan is awaiting"):
         await approve.plan(access(Answers({**SEEN, "plan": None})), Row("", ()), "")
     undo = next(each for each in BalancerView().changes() if each.label == "undo")
     answers = Answers(SEEN)

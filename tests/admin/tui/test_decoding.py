@@ -14,7 +14,7 @@ def test_a_value_is_one_line_of_text_or_bytes() -> None:
 
 
 def test_text_that_is_cut_within_a_letter_is_still_text() -> None:
-    assert line_of("ü".encode() * 5000, Shape.TEXT, most=11) == "ü" * 11
+    assert line_of("ü".encode() * 5000, Shape.TEXT, limit=11) == "ü" * 11
 
 
 def test_json_is_indented_and_invalid_json_stays_unchanged() -> None:
@@ -30,7 +30,6 @@ def test_bytes_are_dumped_sixteen_to_a_line() -> None:
     assert second.startswith("000010  4c 4d")
 
 
-def test_long_values_are_folded_and_cut() -> None:
+def test_long_values_are_cut() -> None:
     lines = list(lines_of(b"x" * 70_000, Shape.TEXT))
-    assert max(map(len, lines)) <= 76
-    assert lines[-1] == "... 4,464 bytes more"
+    assert lines[-1] == "… 4,464 more bytes"

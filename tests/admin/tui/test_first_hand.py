@@ -51,11 +51,11 @@ def test_a_group_that_rebalances_stands_still_until_now() -> None:
 
 async def test_the_timeline_shows_when_and_for_how_long() -> None:
     answer = Answer(CALM, OPEN)
-    found = await RebalancesView("a/b").look(cast("ClusterAccess", answer))
+    found = await RebalancesView("a/b").fetch(cast("ClusterAccess", answer))
     assert answer.asked == ["/v1/groups/a%2Fb/rebalances"]
     assert [row.cells[2:5] for row in found.rows] == [("3.0 s", "done", 12), (None, "under way", 12)]
-    assert found.plot is not None
-    assert "1 min" in found.plot.title
+    assert sum(found.plots[0].values) == 3000 + MINUTE
+    assert found.summary.text.startswith("1 min")
 
 
 async def test_segments_say_where_they_are_and_how_old() -> None:
@@ -64,10 +64,10 @@ async def test_segments_say_where_they_are_and_how_old() -> None:
         {"id": 10, "end_offset": 20, "bytes": 50, "newest": NOW - 90 * MINUTE, "tier": "both", "active": False},
         {"id": 20, "end_offset": 20, "bytes": 0, "newest": None, "tier": "disk", "active": True},
     ]
-    found = await SegmentsView.of("orders 3").look(cast("ClusterAccess", Answer(*parts)))
+    found = await SegmentsView.of("orders 3").fetch(cast("ClusterAccess", Answer(*parts)))
     assert [row.cells[4:] for row in found.rows] == [
-        ("3 d", "cloud"),
-        ("2 h", "disk and cloud"),
-        (None, "disk, written to"),
+        ("3 d", "bucket"),
+        ("2 h", "disk and bucket"),
+        (None, "disk (active)"),
     ]
-    assert [note.text for note in found.notes] == ["2 segments, 50 bytes", "2 segments, 150 bytes"]
+    assert [note.text for note in found.notes] == ["2 segments, 50 B", "2 segments, 150 B"]

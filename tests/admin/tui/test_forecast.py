@@ -8,6 +8,7 @@ from msgspec import convert
 
 from sprawl.admin.tui.view import ClusterAccess
 from sprawl.admin.tui.views.balancer import ForecastView
+from tests.admin.tui.pilot import texts
 
 
 class Answer:
@@ -40,13 +41,13 @@ async def test_each_partition_is_shown_with_what_it_will_carry() -> None:
         "errors": {"model": 0.12},
         "partitions": [hot],
     }
-    found = await ForecastView().look(cast("ClusterAccess", Answer(answer)))
-    assert found.rows[0].cells == ("orders-3", "12.5%", 17, 1000, 1500, 2000, 4000, 9000, "▃▄▅█")
-    assert [note.text for note in found.notes] == ["model; at most: nine times in ten", "model 12%"]
+    found = await ForecastView().fetch(cast("ClusterAccess", Answer(answer)))
+    assert texts(found.rows[0])[:8] == ["orders-3", "12.5%", "17", "1 KB/s", "1.5 KB/s", "2 KB/s", "4 KB/s", "9 KB/s"]
+    assert [note.text for note in found.notes] == ["model", "model 12%"]
 
 
 async def test_forecast_view_is_empty_before_first_forecast() -> None:
     answer: dict[str, Any] = {"at": None, "why": "", "foreseen_by": None, "minutes": [], "errors": {}, "partitions": []}
-    found = await ForecastView().look(cast("ClusterAccess", Answer(answer)))
+    found = await ForecastView().fetch(cast("ClusterAccess", Answer(answer)))
     assert found.rows == ()
-    assert "nothing yet" in found.notes[0].text
+    assert "none yet" in found.notes[0].text

@@ -9,13 +9,13 @@ import pytest
 
 from sprawl.admin.operations.groups.group_lags import Read, lags_of
 from sprawl.admin.operations.groups.groups import GroupMembers, GroupPosition, GroupProgress
-from sprawl.admin.tui.listing import Tone
 from sprawl.admin.tui.views import groups
 from sprawl.base.contract.cures import Cure, CuredPartition, CureOptions, CurePlan
 from sprawl.base.contract.diagnosis import Level
 from sprawl.base.contract.groups import LagRow
 from sprawl.base.contract.pauses import GroupPause, PauseOptions, PauseStatus
 from sprawl.base.contract.verdicts import GroupMemberChange, MemberChangeKind, VerdictKind
+from tests.admin.tui.pilot import texts
 from tests.node.alerts.staged import verdict_of
 
 
@@ -24,14 +24,14 @@ async def test_the_worst_group_comes_first():
     access = AsyncMock()
     access.group_lags.return_value = lags_of(reads, {"orders": [0]}, {}, {("orders", 0): 9}, {})
     access.survey.groups.get.return_value = reads
-    access.survey.verdicts.get.return_value = [
+    access.survey.verdicts.peek.return_value = [
         *(verdict_of(VerdictKind.WELL, group=name, level=Level.OK) for name in "bd"),
         verdict_of(VerdictKind.TOO_SLOW, group="c", behind_seconds=1000),
         verdict_of(VerdictKind.PAUSED, group="d", behind_seconds=2000),
     ]
-    rows = (await groups.GroupsView().look(access)).rows
+    rows = (await groups.GroupsView().fetch(access)).rows
     assert [row.key for row in rows] == list("dcba")
-    assert (rows[0].cells[:5], rows[0].tone) == (("d", "paused", 3, 7, "orders"), Tone.BAD)
+    assert texts(rows[0])[:5] == ["d", "▲ paused", "3", "7", "orders"]
 
 
 async def test_a_group_shows_its_last_member_its_next_record_and_its_cure(monkeypatch):
@@ -42,9 +42,10 @@ async def test_a_group_shows_its_last_member_its_next_record_and_its_cure(monkey
     progress = GroupProgress(nobody, 1, {("orders", 0): GroupPosition(2, 10, 3)}, verdicts)
     monkeypatch.setattr(groups, "group_progress", AsyncMock(return_value=progress))
     access = AsyncMock(session=SimpleNamespace(now_ms=lambda: 120_000))
+    access.get_optional.return_value = None
     access.get.side_effect = lambda path, **_: [LagRow("orders", 0, 2, 10, 3, 9.0, 0)] if path.endswith("lag") else []
     view = groups.GroupOffsetsView("billing")
-    content = await view.look(access)
+    content = await view.fetch(access)
     (row,) = content.rows
     assert "2 min ago" in row.cells
     assert content.notes[2].text.startswith("app@10.0.0.1 stopped sending heartbeats")
@@ -56,7 +57,7 @@ async def test_a_group_shows_its_last_member_its_next_record_and_its_cure(monkey
         await resume.plan(access, row, "")
     access.post.return_value = CurePlan("move", ["skipped: 5"], [CuredPartition("orders", 0, 2, 7)])
     plan = await resume.plan(access, row, "")
-    assert plan.lines == ["move", "skipped: 5", "orders-0: 2 -> 7"]
+    assert plan.lines == ["move", "skipped: 5", "orders-0: 2 → 7"]
     assert access.post.call_args.args[1] == CureOptions("resume", "orders", plan=True)
     await plan.do(access)
     assert access.post.call_args.args == ("/v1/groups/billing/cures", CureOptions("resume", "orders"))

@@ -7,7 +7,7 @@ from typing import Any, cast
 
 import pytest
 
-from sprawl.admin.tui.command_line import NAMES, offered, view_of
+from sprawl.admin.tui.names import NAMES, offered, view_of
 from sprawl.admin.tui.view import ClusterAccess
 from sprawl_protocol.api import ApiKey
 from sprawl_protocol.message import Request, Response
@@ -92,14 +92,14 @@ async def test_views_list_fields_of_kafka_responses(name: str) -> None:
     answer, cells = ANSWERS[name]
     access = cast("ClusterAccess", SimpleNamespace(session=Broker(answer)))
     view = view_of(name)
-    found = await view.look(access)
+    found = await view.fetch(access)
     assert [row.cells for row in found.rows] == [cells]
     assert len(cells) == len(view.columns)
 
 
 @pytest.mark.parametrize("name", ANSWERS)
 def test_view_is_hidden_if_broker_does_not_support_its_api(name: str) -> None:
-    asked = NAMES[name].asks
+    asked = NAMES[name].requires
     assert isinstance(asked, ApiKey)
-    assert name not in offered(())
-    assert name in offered((int(asked),))
+    assert name not in offered(lambda _: False)
+    assert name in offered(lambda requirement: requirement == asked)

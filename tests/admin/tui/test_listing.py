@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from sprawl.admin.tui.listing import Column, Listing, Row
 
-COLUMNS = (Column("NAME"), Column("HOST", spare=True), Column("LAG", right=True))
+COLUMNS = (Column("NAME"), Column("HOST", optional=True), Column("LAG", right=True))
 
 
 def row(name: str, lag: int | None = 0, host: str = "host") -> Row:
@@ -17,7 +17,7 @@ def names(listing: Listing) -> list[str]:
 
 def test_filter_requires_each_word_and_excludes_negated_words() -> None:
     listing = Listing(COLUMNS)
-    listing.take((row("orders-eu"), row("orders-us"), row("clicks-eu")))
+    listing.update((row("orders-eu"), row("orders-us"), row("clicks-eu")))
     listing.filter("EU orders")
     assert names(listing) == ["orders-eu"]
     listing.filter("!orders")
@@ -27,29 +27,29 @@ def test_filter_requires_each_word_and_excludes_negated_words() -> None:
 
 def test_the_cursor_stays_on_its_row_while_others_come_and_go() -> None:
     listing = Listing(COLUMNS)
-    listing.take((row("b"), row("d")))
+    listing.update((row("b"), row("d")))
     listing.go(1)
-    listing.take((row("a"), row("b"), row("c"), row("d")))
+    listing.update((row("a"), row("b"), row("c"), row("d")))
     assert listing.current == row("d")
-    listing.take((row("a"),))
+    listing.update((row("a"),))
     assert listing.current == row("a")
-    listing.take(())
+    listing.update(())
     assert listing.current is None
 
 
 def test_cursor_on_last_row_follows_new_rows() -> None:
     listing = Listing(COLUMNS, follows=True)
-    listing.take((row("1"), row("2")))
-    listing.take((row("1"), row("2"), row("3")))
+    listing.update((row("1"), row("2")))
+    listing.update((row("1"), row("2"), row("3")))
     assert listing.current == row("3")
     listing.go(0)
-    listing.take((row("1"), row("2"), row("3"), row("4")))
+    listing.update((row("1"), row("2"), row("3"), row("4")))
     assert listing.current == row("1")
 
 
 def test_numbers_are_sorted_as_numbers_and_nothing_comes_first() -> None:
     listing = Listing(COLUMNS)
-    listing.take((row("a", 10), row("b", 9), row("c", None)))
+    listing.update((row("a", 10), row("b", 9), row("c", None)))
     listing.sort(2)
     assert names(listing) == ["c", "b", "a"]
     listing.sort(2)
@@ -60,13 +60,13 @@ def test_numbers_are_sorted_as_numbers_and_nothing_comes_first() -> None:
 
 def test_unchanged_rows_are_not_redrawn() -> None:
     listing = Listing(COLUMNS)
-    assert listing.take((row("a"),))
-    assert not listing.take((row("a"),))
+    assert listing.update((row("a"),))
+    assert not listing.update((row("a"),))
 
 
 def test_narrow_table_drops_optional_columns_before_shrinking_widest() -> None:
     listing = Listing(COLUMNS)
-    listing.take((row("n" * 60, 1_000_000, "h" * 30),))
+    listing.update((row("n" * 60, 1_000_000, "h" * 30),))
     assert listing.widths(120) == [60, 30, 9]
     assert listing.widths(80) == [60, 0, 9]
     assert listing.widths(40) == [29, 0, 9]

@@ -7,12 +7,12 @@ from functools import partial
 
 import pytest
 
-from sprawl.admin.tui.command_line import NAMES, completed, offered, view_of
+from sprawl.admin.tui.names import NAMES, completed, offered, view_of
 from sprawl.admin.tui.views.groups import GroupOffsetsView, RebalancesView
 from sprawl.admin.tui.views.topics import ConfigsView
 from tests.admin.test_every_command import COMMANDS
 
-KNOWN = {"screen": offered(()), "topic": ["orders", "order-lines"], "group": ["billing"]}
+KNOWN = {"screen": offered(lambda _: False), "topic": ["orders", "order-lines"], "group": ["billing"]}
 
 
 def test_names_are_completed_and_so_are_topics() -> None:
@@ -23,19 +23,19 @@ def test_names_are_completed_and_so_are_topics() -> None:
 
 
 def test_a_screen_is_hidden_where_the_cluster_has_nothing_for_it() -> None:
-    assert "balancer" not in offered(())
-    assert "balancer" in offered(("/v1/balancer", "/v1/alerts"))
+    assert "balancer" not in offered(lambda _: False)
+    assert "balancer" in offered(lambda route: route == "/v1/balancer")
 
 
 def test_wrong_names_are_answered_with_right_ones() -> None:
-    with pytest.raises(ValueError, match=r"no screen 'topic5'; there are pulse"):
+    with pytest.raises(ValueError, match=r"Unknown screen 'topic5'. Choose one of: pulse"):
         view_of("topic5")
-    with pytest.raises(ValueError, match="name the topic"):
+    with pytest.raises(ValueError, match="Specify the topic"):
         view_of("messages")
 
 
 def test_aliases_lead_to_one_screen_each() -> None:
-    words = [word for name, each in NAMES.items() for word in (name, *each.aliases)]
+    words = [word for name, each in NAMES.items() for word in (name, *each.aliases.split())]
     assert len(words) == len(set(words))
 
 

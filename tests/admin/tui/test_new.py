@@ -10,7 +10,7 @@ import pytest
 from textual.widgets import Input
 
 from sprawl.admin.client_settings import Profiles, profiles_file, save
-from sprawl.admin.tui.dialogs import Agree, Filled, Question
+from sprawl.admin.tui.dialogs import FormDialog, PlanDialog, Question
 from sprawl.base.schemas.settings import registry_settings
 from sprawl.testing import Cluster
 from tests.admin.tui.pilot import Hands, screens
@@ -27,13 +27,13 @@ def cluster() -> Iterator[Cluster]:
 async def fill(hands: Hands, pressed: str, /, **answers: str) -> None:
     """Opens a form, and gives these answers."""
     await hands.press(pressed)
-    await hands.until(lambda: isinstance(hands.app.screen, Filled), "the form is open")
+    await hands.until(lambda: isinstance(hands.app.screen, FormDialog), "the form is open")
     await refill(hands, **answers)
 
 
 async def refill(hands: Hands, **answers: str) -> None:
     form = hands.app.screen
-    assert isinstance(form, Filled)
+    assert isinstance(form, FormDialog)
     await hands.until(lambda: len(form.query(Input)) == len(form.entries), "its lines are there")
     lines = dict(zip((each.name.replace(" ", "_") for each in form.entries), form.query(Input), strict=True))
     for name, answer in answers.items():
@@ -41,9 +41,9 @@ async def refill(hands: Hands, **answers: str) -> None:
     await hands.press("enter")
 
 
-async def plan(hands: Hands) -> Agree:
-    await hands.until(lambda: isinstance(hands.app.screen, Agree), "the plan is shown")
-    assert isinstance(hands.app.screen, Agree)
+async def plan(hands: Hands) -> PlanDialog:
+    await hands.until(lambda: isinstance(hands.app.screen, PlanDialog), "the plan is shown")
+    assert isinstance(hands.app.screen, PlanDialog)
     return hands.app.screen
 
 
@@ -56,7 +56,7 @@ async def test_a_topic_is_made_gets_partitions_and_a_record(cluster: Cluster) ->
         await refill(hands, partitions="2", settings="retention.ms=60000")
         agree = await plan(hands)
         assert agree.plan.command == "topic create mails --partitions 2 --set retention.ms=60000"
-        assert agree.plan.lines[0] == "partitions: 2, each with 1 replicas"
+        assert agree.plan.lines[0] == "Partitions: 2, replication factor: 1"
         await hands.press("y")
         await hands.until(lambda: "mails" in hands.keys, "it is there")
 
@@ -64,7 +64,7 @@ async def test_a_topic_is_made_gets_partitions_and_a_record(cluster: Cluster) ->
         await hands.press("A")
         await hands.until(lambda: isinstance(hands.app.screen, Question), "it asks how many")
         await hands.press("end", "backspace", "5", "enter")
-        assert (await plan(hands)).plan.lines[0].startswith("2 -> 5 partitions")
+        assert (await plan(hands)).plan.lines[0].startswith("2 → 5 partitions")
         await hands.press("y")
         await hands.until(lambda: hands.screen.listing.current.cells[1] == 5, "they are there")  # type: ignore[union-attr]
 
@@ -85,8 +85,8 @@ async def test_invalid_change_shows_error_instead_of_plan(cluster: Cluster) -> N
         for key, answers, words in (
             ("N", {"name": "orders"}, "TOPIC_ALREADY_EXISTS"),
             ("N", {"name": "other", "settings": "retention.ms=soon"}, "retention.ms"),
-            ("P", {"value": "x", "partition": "3"}, "orders has no partition 3; the last one is 2"),
-            ("P", {}, "a record has a key or a value"),
+            ("P", {"value": "x", "partition": "3"}, "orders has no partition 3. The highest is 2"),
+            ("P", {}, "Enter a key or a value"),
         ):
             await fill(hands, key, **answers)
             await hands.until(lambda: getattr(hands.app.screen, "problem", ""), "the form comes back")
@@ -94,17 +94,17 @@ async def test_invalid_change_shows_error_instead_of_plan(cluster: Cluster) -> N
             await hands.press("escape")
         await hands.press("X")
         await hands.until(lambda: isinstance(hands.app.screen, Question), "it names what it deletes")
-        assert "Type orders to delete" in hands.said
+        assert "Type orders to delete" in hands.text
         await hands.press("escape")
         await hands.say("brokers")
         await hands.until(lambda: hands.keys == ["1"], "brokers are listed")
-        for key, words in (("D", "without broker 1 there are 0 active brokers"), ("R", "broker 1 is not drained")):
+        for key, words in (("D", "without broker 1 there are 0 active brokers"), ("R", "Broker 1 is not drained")):
             await hands.press(key)
-            await hands.until(lambda words=words: words in hands.told, words)  # type: ignore[misc]
+            await hands.until(lambda words=words: words in hands.notifications, words)  # type: ignore[misc]
         await hands.say("partitions orders")
         await hands.until(lambda: "orders-0" in hands.keys, "partitions are listed")
         await hands.press("E")
-        await hands.until(lambda: "leads already" in hands.told, "there is nothing to elect")
+        await hands.until(lambda: "already leads" in hands.notifications, "there is nothing to elect")
 
 
 @pytest.mark.long
@@ -119,12 +119,14 @@ async def test_the_screens_change_to_another_cluster_also_from_one_that_is_gone(
         await hands.until(lambda: hands.keys == ["gone", "here"], "profiles are listed without a cluster")
         hands.screen.listing.go(1)
         await hands.press("enter")
-        await hands.until(lambda: "all in sync" in hands.text("#notes"), "it is the pulse of the other cluster")
-        assert hands.text("#head").startswith(" here ")
+        await hands.until(lambda: "● Healthy" in hands.text, "it is the pulse of the other cluster")
+        assert hands.text.startswith(" Sprawl here ")
         await hands.say("profile nowhere")
-        await hands.until(lambda: "there is no profile nowhere; there are: gone, here" in hands.told, "it is said")
+        await hands.until(
+            lambda: "there is no profile nowhere; there are: gone, here" in hands.notifications, "it is said"
+        )
         await hands.say("profile gone")
-        await hands.until(lambda: "no broker could be reached" in hands.text("#status"), "it changes by command")
+        await hands.until(lambda: "no broker could be reached" in hands.text, "it changes by command")
 
 
 async def test_internal_topics_come_last_and_only_present_records_count(cluster: Cluster) -> None:
@@ -149,7 +151,7 @@ async def test_records_are_shown_and_written_by_schema(cluster: Cluster) -> None
     with loopback_registry(answers) as address:
         registry = registry_settings({"schema.registry.url": address})
         async with screens(cluster.bootstrap_servers, first="messages typed", registry=registry) as hands:
-            await hands.until(lambda: hands.screen.looked, "the topic is read")
+            await hands.until(lambda: hands.screen.is_loaded, "the topic is read")
             await fill(hands, "P", value='{"id": "x"}', value_schema="topic")
             await hands.until(lambda: getattr(hands.app.screen, "problem", ""), "it does not fit")
             await refill(hands, value='{"id": 5}')
@@ -163,9 +165,9 @@ async def test_records_are_shown_and_written_by_schema(cluster: Cluster) -> None
             await plan(hands)
             await hands.press("y")
             await hands.until(lambda: len(hands.keys) == 2, "it is there, too")
-            assert "typed-0@1 is shown as it is: it names no schema" in hands.text("#notes")
+            await hands.shows("typed-0@1 is not decoded: it names no schema")
             hands.screen.listing.go(0)
             await hands.press("enter")
-            await hands.until(lambda: hands.screen.view.name == "message" and hands.screen.looked, "it is opened")
-            assert "value by schema: 3" in hands.text("#notes")
-            assert [row.cells[0] for row in hands.screen.listing.shown] == ["{", '  "id": 5', "}"]
+            await hands.until(lambda: hands.screen.view.name == "message" and hands.screen.is_loaded, "it is opened")
+            await hands.shows("Value schema  3")
+            assert hands.screen.content.body == ("{", '  "id": 5', "}")

@@ -5,27 +5,21 @@ from __future__ import annotations
 import pytest
 
 from sprawl.admin.operations.offsets import EARLIEST
-from sprawl.admin.tui.survey import Rates, spark
+from sprawl.admin.tui.survey import Rates
 from sprawl.admin.tui.views.messages import SeekPosition, place_of
 
 
 def test_rates_are_what_logs_grew_by_in_a_second() -> None:
     rates = Rates()
-    rates.take(10.0, {("a", 0): 100, ("a", 1): 0})
-    assert rates.whole() == ()
-    rates.take(12.0, {("a", 0): 300, ("a", 1): 10, ("b", 0): 5_000})
-    assert rates.hottest(5) == [(("a", 0), 100.0), (("a", 1), 5.0)], "what is new has not grown yet"
-    rates.take(13.0, {("a", 0): 300, ("a", 1): 4, ("b", 0): 5_001})
-    assert rates.hottest(5) == [(("b", 0), 1.0)]
-    assert (rates.hottest(5, without={"b"}), rates.whole(without={"b"})[-1]) == ([], 0)
-    assert rates.whole() == (105.0, 1.0)
-    assert rates.of(("a", 0)) == (100.0, 0.0)
-
-
-def test_a_line_of_blocks_is_as_high_as_its_highest() -> None:
-    assert spark([9, 0, 50, 100], 3) == "▁▅█"
-    assert spark([0, 0], 5) == "▁▁"
-    assert spark([], 5) == ""
+    rates.record(10.0, {("a", 0): 100, ("a", 1): 0})
+    assert (rates.total(), rates.latest(("a", 0))) == ((), None)
+    rates.record(12.0, {("a", 0): 300, ("a", 1): 10, ("b", 0): 5_000})
+    assert rates.busiest(5) == [(("a", 0), 100.0), (("a", 1), 5.0)], "what is new has not grown yet"
+    rates.record(13.0, {("a", 0): 300, ("a", 1): 4, ("b", 0): 5_001})
+    assert rates.busiest(5) == [(("b", 0), 1.0)]
+    assert (rates.busiest(5, without={"b"}), rates.total(without={"b"})[-1]) == ([], 0)
+    assert rates.total() == (105.0, 1.0)
+    assert rates.of_partition(("a", 0)) == (100.0, 0.0)
 
 
 def test_places_are_said_in_many_ways() -> None:

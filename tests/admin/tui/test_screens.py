@@ -12,8 +12,7 @@ from sprawl.admin.operations.errors import USAGE
 from sprawl.admin.operations.groups.seeking import seek
 from sprawl.admin.operations.records.record_lines import RecordLine
 from sprawl.admin.operations.records.record_writing import Writer
-from sprawl.admin.tui.command_line import NAMES, CommandLine, offered
-from sprawl.admin.tui.dialogs import Agree, Question
+from sprawl.admin.tui.dialogs import PlanDialog, Question
 from sprawl.testing import Cluster
 from sprawl_protocol.compression import Codec
 from tests.admin.tui.pilot import Hands, screens
@@ -38,9 +37,9 @@ async def commit(hands: Hands, group: str, offset: int) -> None:
 
 async def test_first_screen_shows_cluster_health_and_hot_partitions(cluster: Cluster) -> None:
     async with screens(cluster.bootstrap_servers) as hands:
-        await hands.until(lambda: "all in sync" in hands.text("#notes"), "the cluster is well")
+        await hands.until(lambda: "● Healthy" in hands.text and "No records" in hands.text, "the cluster is idle")
         await produce(hands, "clicks", *map(str, range(50)))
-        await hands.until(lambda: "clicks-0" in hands.keys, "a partition that grows is hot")
+        await hands.until(lambda: "clicks-0" in hands.text, "a partition that grows is hot")
 
 
 async def test_from_topics_to_partitions_and_back(cluster: Cluster) -> None:
@@ -52,7 +51,7 @@ async def test_from_topics_to_partitions_and_back(cluster: Cluster) -> None:
         assert hands.keys == ["orders"]
         await hands.press("enter")
         await hands.until(lambda: hands.keys == ["orders-0", "orders-1", "orders-2"], "enter leads to partitions")
-        assert "sprawl-admin partition list orders" in hands.text("#status")
+        await hands.shows("sprawl-admin partition list orders")
         await hands.press("escape")
         assert hands.screen.view.name == "topics"
         await hands.press("escape")
@@ -65,7 +64,7 @@ async def test_commands_are_completed_and_wrong_ones_said(cluster: Cluster) -> N
         await hands.press("colon", "b", "r", "tab", "enter")
         await hands.until(lambda: hands.keys == ["1"], "brokers are listed")
         await hands.say("nonsense")
-        assert "there is no screen 'nonsense'" in hands.screen.query_one(CommandLine).told
+        await hands.shows("Unknown screen 'nonsense'")
         await hands.press("escape")
         assert hands.screen.view.name == "brokers"
 
@@ -75,7 +74,7 @@ async def test_screens_that_name_the_same_command_keep_apart_what_they_show(clus
     async with screens(cluster.bootstrap_servers) as hands:
         for name in ("brokers", "ring", "topics", "tiers", "brokers"):
             await hands.say(name)
-            await hands.until(lambda name=name: hands.screen.view.name == name and hands.screen.looked, name)  # type: ignore[misc]
+            await hands.until(lambda name=name: hands.screen.view.name == name and hands.screen.is_loaded, name)  # type: ignore[misc]
             assert all(len(row.cells) == len(hands.screen.view.columns) for row in hands.screen.listing.shown)
 
 
@@ -93,36 +92,27 @@ async def test_a_group_is_moved_after_its_plan_was_agreed_to(cluster: Cluster) -
             await hands.press("end", *["backspace"] * 5)
             await hands.type("latest")
             await hands.press("enter")
-            await hands.until(lambda: isinstance(hands.app.screen, Agree), "the plan is shown")
-            assert isinstance(hands.app.screen, Agree)
-            assert hands.app.screen.plan.lines == ["orders-0: 0 -> 3, lag 0"]
+            await hands.until(lambda: isinstance(hands.app.screen, PlanDialog), "the plan is shown")
+            assert isinstance(hands.app.screen, PlanDialog)
+            assert hands.app.screen.plan.lines == ["orders-0: 0 → 3, lag 0"]
             await hands.press(answer)
             await hands.until(lambda lag=lag: hands.screen.listing.shown[0].cells[4] == lag, f"{answer}: lag {lag}")  # type: ignore[misc]
 
 
-@pytest.mark.parametrize("name", [name for name in offered(()) if not NAMES[name].needed])
-async def test_every_screen_is_answered_by_a_real_node(cluster: Cluster, name: str) -> None:
-    async with screens(cluster.bootstrap_servers, first=name) as hands:
-        await hands.until(lambda: hands.screen.looked, f"{name} is answered")
-        assert not hands.screen.problem or (name == "events" and "no events" in hands.screen.problem)
-
-
 async def test_messages_come_in_are_opened_and_written_again(cluster: Cluster) -> None:
     async with screens(cluster.bootstrap_servers, first="messages clicks") as hands:
-        await hands.until(lambda: hands.screen.looked, "the topic is read")
+        await hands.until(lambda: hands.screen.is_loaded, "the topic is read")
         await produce(hands, "clicks", '{"page": "start"}')
         await hands.until(lambda: "start" in str(hands.screen.listing.current), "what comes is shown, at the end")
         (before, *_) = [int(hands.keys[-1].partition("@")[2])]
         await hands.press("enter")
-        await hands.until(
-            lambda: '  "page": "start"' in [row.cells[0] for row in hands.screen.listing.shown], "as JSON"
-        )
+        await hands.until(lambda: '  "page": "start"' in hands.text, "as JSON")
         await hands.press("P")
         await hands.until(lambda: isinstance(hands.app.screen, Question), "it asks into which topic")
         await hands.press("enter")
-        await hands.until(lambda: isinstance(hands.app.screen, Agree), "the plan is shown")
+        await hands.until(lambda: isinstance(hands.app.screen, PlanDialog), "the plan is shown")
         await hands.press("y")
-        await hands.until(lambda: hands.app.screen is hands.screen, "it is done")
+        await hands.until(lambda: hands.app.screen is hands.app.frame, "it is done")
         await hands.press("escape")
         await hands.until(lambda: hands.keys[-1] == f"clicks-0@{before + 1}", "it is there once more")
         await hands.press("o")
@@ -137,7 +127,7 @@ async def test_dead_letters_go_back_after_a_dry_run(cluster: Cluster) -> None:
     cluster.create_topic("dlq", partitions=1)
     cluster.create_topic("mails", partitions=1)
     async with screens(cluster.bootstrap_servers, first="letters dlq") as hands:
-        await hands.until(lambda: hands.screen.looked, "the topic is read")
+        await hands.until(lambda: hands.screen.is_loaded, "the topic is read")
         headers = (("__connect.errors.topic", b"mails"), ("__connect.errors.exception.message", b"no number"))
         place = (("__connect.errors.partition", b"0"), ("__connect.errors.offset", b"5"))
         lines = [RecordLine(None, value, headers + place, partition=0) for value in (b"a", b"b")]
@@ -149,11 +139,11 @@ async def test_dead_letters_go_back_after_a_dry_run(cluster: Cluster) -> None:
         await hands.press("R")
         await hands.until(lambda: isinstance(hands.app.screen, Question), "it asks which")
         await hands.press("enter")
-        await hands.until(lambda: isinstance(hands.app.screen, Agree), "the plan is shown")
-        assert isinstance(hands.app.screen, Agree)
+        await hands.until(lambda: isinstance(hands.app.screen, PlanDialog), "the plan is shown")
+        assert isinstance(hands.app.screen, PlanDialog)
         assert hands.app.screen.plan.command == "topic redrive dlq 0@0 --yes"
         await hands.press("y")
-        await hands.until(lambda: hands.app.screen is hands.screen, "it is done")
+        await hands.until(lambda: hands.app.screen is hands.app.frame, "it is done")
         await hands.say("messages mails")
         await hands.until(lambda: hands.keys == ["mails-0@0"], "the one under the cursor is there again")
 
@@ -161,7 +151,7 @@ async def test_dead_letters_go_back_after_a_dry_run(cluster: Cluster) -> None:
 @pytest.mark.long
 async def test_a_setting_is_changed_once_the_broker_has_checked_it(cluster: Cluster) -> None:
     async with screens(cluster.bootstrap_servers, first="configs orders") as hands:
-        await hands.until(lambda: hands.screen.looked, "the settings are there")
+        await hands.until(lambda: hands.screen.is_loaded, "the settings are there")
         await hands.press("a")
         await hands.until(lambda: "retention.ms" in hands.keys, "all of them")
         hands.screen.listing.go(hands.keys.index("retention.ms"))
@@ -173,7 +163,7 @@ async def test_a_setting_is_changed_once_the_broker_has_checked_it(cluster: Clus
             await hands.press("enter")
             await hands.until(lambda: not isinstance(hands.app.screen, Question), "the broker has checked it")
             if agreed:
-                await hands.until(lambda: isinstance(hands.app.screen, Agree), "the plan is shown")
+                await hands.until(lambda: isinstance(hands.app.screen, PlanDialog), "the plan is shown")
                 await hands.press("y")
         await hands.until(lambda: hands.screen.listing.current.cells[1] == "60000", "it is changed")  # type: ignore[union-attr]
 
@@ -181,26 +171,14 @@ async def test_a_setting_is_changed_once_the_broker_has_checked_it(cluster: Clus
 async def test_readonly_hides_what_changes_anything(cluster: Cluster) -> None:
     async with screens(cluster.bootstrap_servers, first="topics", readonly=True) as hands:
         await hands.until(lambda: "orders" in hands.keys, "topics are listed")
-        assert "delete" not in hands.text("#keys")
+        assert "N new" not in hands.text
         await hands.press("X")
-        assert hands.app.screen is hands.screen, "the key does nothing"
-
-
-async def test_screen_keeps_rows_while_cluster_is_unreachable() -> None:
-    with Cluster(1, in_memory=True) as short:
-        short.create_topic("orders")
-        async with screens(short.bootstrap_servers, first="topics") as hands:
-            await hands.until(lambda: "orders" in hands.keys, "topics are listed")
-            short.node(1).kill()
-            await hands.until(lambda: "no broker could be reached" in hands.text("#status"), "the failure is shown")
-            assert "orders" in hands.keys
-            short.node(1).start()
-            await hands.until(lambda: "topic list" in hands.text("#status"), "it comes back by itself")
+        assert hands.app.screen is hands.app.frame, "the key does nothing"
 
 
 def test_without_a_terminal_there_are_no_screens(refused_address: str) -> None:
     done = CliRunner().invoke(cli.app, [])
     assert done.exit_code == USAGE
-    assert "need a terminal" in done.stderr
+    assert "needs a terminal" in done.stderr
     assert CliRunner().invoke(cli.app, ["--readonly", "-b", refused_address]).exit_code == USAGE
     assert "Usage" in CliRunner().invoke(cli.app, ["--help"]).stdout

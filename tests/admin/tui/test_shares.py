@@ -4,12 +4,14 @@ from __future__ import annotations
 
 from types import SimpleNamespace
 from typing import Any, cast
+from unittest.mock import AsyncMock
 
 import pytest
 from msgspec import convert
 
 from sprawl.admin.operations.errors import ClusterRefusedError
 from sprawl.admin.operations.groups.groups import SHARE, GroupMembers, GroupPosition, GroupProgress, MemberDescription
+from sprawl.admin.tui.cells import seconds_cell
 from sprawl.admin.tui.view import ClusterAccess
 from sprawl.admin.tui.views import groups
 from sprawl.admin.tui.views.groups import GroupOffsetsView
@@ -41,7 +43,10 @@ def access(told: dict[str, Any]) -> ClusterAccess:
             raise ClusterRefusedError("no broker serves HTTP")
         return convert(told[path], answer)
 
-    return cast("ClusterAccess", SimpleNamespace(session=SimpleNamespace(now_ms=int), get=get))
+    return cast(
+        "ClusterAccess",
+        SimpleNamespace(session=SimpleNamespace(now_ms=int), get=get, get_optional=AsyncMock(return_value=None)),
+    )
 
 
 @pytest.fixture
@@ -65,25 +70,36 @@ def settings(monkeypatch: pytest.MonkeyPatch) -> list[dict[str, Any]]:
 async def test_deliveries_and_dead_letters_are_shown(settings: list[dict[str, Any]]) -> None:
     settings.append(SimpleNamespace(name="errors.deadletterqueue.topic.name", value="dlq.mails"))
     view = GroupOffsetsView("mails", share=True)
-    found = await view.look(access(TOLD))
-    assert found.rows[0].cells == ("mails", "0", 7, 12, 5, 2.5, None, "2 x 1, 1 x 3", "4.0 s", "2 members")
+    found = await view.fetch(access(TOLD))
+    assert found.rows[0].cells == (
+        "mails",
+        "0",
+        7,
+        12,
+        5,
+        seconds_cell(2.5),
+        None,
+        "2 x 1, 1 x 3",
+        "4.0 s",
+        "2 members",
+    )
     assert [note.text for note in found.notes] == [
         "Stable, 2 members, coordinator 1",
         "5 records, 2.5 s",
-        "3 records are with members, the oldest for 4.0 s; unfinished: 2 x 1, 1 x 3",
+        "3 records are acquired, the oldest for 4.0 s; unacknowledged: 2 x 1, 1 x 3",
         "dlq.mails",
     ]
-    (turn,) = view.turns()
-    assert turn.to(None, "").title == "dead letters in dlq.mails"
+    (turn,) = view.jumps()
+    assert turn.to(None, "").title == "Dead letters in dlq.mails"
 
 
 @pytest.mark.usefixtures("settings")
 async def test_share_group_view_names_settings_for_missing_columns() -> None:
     view = GroupOffsetsView("mails", share=True)
-    found = await view.look(access({}))
+    found = await view.fetch(access({}))
     assert found.rows[0].cells == ("mails", "0", 7, 12, 5, None, None, None, None, "2 members")
-    assert "not in seconds: no broker serves HTTP" in found.notes[1].text
+    assert "delay unknown" in found.notes[1].text
     assert "errors.deadletterqueue.topic.name is not set" in found.notes[-1].text
-    (turn,) = view.turns()
+    (turn,) = view.jumps()
     with pytest.raises(ValueError, match="is not set"):
         turn.to(None, "")

@@ -25,7 +25,7 @@ class Many(View):
 
     name = "many"
     command = "partition list"
-    every = 3600.0
+    interval = 3600.0
     columns: ClassVar = PartitionsView.columns
 
     def __init__(self) -> None:
@@ -37,7 +37,7 @@ class Many(View):
         cells = (topic, str(partition), "1", "1,2,3", "1,2,3", 0, end, 0.0, "ok")
         return Row(f"{topic}-{partition}", cells)
 
-    async def look(self, access: ClusterAccess) -> ViewContent:
+    async def fetch(self, access: ClusterAccess) -> ViewContent:
         self.looks += 1
         for at in range(0, PARTITIONS, 100):
             self.rows[at] = self._row(at, 1_000 * self.looks)
@@ -58,15 +58,15 @@ async def test_only_the_lines_in_sight_of_ten_thousand_partitions_are_drawn(
     async with screens(refused_address) as hands:
         view = Many()
 
-        async def ask(work: Any) -> Any:
-            if work != view.look:
+        async def ask(work: Any, **_: Any) -> Any:
+            if work != view.fetch:
                 raise ClusterRefusedError("only the listing is there")
             return await work(None)
 
         monkeypatch.setattr(hands.app.connection, "ask", ask)
-        hands.app.show(view)
+        hands.app.frame.show(view)
         await hands.until(lambda: len(hands.keys) == PARTITIONS, "all are there")
-        hands.screen.action_look()
+        hands.app.frame.action_reload()
         await hands.until(lambda: hands.screen.listing.shown[0].cells[6] == 2_000, "the rows are renewed")
         for key in ("pagedown", "end", "greater_than_sign", "home"):
             await hands.press(key)
@@ -75,11 +75,12 @@ async def test_only_the_lines_in_sight_of_ten_thousand_partitions_are_drawn(
     assert 0 < len(drawn) < MOST
 
 
-async def test_a_screen_opens_without_the_parts_that_it_may_never_show(refused_address: str) -> None:
-    async with screens(refused_address, first="brokers") as hands:
-        assert not hands.screen.query("Input, Sparkline")
-        await hands.press("slash", "7")
+async def test_navigation_mounts_no_widgets(refused_address: str) -> None:
+    async with screens(refused_address) as hands:
+        widgets = set(hands.app.query("*"))
+        await hands.press("2", "4", "slash", "7", "enter", "colon", "escape")
         assert hands.screen.listing.words == "7"
+        assert set(hands.app.query("*")) == widgets
 
 
 def test_benchmark_rows_have_columns_of_partitions_view() -> None:

@@ -4,13 +4,14 @@ from __future__ import annotations
 
 import asyncio
 from typing import cast
+from unittest.mock import AsyncMock
 
 import pytest
 
-from sprawl.admin.operations.errors import ClusterRefusedError
+from sprawl.admin.operations.errors import DENIED, ClusterRefusedError
 from sprawl.admin.session import Session
 from sprawl.admin.tui import survey
-from sprawl.admin.tui.survey import Kept
+from sprawl.admin.tui.survey import CachedQuery
 from tests.broker.groups.fakes import on_virtual_time
 
 FIRST, SECOND = cast("Session", object()), cast("Session", object())
@@ -35,7 +36,7 @@ class Question:
 @on_virtual_time
 async def test_concurrent_cache_reads_share_one_request() -> None:
     question = Question()
-    kept = Kept(question)
+    kept = CachedQuery(question)
     several = [asyncio.create_task(kept.get(FIRST)) for _ in range(3)]
     await question.until_asked(1)
     question.asked[0].set_result("here")
@@ -47,12 +48,12 @@ async def test_concurrent_cache_reads_share_one_request() -> None:
 @on_virtual_time
 async def test_slow_refresh_shows_previous_response_until_it_finishes() -> None:
     question = Question()
-    kept = Kept(question, young=0.0)
+    kept = CachedQuery(question, interval=0.0)
     first = asyncio.create_task(kept.get(FIRST))
     await question.until_asked(1)
     question.asked[0].set_result("old")
     assert await first == "old"
-    kept.forget()
+    kept.expire()
     assert await kept.get(FIRST) == "old"
     assert await kept.get(FIRST) == "old"
     assert len(question.asked) == 2, "one question at a time"
@@ -66,13 +67,13 @@ async def test_slow_refresh_is_repeated_only_after_its_response_was_shown(
     monkeypatch.setattr(survey, "PATIENCE", -1.0)  # every answer takes longer
     monkeypatch.setattr(survey, "DRAWN", 0.0)
     question = Question()
-    kept = Kept(question, young=0.0)
+    kept = CachedQuery(question, interval=0.0)
     first = asyncio.create_task(kept.get(FIRST))
     await question.until_asked(1)
     question.asked[0].set_result("old")
     assert await first == "old"
     async with asyncio.timeout(30):
-        while not kept.renewing:
+        while not kept.is_refreshing:
             before = len(question.asked)
             assert await kept.get(FIRST) == "old"
             assert len(question.asked) == before, "the screen waits for no new question"
@@ -84,9 +85,10 @@ async def test_slow_refresh_is_repeated_only_after_its_response_was_shown(
             await asyncio.sleep(0)
 
 
+@on_virtual_time
 async def test_failed_request_reaches_all_waiting_readers_and_is_not_cached() -> None:
     question = Question()
-    kept = Kept(question)
+    kept = CachedQuery(question, interval=0.0)
     several = [asyncio.create_task(kept.get(FIRST)) for _ in range(2)]
     await question.until_asked(1)
     question.asked[0].set_exception(ClusterRefusedError("not now"))
@@ -100,7 +102,7 @@ async def test_failed_request_reaches_all_waiting_readers_and_is_not_cached() ->
 
 async def test_error_of_lost_connection_does_not_affect_next_connection() -> None:
     question = Question()
-    kept = Kept(question)
+    kept = CachedQuery(question)
     lost = asyncio.create_task(kept.get(FIRST))
     await question.until_asked(1)
     found = asyncio.create_task(kept.get(SECOND))
@@ -110,3 +112,24 @@ async def test_error_of_lost_connection_does_not_affect_next_connection() -> Non
     assert await found == "found"
     with pytest.raises(ClusterRefusedError):
         await lost
+
+
+@on_virtual_time
+async def test_old_response_is_not_served_as_fresh_while_a_failed_request_is_retried() -> None:
+    fetch = AsyncMock(side_effect=["old", ClusterRefusedError("timed out")])
+    query = CachedQuery(fetch, interval=0.0)
+    assert await query.get(FIRST) == "old"
+    assert await query.peek(FIRST) is None
+    fetch.side_effect = Question().__call__  # the retry hangs
+    with pytest.raises(ClusterRefusedError, match="timed out"):
+        await query.get(FIRST)
+
+
+@on_virtual_time
+async def test_denied_request_is_repeated_only_once_a_minute() -> None:
+    fetch = AsyncMock(side_effect=ClusterRefusedError("denied", DENIED))
+    query = CachedQuery(fetch)
+    for _ in range(90):
+        assert await query.peek(FIRST) is None
+        await asyncio.sleep(1)
+    assert fetch.await_count == 2

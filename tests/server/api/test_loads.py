@@ -58,9 +58,9 @@ async def test_an_overloaded_node_names_its_costliest_client(tmp_path, monkeypat
         assert metrics['sprawl_producer_batch_bytes{user="User:app",client_id="shop"}'] == 200
 
         access = SimpleNamespace(session=SimpleNamespace(loads=AsyncMock(return_value=[convert(load, LoadRow)])))
-        [row] = (await LoadView().look(access)).rows
-        assert (*row.cells[1:3], *row.cells[-2:]) == (200, 97, "shop", 200)
-        assert (await ClientLoadView().look(access)).rows[0].cells[1:4] == ("shop", "User:app", "10.0.0.5")
+        [row] = (await LoadView().fetch(access)).rows
+        assert (row.cells[1].label, row.cells[2], *row.cells[-2:]) == ("200%", 97, "shop", 200)
+        assert (await ClientLoadView().fetch(access)).rows[0].cells[1:4] == ("shop", "User:app", "10.0.0.5")
 
 
 async def test_a_busy_node_with_room_raises_no_alert_and_tells_the_balancer(tmp_path, monkeypatch):
@@ -160,6 +160,6 @@ async def test_a_dead_node_is_listed_without_figures():
     async def loads():
         return [dead]
 
-    [row] = (await LoadView().look(SimpleNamespace(session=SimpleNamespace(loads=loads)))).rows
+    [row] = (await LoadView().fetch(SimpleNamespace(session=SimpleNamespace(loads=loads)))).rows
     assert row.cells[:2] == ("5", None)
     assert diagnose(replace(facts((), {}), loads=[dead])) == diagnose(facts((), {})), "the check of brokers names it"

@@ -54,27 +54,32 @@ async def list_tiered(cluster: ClusterQueries, placed: Sequence[Placed] | None =
 
 async def topic_tiers(cluster: HttpQueries, backup: ClusterBackup | None = None) -> list[TopicTiers]:
     """Lists the bytes of all topics but internal ones, by tier. Raises `ClusterRefusedError`."""
-    rows: list[TopicTiers] = []
     backup = backup or await backup_figures(cluster)
     old_versions = backup.old_version_bytes if backup.enabled else {}
     trash, cache = (backup.trash_bytes, backup.cache_bytes) if backup.enabled else ({}, {})
+    return [
+        TopicTiers(
+            topic.name,
+            topic.memory_bytes,
+            topic.bytes,
+            topic.bucket_bytes,
+            None if trash is None else trash.get(topic.name, 0),
+            None if cache is None else cache.get(topic.name, 0),
+            None if old_versions is None else old_versions.get(topic.name, 0),
+        )
+        for topic in await topic_activity(cluster)
+    ]
+
+
+async def topic_activity(cluster: HttpQueries) -> list[ActiveTopic]:
+    """Lists the size and traffic of all topics except internal ones. Raises `ClusterRefusedError`."""
+    topics: list[ActiveTopic] = []
     while True:
-        path = f"/v1/topic-activity?only=own&first={len(rows)}&limit={_PAGE}"
+        path = f"/v1/topic-activity?only=own&first={len(topics)}&limit={_PAGE}"
         page = await cluster.http("GET", path, answer=list[ActiveTopic])
-        rows += [
-            TopicTiers(
-                topic.name,
-                topic.memory_bytes,
-                topic.bytes,
-                topic.bucket_bytes,
-                None if trash is None else trash.get(topic.name, 0),
-                None if cache is None else cache.get(topic.name, 0),
-                None if old_versions is None else old_versions.get(topic.name, 0),
-            )
-            for topic in page
-        ]
+        topics += page
         if len(page) < _PAGE:
-            return rows
+            return topics
 
 
 async def backup_figures(cluster: HttpQueries) -> ClusterBackup:

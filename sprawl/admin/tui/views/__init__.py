@@ -1,1 +1,1 @@
-"""The views of the screens, one module per noun. They do not know the terminal."""
+"""The views of the TUI, one module per subject. `overview.py` is the first screen."""

@@ -1,73 +1,169 @@
-"""Lists the alerts of all nodes and their history, and silences them."""
+"""Alerts, the doctor's checks, and events. Each has one line in its list, and its evidence and fix in the detail."""
 
 from __future__ import annotations
 
 import shlex
 from collections.abc import Iterable, Sequence
+from datetime import datetime
 from typing import Final
 
-from sprawl.admin.operations.cluster.alerts import alert_history, list_alerts, silence_alert, unknown_alerts
+from sprawl.admin.operations.cluster.alerts import alert_history, silence_alert
+from sprawl.admin.operations.cluster.events import events
+from sprawl.admin.operations.doctor.checks import diagnose
+from sprawl.admin.operations.doctor.incidents import incidents_of
 from sprawl.admin.session import Session
-from sprawl.admin.times import lasted, local
-from sprawl.admin.tui.listing import Row, Tone, header
-from sprawl.admin.tui.view import Change, ClusterAccess, Note, OneRowView, Plan, Turn, View, ViewContent
+from sprawl.admin.times import local
+from sprawl.admin.tui.cells import Tone, marked, plural, seconds_cell, seconds_text
+from sprawl.admin.tui.health import alert_summary
+from sprawl.admin.tui.listing import Row, header
+from sprawl.admin.tui.view import Change, ClusterAccess, Jump, Note, Plan, TextView, View, ViewContent
 from sprawl.admin.tui.views.listed import ListedView
-from sprawl.base.contract.alerts import Alert
-from sprawl.base.contract.diagnosis import Level
+from sprawl.base.contract.alerts import Alert, merge_identical
+from sprawl.base.contract.diagnosis import Diagnosis, Finding, Incident, Level, brokers_named
 
 ALERTS: Final = "/v1/alerts"
-_LAST: Final = 500
+_LIMIT: Final = 500
+
+
+def diagnosis_notes(diagnosis: Diagnosis) -> list[Note]:
+    """Returns the headline, the evidence and the fix, as the command line and the console show them."""
+    headline = marked(diagnosis.level, diagnosis.title_line)
+    fields = {"Evidence": diagnosis.headline and diagnosis.cause, "Fix": diagnosis.step}
+    notes = [Note("", headline.text, headline.tone), *(Note(name, text) for name, text in fields.items() if text)]
+    return [*notes, Note("Command", diagnosis.command, Tone.PRIMARY)] if diagnosis.command else notes
+
+
+def alert_view(alert: Alert) -> View:
+    firing = f"{alert.kind} on {brokers_named(alert.brokers)}, for {seconds_text(alert.for_seconds)}"
+    silence = f", silenced until {local(alert.silenced_until)}" if alert.silenced_until else ""
+    notes = [*diagnosis_notes(alert), Note("Alert", firing + silence), Note("Docs", alert.docs, Tone.FAINT)]
+    return TextView("alert", notes, "alert list")
 
 
 class AlertsView(View):
     name = "alerts"
     command = "alert list"
-    every = 10.0
-    empty = "no alert fires"
-    columns = header("SEVERITY", "NAME", "SUBJECT", "NODE>", "FOR>", "(SILENCED UNTIL)", "TEXT")
+    has_detail = True
+    empty = "No alerts are firing."
+    columns = header("SEVERITY", "ALERT", "(NAME)", "(BROKERS)", "FOR>", "(SILENCED UNTIL)")
 
-    async def look(self, access: ClusterAccess) -> ViewContent:
-        rows = tuple(map(_row, await list_alerts(access.session)))
-        unknown = await unknown_alerts(access.session)
-        return ViewContent(rows, (Note("incomplete", unknown, Tone.WARNING),) if unknown else ())
+    async def fetch(self, access: ClusterAccess) -> ViewContent:
+        survey, session = access.survey, access.session
+        alerts, (_, brokers) = await survey.alerts.get(session), await survey.brokers.get(session)
+        missing = {*await survey.silent.get(session), *(broker.broker_id for broker in brokers if broker.is_fenced)}
+        warning = missing and f"Incomplete: no alerts from {brokers_named(missing)} (offline or not responding)."
+        notes = (Note("", warning, Tone.WARNING),) if warning else ()
+        return ViewContent(tuple(map(_alert_row, merge_identical(alerts))), notes, summary=alert_summary(alerts))
 
     def open(self, row: Row) -> View:
-        return OneRowView("alert", self.columns, row, self.command)
+        return alert_view(row.source)
 
     def changes(self) -> Sequence[Change]:
-        return (Change("S", "silence", _silence, "Silence {name} for how many minutes? 0 ends it", lambda row: "60"),)
+        question = "Silence {name} for how many minutes? 0 ends the silence."
+        return (Change("S", "silence", _silence, question, lambda row: "60"),)
 
-    def turns(self) -> Sequence[Turn]:
-        return (Turn("h", "history", lambda row, _: PastAlertsView()),)
-
-
-class PastAlertsView(ListedView):
-    name = "alert history"
-    command = f"alert history --limit {_LAST}"
-    follows = True
-    empty = "no alerts yet"
-    columns = header("TIME", "STATE", "SEVERITY", "NAME", "SUBJECT", "NODE", "TEXT")
-
-    async def cells(self, session: Session) -> Iterable[Sequence[object]]:
-        history = await alert_history(session, _LAST)
-        return [(row.time, row.state, row.severity, row.name, row.subject, row.node, row.text) for row in history]
+    def jumps(self) -> Sequence[Jump]:
+        return (Jump("h", "history", lambda row, _: PastAlertsView()),)
 
 
-def _row(alert: Alert) -> Row:
-    silenced = alert.silenced_until
-    tone = Tone.FAINT if silenced else Tone.BAD if alert.level is Level.CRITICAL else Tone.WARNING
-    known = (alert.level, alert.kind, alert.subject, str(alert.node), lasted(int(alert.for_seconds * 1000)))
-    return Row(f"{alert.kind} {alert.subject}", (*known, silenced and local(silenced), alert.text), tone)
+def _alert_row(alert: Alert) -> Row:
+    until = local(alert.silenced_until) if alert.silenced_until else None
+    brokers = ",".join(map(str, alert.brokers))
+    cells = (
+        marked(alert.level, alert.level),
+        alert.title_line,
+        alert.kind,
+        brokers,
+        seconds_cell(alert.for_seconds),
+        until,
+    )
+    return Row(f"{alert.kind} {alert.subject}", cells, Tone.FAINT if until else Tone.PLAIN, source=alert)
 
 
 async def _silence(access: ClusterAccess, row: Row, answer: str) -> Plan:
     if not answer.strip().isdecimal():
-        raise ValueError("a whole number of minutes is needed")
-    name, subject, minutes = str(row.cells[1]), str(row.cells[2]), int(answer)
+        raise ValueError("Enter a whole number of minutes.")
+    name, subject, minutes = row.source.kind, row.source.subject, int(answer)
     return Plan(
         f"Silence {name}?" if minutes else f"End the silence of {name}?",
-        [f"Alerts about {subject} are not sent for {minutes} minutes." if minutes else f"It is about {subject}."],
+        [f"Subject: {subject}", *([f"The webhook is not notified for {minutes} minutes."] if minutes else [])],
         f"alert silence {name} --subject {shlex.quote(subject)} --minutes {minutes}",
         lambda access: silence_alert(access.session, name, subject, minutes),
-        f"silenced {name}" if minutes else f"{name} is no longer silenced",
+        f"Silenced {name}." if minutes else f"{name} is no longer silenced.",
     )
+
+
+class PastAlertsView(ListedView):
+    name = "alert history"
+    command = f"alert history --limit {_LIMIT}"
+    follows = True
+    has_detail = True
+    empty = "No alert has fired yet."
+    columns = header("TIME", "STATE", "(SEVERITY)", "NAME", "SUBJECT", "(BROKER)", "TEXT")
+
+    async def cells(self, session: Session) -> Iterable[Sequence[object]]:
+        return [
+            (_local_time(row.time), row.state, row.severity, row.name, row.subject, row.node, row.text)
+            for row in await alert_history(session, _LIMIT)
+        ]
+
+    def open(self, row: Row) -> View:
+        return TextView.of_row("alert", self.columns, row, self.command)
+
+
+class DoctorView(View):
+    name = "doctor"
+    command = "cluster doctor"
+    interval = 5.0
+    has_detail = True
+    columns = header("LEVEL", "CHECK", "RESULT")
+
+    async def fetch(self, access: ClusterAccess) -> ViewContent:
+        findings = diagnose(await access.survey.facts.get(access.session))
+        incidents, rows = incidents_of(findings), []
+        for incident in incidents:
+            rows += [_finding_row(incident), *(_finding_row(finding, "└ ") for finding in incident.explained)]
+        rows += [_finding_row(finding) for finding in findings if finding.level is Level.OK]
+        problems = [incident.level for incident in incidents if incident.level is not Level.ADVICE]
+        worst = min(problems, key=lambda level: level.rank, default=Level.OK)
+        return ViewContent(
+            tuple(rows), summary=marked(worst, plural(len(problems), "problem") if problems else "no problems")
+        )
+
+    def open(self, row: Row) -> View:
+        finding: Finding = row.source
+        notes = diagnosis_notes(finding)
+        if isinstance(finding, Incident) and finding.effects:
+            notes.append(Note("Effects", "\n".join(finding.effects)))
+        return TextView(
+            "check", [*notes, *([Note("Docs", finding.docs, Tone.FAINT)] if finding.docs else [])], self.command
+        )
+
+
+def _finding_row(finding: Finding, indent: str = "") -> Row:
+    cells = marked(finding.level, finding.level), indent + finding.check, finding.title_line
+    return Row(f"{finding.check} {finding.kind} {finding.subject}", cells, source=finding)
+
+
+class EventsView(View):
+    name = "events"
+    command = f"event list --limit {_LIMIT}"
+    interval = 5.0
+    follows = True
+    has_detail = True
+    empty = "No events yet."
+    columns = header("TIME", "KIND", "SUBJECT", "REASON")
+
+    async def fetch(self, access: ClusterAccess) -> ViewContent:
+        rows = [
+            Row(f"{event.node} {event.id}", (_local_time(event.time), event.kind, event.subject, event.reason))
+            async for event in events(access.session, last=_LIMIT, follow=False, kinds=())
+        ]
+        return ViewContent(tuple(rows[-_LIMIT:]))
+
+    def open(self, row: Row) -> View:
+        return TextView.of_row("event", self.columns, row, f"event list --kind {row.cells[1]}")
+
+
+def _local_time(utc: str) -> str:
+    return local(round(datetime.fromisoformat(utc).timestamp() * 1000))

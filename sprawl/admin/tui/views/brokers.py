@@ -1,135 +1,292 @@
-"""Brokers: their partitions, leaders, sizes and shares; drains a broker before it leaves."""
+"""Brokers and the peer-to-peer layer: gossip states, voters, and DHT shares. Drains, resumes and removes brokers."""
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+import asyncio
+from collections import Counter
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
 from typing import Final
 
 from sprawl.admin.operations.cluster.brokers import check_drain, drain, resume, unregister
 from sprawl.admin.operations.cluster.drain_obstacles import is_drained
+from sprawl.admin.operations.cluster.quorum import describe_quorum
 from sprawl.admin.operations.errors import CONFLICT, ClusterRefusedError
-from sprawl.admin.operations.listings import list_brokers
+from sprawl.admin.operations.listings import broker_state
 from sprawl.admin.operations.machines import known_machines
-from sprawl.admin.tui.listing import Row, Tone, header
-from sprawl.admin.tui.view import Change, ClusterAccess, Note, Plan, Turn, View, ViewContent, selected
-from sprawl.admin.tui.views.loads import LoadView
+from sprawl.admin.times import local
+from sprawl.admin.tui.cells import Cell, GaugeBar, Styled, Tone, byte_rate_cell, marked, plural
+from sprawl.admin.tui.listing import Row, header
+from sprawl.admin.tui.view import Change, ClusterAccess, Jump, Note, Plan, View, ViewContent, selected
+from sprawl.admin.tui.views.loads import LoadView, load_gauge
 from sprawl.admin.tui.views.partitions import PartitionsView
 from sprawl.admin.tui.views.topics import ConfigsView
-from sprawl.base.contract.brokers import BrokerRow
+from sprawl.base.contract.brokers import BrokerRow, BrokerStatus
+from sprawl.base.contract.diagnosis import Level
+from sprawl.base.contract.gossip import PeerStatus
+from sprawl.base.contract.loads import LoadRow
+
+_STATES: Final = {
+    BrokerStatus.ACTIVE: marked(Level.OK, "online"),
+    BrokerStatus.SILENT: marked(Level.CRITICAL, "silent"),
+    BrokerStatus.FENCED: marked(Level.CRITICAL, "offline"),
+}
+_GOSSIP_TONES: Final = {"dead": Tone.BAD, "left": Tone.WARNING, "suspect": Tone.WARNING, "alive": Tone.PLAIN}
+"""The worst state comes first."""
+
+
+@dataclass(frozen=True, slots=True)
+class _BrokerFacts:
+    row: BrokerRow
+    peer: PeerStatus | None
+    load: LoadRow | None
+
+    @property
+    def gossip(self) -> Cell:
+        """Returns the worst state that any peer reports, and how many agree."""
+        states = {} if self.peer is None else self.peer.gossip
+        worst = next((state for state in _GOSSIP_TONES if state in states), None)
+        if worst is None:
+            return None
+        return Styled(f"{worst} {len(states[worst])}/{sum(map(len, states.values()))}", _GOSSIP_TONES[worst])
+
+    @property
+    def p99(self) -> Cell:
+        latency = None if self.load is None else self.load.produce_p99_ms
+        return None if latency is None else Styled(f"{latency:,.0f} ms", order=latency)
+
+
+async def _brokers(access: ClusterAccess) -> list[_BrokerFacts]:
+    survey, session = access.survey, access.session
+    (controller, brokers), placed, silent, peers, loads = await asyncio.gather(
+        survey.brokers.get(session),
+        access.layout(),
+        survey.silent.get(session),
+        survey.peers.peek(session),
+        survey.loads.peek(session),
+    )
+    leaders = Counter(partition.leader for partition in placed)
+    replicas = Counter(replica for partition in placed for replica in partition.replicas)
+    peer_of, load_of = {peer.id: peer for peer in peers or ()}, {load.node: load for load in loads or ()}
+    facts = []
+    for broker in brokers:
+        node_id = broker.broker_id
+        duties = node_id == controller, leaders[node_id], replicas[node_id]
+        row = BrokerRow(node_id, broker.host, broker.port, broker.rack, broker_state(broker, silent), *duties)
+        facts.append(_BrokerFacts(row, peer_of.get(node_id), load_of.get(node_id)))
+    return facts
+
+
+def _online_summary(brokers: Sequence[_BrokerFacts]) -> Styled:
+    online = sum(broker.row.is_active for broker in brokers)
+    return marked(Level.OK if online == len(brokers) else Level.CRITICAL, f"{online} of {len(brokers)} online")
 
 
 class BrokersView(View):
     name = "brokers"
     command = "broker list"
-    columns = header("ID>", "HOST", "(PORT)", "(RACK)", "STATE", "CONTROLLER", "LEADERS>", "REPLICAS>")
+    has_detail = True
+    columns = header(
+        "ID>", "ADDRESS", "STATE", "ROLE", "LEADERS>", "REPLICAS>", "(LOAD~)", "(P99>)", "(IN>)", "(GOSSIP)", "(RACK)"
+    )
 
-    async def look(self, access: ClusterAccess) -> ViewContent:
-        return ViewContent(tuple(map(_row, await list_brokers(access.session, await access.layout()))))
+    def companions(self) -> Sequence[View]:
+        return GossipView(), DhtView()
+
+    async def fetch(self, access: ClusterAccess) -> ViewContent:
+        brokers, rows = await _brokers(access), []
+        for broker in brokers:
+            row, peer, load = broker.row, broker.peer, broker.load
+            role = "controller" if row.controller else "" if peer is None else "voter" if peer.voter else "observer"
+            identity = str(row.id), f"{row.host}:{row.port}", _STATES[row.state], role, row.leaders, row.replicas
+            work = load_gauge(load), broker.p99, byte_rate_cell(load.bytes_per_second if load else None)
+            rows.append(Row(str(row.id), (*identity, *work, broker.gossip, row.rack), source=row))
+        return ViewContent(tuple(rows), summary=_online_summary(brokers))
 
     def open(self, row: Row) -> View:
         return PartitionsView(broker=int(row.key))
 
-    def turns(self) -> Sequence[Turn]:
+    def jumps(self) -> Sequence[Jump]:
         return (
-            Turn("c", "configs", lambda row, _: ConfigsView("broker", selected(row).key)),
-            Turn("l", "load", lambda row, _: LoadView()),
+            Jump("c", "configs", lambda row, _: ConfigsView("broker", selected(row).key)),
+            Jump("l", "load", lambda row, _: LoadView()),
         )
 
     def changes(self) -> Sequence[Change]:
-        return (
-            Change("D", "drain", _drain),
-            Change("R", "resume", _resume),
-            Change("X", "unregister", _unregister),
+        return Change("D", "drain", _drain), Change("R", "resume", _resume), Change("X", "unregister", _unregister)
+
+
+class BrokersPanel(View):
+    name = "brokers panel"
+    title = "Brokers"
+    command = "broker list"
+    urgency = 1
+    columns = header("ID", "STATE", "(LOAD~)", "LEADERS>", "(P99>)", "(GOSSIP)", "(HOST)")
+
+    async def fetch(self, access: ClusterAccess) -> ViewContent:
+        brokers, rows = await _brokers(access), []
+        for broker in sorted(brokers, key=lambda broker: broker.row.is_active):
+            row = broker.row
+            name = Styled(f"{row.id}{'*' * row.controller}", order=row.id)
+            cells = name, _STATES[row.state], load_gauge(broker.load), row.leaders, broker.p99, broker.gossip, row.host
+            rows.append(Row(str(row.id), cells))
+        return ViewContent(tuple(rows), summary=_online_summary(brokers), legend=(Styled("* controller", Tone.FAINT),))
+
+    def open(self, row: Row) -> View:
+        return PartitionsView(broker=int(row.key))
+
+
+class GossipView(View):
+    """Lists, for each broker, which of its peers report it as alive, suspect or dead."""
+
+    name = "gossip"
+    command = "broker gossip"
+    interval = 3.0
+    empty = "A single broker has no peers to gossip with."
+    columns = header("ID>", "ALIVE", "SUSPECT", "DEAD", "(LEFT)", "(LAST CHANGE)")
+
+    async def fetch(self, access: ClusterAccess) -> ViewContent:
+        peers = await access.survey.peers.get(access.session)
+        if len(peers) < 2:
+            return ViewContent()
+        findings = await access.survey.gossip.peek(access.session)
+        changes = {finding.node: f"{finding.finding} {local(finding.time)}" for finding in findings or ()}
+        rows = []
+        for peer in peers:
+            observers = (_observers(peer.gossip, state) for state in ("alive", "suspect", "dead", "left"))
+            rows.append(Row(str(peer.id), (str(peer.id), *observers, changes.get(peer.id))))
+        return ViewContent(tuple(rows), summary=Styled("peers that report each state", Tone.FAINT))
+
+
+def _observers(states: Mapping[str, Sequence[int]], state: str) -> Cell:
+    if state not in states:
+        return None
+    return Styled(",".join(map(str, states[state])), Tone.GOOD if state == "alive" else _GOSSIP_TONES[state])
+
+
+class DhtView(View):
+    """Compares what each broker holds with its fair share according to the DHT."""
+
+    name = "dht"
+    title = "DHT"
+    command = "broker list"
+    interval = 3.0
+    columns = header("ID>", "REPLICAS>", "~", "LEADERS>", "(~)", "(WEIGHT>)")
+
+    async def fetch(self, access: ClusterAccess) -> ViewContent:
+        peers = await access.survey.peers.get(access.session)
+        replicas = _shares([(peer.replicas, peer.dht_replicas) for peer in peers], Tone.PRIMARY)
+        leaders = _shares([(peer.leaders, peer.dht_leaders) for peer in peers], Tone.SECONDARY)
+        rows = (
+            Row(str(peer.id), (str(peer.id), *held, *led, f"{peer.weight:g}"))
+            for peer, held, led in zip(peers, replicas, leaders, strict=True)
         )
+        summary = Styled("actual / fair share", Tone.FAINT)
+        return ViewContent(tuple(rows), summary=summary, legend=(Styled("┃ fair share", Tone.FAINT),))
 
 
-def _row(broker: BrokerRow) -> Row:
-    place = str(broker.id), broker.host, str(broker.port), broker.rack
-    duties = "yes" if broker.controller else "", broker.leaders, broker.replicas
-    return Row(place[0], (*place, broker.state, *duties), _tone(broker))
+def _shares(counts: Sequence[tuple[int, float]], tone: Tone) -> list[tuple[Cell, Cell]]:
+    scale = 1.2 * max(map(max, counts), default=0) or 1
+    return [
+        (Styled(f"{actual:,} / {share:,.0f}", order=actual), GaugeBar(actual / scale, "", tone, share / scale))
+        for actual, share in counts
+    ]
 
 
-def _tone(broker: BrokerRow) -> Tone:
-    return Tone.PLAIN if broker.is_active else Tone.BAD
+class RingView(View):
+    """Draws the leaders and replicas of each broker by rack and host. Works with any Kafka cluster."""
+
+    name = "ring"
+    command = "broker list"
+    interval = 5.0
+    has_detail = True
+    columns = header("(RACK)", "(HOST)", "BROKER>", "STATE", "LEADERS>", "~", "REPLICAS>", "~")
+
+    async def fetch(self, access: ClusterAccess) -> ViewContent:
+        listed = [broker.row for broker in await _brokers(access)]
+        hosts = await known_machines(access.session, listed)
+        max_leaders = max((broker.leaders for broker in listed), default=0) or 1
+        max_replicas = max((broker.replicas for broker in listed), default=0) or 1
+        rows = []
+        for broker in sorted(listed, key=lambda row: (row.rack or "", hosts.get(row.id, ""), row.id)):
+            identity = broker.rack, hosts.get(broker.id), str(broker.id), _STATES[broker.state]
+            leaders = broker.leaders, GaugeBar(broker.leaders / max_leaders, tone=Tone.SECONDARY)
+            rows.append(
+                Row(str(broker.id), (*identity, *leaders, broker.replicas, GaugeBar(broker.replicas / max_replicas)))
+            )
+        online = max(1, sum(broker.is_active for broker in listed))
+        led, held = sum(broker.leaders for broker in listed), sum(broker.replicas for broker in listed)
+        average = f"{led / online:,.0f} leaders and {held / online:,.0f} replicas per online broker"
+        return ViewContent(tuple(rows), (Note("Average", average),))
+
+    def open(self, row: Row) -> View:
+        return PartitionsView(broker=int(row.key))
+
+
+class QuorumView(View):
+    name = "quorum"
+    command = "quorum describe"
+    columns = header("NODE>", "ROLE", "END>", "LAG>", "ADDRESS", "(DIRECTORY)")
+
+    async def fetch(self, access: ClusterAccess) -> ViewContent:
+        quorum, rows = await describe_quorum(access.session), []
+        for member in quorum.replicas:
+            role = Styled(member.role, Tone.GOOD if member.role == "leader" else Tone.PLAIN)
+            rows.append(
+                Row(
+                    str(member.node), (str(member.node), role, member.end, member.lag, member.address, member.directory)
+                )
+            )
+        voters = sum(member.role != "observer" for member in quorum.replicas)
+        tolerated = (voters - 1) // 2
+        notes = (
+            Note("Epoch", f"{quorum.epoch}, high watermark {quorum.committed:,}"),
+            Note(
+                "Voters",
+                f"{voters}, tolerating {plural(tolerated, 'failure')}",
+                Tone.PLAIN if tolerated else Tone.WARNING,
+            ),
+        )
+        return ViewContent(tuple(rows), notes)
 
 
 async def _drain(access: ClusterAccess, row: Row, _: str) -> Plan:
-    """Raises `ClusterRefusedError` if the others cannot take its replicas."""
-    broker = int(row.key)
-    await check_drain(access.session, [broker])
+    """Raises `ClusterRefusedError` if the other brokers cannot take its replicas."""
+    broker: BrokerRow = row.source
+    await check_drain(access.session, [broker.id])
     return Plan(
-        f"Drain broker {broker}?",
+        f"Drain broker {broker.id}?",
         [
-            f"{row.cells[7]} replicas, {row.cells[6]} of them leaders, are moved to other brokers, copies first.",
-            "The broker still serves clients during the drain. R cancels it.",
+            f"Reassigns {plural(broker.replicas, 'replica')} ({plural(broker.leaders, 'leader')}) to other brokers.",
+            "The broker keeps serving clients while they are copied. R cancels the drain.",
         ],
-        f"broker drain {broker} --no-wait",
-        lambda access: drain(access.session, [broker], None),
-        f"broker {broker}: drain started",
+        f"broker drain {broker.id} --no-wait",
+        lambda access: drain(access.session, [broker.id], None),
+        f"Started to drain broker {broker.id}.",
     )
 
 
 async def _resume(access: ClusterAccess, row: Row, _: str) -> Plan:
-    """Raises `ClusterRefusedError` if the broker has its share."""
     broker = int(row.key)
     if not await is_drained(access.session, broker):
-        raise ClusterRefusedError(f"broker {broker} is not drained: it has its share of partitions", CONFLICT)
+        raise ClusterRefusedError(f"Broker {broker} is not drained.", CONFLICT)
     return Plan(
-        f"Give broker {broker} its share of partitions again?",
-        ["Ends a drain; partitions come back in steps."],
+        f"Resume broker {broker}?",
+        ["Ends the drain. The broker gets its share of partitions back in steps."],
         f"broker resume {broker}",
         lambda access: resume(access.session, [broker]),
-        f"broker {broker} is given its share again",
+        f"Resumed broker {broker}.",
     )
 
 
 async def _unregister(access: ClusterAccess, row: Row, _: str) -> Plan:
-    """Raises `ClusterRefusedError` if the broker is active."""
+    """Raises `ClusterRefusedError` if the broker is online."""
     broker = int(row.key)
-    left = await unregister(access.session, [broker], execute=False)
+    affected = await unregister(access.session, [broker], execute=False)
     return Plan(
         f"Remove broker {broker} from the cluster?",
-        [f"{len(left)} partitions need another replica for it.", "Do this only if it never starts again."],
+        [f"Partitions that need a new replica: {len(affected)}", "Do this only if the broker will never start again."],
         f"broker unregister {broker} --yes",
         lambda access: unregister(access.session, [broker], execute=True),
-        f"broker {broker} is removed",
+        f"Removed broker {broker}.",
     )
-
-
-_WIDE: Final = 16
-
-
-class RingView(View):
-    """Draws the number of leaders and replicas of each broker, by rack and machine."""
-
-    name = "ring"
-    command = "broker list"
-    every = 5.0
-    columns = header("RACK", "MACHINE", "BROKER>", "LEADERS>", "", "REPLICAS>", "")
-
-    async def look(self, access: ClusterAccess) -> ViewContent:
-        listed = await list_brokers(access.session, await access.layout())
-        machines = await known_machines(access.session, listed)
-        brokers = sorted(listed, key=lambda row: (row.rack or "", machines.get(row.id, ""), row.id))
-        active = [broker for broker in brokers if broker.is_active]
-        most_led = max((broker.leaders for broker in brokers), default=0)
-        most_kept = max((broker.replicas for broker in brokers), default=0)
-        rows = []
-        for broker in brokers:
-            leaders = broker.leaders, bar(broker.leaders, most_led)
-            replicas = broker.replicas, bar(broker.replicas, most_kept)
-            number = str(broker.id)
-            rows.append(Row(number, (broker.rack, machines.get(broker.id), number, *leaders, *replicas), _tone(broker)))
-        led, kept = sum(broker.leaders for broker in brokers), sum(broker.replicas for broker in brokers)
-        count = max(1, len(active))
-        fair = f"{led / count:,.0f} leaders and {kept / count:,.0f} replicas for each of {count} active brokers"
-        return ViewContent(tuple(rows), (Note("fair share", fair),))
-
-    def open(self, row: Row) -> View:
-        return PartitionsView(broker=int(row.key))
-
-
-def bar(value: int, most: int) -> str:
-    """Returns a bar in proportion to the largest value, in eighths of a column."""
-    eighths = round(8 * _WIDE * value / most) if most else 0
-    return ("█" * (eighths // 8) + " ▏▎▍▌▋▊▉"[eighths % 8]).rstrip().ljust(_WIDE)

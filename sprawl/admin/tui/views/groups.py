@@ -1,4 +1,4 @@
-"""Groups of all kinds: how far each is behind, where it reads on, its rebalances, and its deletion."""
+"""Consumer and share groups: lag, diagnoses and rebalances, and the actions that reset, pause and delete groups."""
 
 from __future__ import annotations
 
@@ -47,26 +47,32 @@ from sprawl.admin.times import (
     summary,
     typed_seconds,
 )
-from sprawl.admin.tui.listing import Row, Tone, header, text_of
-from sprawl.admin.tui.view import Change, ClusterAccess, Note, OneRowView, Plan, Plot, Turn, View, ViewContent
+from sprawl.admin.tui.cells import (
+    Cell,
+    Styled,
+    Tone,
+    marked,
+    plural,
+    seconds_cell,
+    text_of,
+)
+from sprawl.admin.tui.listing import Row, header
+from sprawl.admin.tui.view import Change, ClusterAccess, Jump, Note, Plan, Plot, TextView, View, ViewContent
+from sprawl.admin.tui.views.alerts import diagnosis_notes
 from sprawl.admin.tui.views.letters import LettersView
 from sprawl.admin.tui.views.listed import ListedView
 from sprawl.admin.tui.views.messages import MessagesView, place_of
 from sprawl.base.config.share_groups import DEAD_LETTER_QUEUE
 from sprawl.base.contract.cures import Cure, CureKind, CureOptions, CurePlan
 from sprawl.base.contract.deliveries import DeliveryCount, PartitionDeliveries
-from sprawl.base.contract.diagnosis import Level, some_names
+from sprawl.base.contract.diagnosis import some_names
 from sprawl.base.contract.fields import with_fields
-from sprawl.base.contract.groups import LagRow, PlannedOffset, Rebalance, RebalanceOutcome
+from sprawl.base.contract.groups import LagPoint, LagRow, PlannedOffset, Rebalance, RebalanceOutcome
 from sprawl.base.contract.pauses import PauseOptions
-from sprawl.base.contract.verdicts import GroupMemberChange, MemberChangeKind, Verdict
+from sprawl.base.contract.verdicts import GroupMemberChange, MemberChangeKind, Verdict, VerdictKind
 
 _VERDICTS_SHOWN: Final = 2
-_ORDER_SECONDS: Final = 2.0
-"""Wait for the first verdicts. Otherwise the cursor would follow its row, away from the worst group."""
-_TYPE: Final = 6
-"""Place of a group's type in its row."""
-_LEVEL_TONES: Final = {Level.WARNING: Tone.BAD, Level.UNKNOWN: Tone.WARNING, Level.ADVICE: Tone.WARNING}
+_VERDICT_LABELS: Final = {VerdictKind.WELL: "keeping up", VerdictKind.COMMITS_REFUSED: "commits rejected"}
 _DEPARTURES: Final = {
     MemberChangeKind.LEFT: "closed cleanly",
     MemberChangeKind.TIMED_OUT: "stopped sending heartbeats",
@@ -83,29 +89,28 @@ _CURE_KEYS: Final[Mapping[str, tuple[str, str]]] = {
 class GroupsView(View):
     name = "groups"
     command = "group list"
-    every = 5.0
+    interval = 5.0
+    has_detail = True
+    empty = "No consumer groups yet."
     columns = header(
-        "NAME", "VERDICT", "MEMBERS>", "LAG>", "TOPICS", "(STATE)", "(TYPE)", "(COORDINATOR>)", "(PARTITIONS>)"
+        "NAME", "(DIAGNOSIS)", "MEMBERS>", "LAG>", "TOPICS", "(STATE)", "(TYPE)", "(COORDINATOR>)", "(PARTITIONS>)"
     )
 
-    async def look(self, access: ClusterAccess) -> ViewContent:
-        """Lists the worst group first, and groups without a verdict last."""
+    async def fetch(self, access: ClusterAccess) -> ViewContent:
+        """Lists the worst group first, and groups without a diagnosis last."""
         survey, session = access.survey, access.session
         lags, groups, verdicts = await asyncio.gather(
-            access.group_lags(), survey.groups.get(session), survey.verdicts.get(session, _ORDER_SECONDS)
+            access.group_lags(), survey.groups.get(session), survey.verdicts.peek(session)
         )
-        reads = {group.name: group for group in groups}
-        gravest: dict[str, Verdict] = {}
-        for verdict in sorted(verdicts, key=lambda verdict: verdict.gravity):
-            gravest.setdefault(verdict.group, verdict)
-        places = {name: place for place, name in enumerate(gravest)}
-        lags.sort(key=lambda lag: places.get(lag.name, len(places)))
+        reads, worst = {group.name: group for group in groups}, worst_verdicts(verdicts or ())
+        ranks = {name: rank for rank, name in enumerate(worst)}
+        lags.sort(key=lambda lag: ranks.get(lag.name, len(ranks)))
         return ViewContent(
-            tuple(_group_row(lag, reads[lag.name], gravest.get(lag.name)) for lag in lags if lag.name in reads)
+            tuple(_group_row(lag, reads[lag.name], worst.get(lag.name)) for lag in lags if lag.name in reads)
         )
 
     def open(self, row: Row) -> View:
-        return GroupOffsetsView(row.key, share=row.cells[_TYPE] == SHARE)
+        return GroupOffsetsView(row.key, share=row.source.type == SHARE)
 
     def changes(self) -> Sequence[Change]:
         return (
@@ -115,20 +120,43 @@ class GroupsView(View):
         )
 
 
+def worst_verdicts(verdicts: Iterable[Verdict]) -> dict[str, Verdict]:
+    """Returns the worst diagnosis of each group, starting with the worst group."""
+    worst: dict[str, Verdict] = {}
+    for verdict in sorted(verdicts, key=lambda verdict: verdict.gravity):
+        worst.setdefault(verdict.group, verdict)
+    return worst
+
+
+def verdict_cell(verdict: Verdict | None) -> Cell:
+    if verdict is None:
+        return None
+    return marked(verdict.level, _VERDICT_LABELS.get(verdict.kind, verdict.kind.replace("-", " ")))
+
+
+async def lag_plots(access: ClusterAccess, group: str) -> tuple[Plot, ...]:
+    points = await access.get_optional(f"/v1/groups/{quote(group, safe='')}/lag/history", answer=list[LagPoint])
+    if not points or len(points) < 2:
+        return ()
+    step = (points[-1].time - points[0].time) / 1000 / (len(points) - 1)
+    return (Plot(f"lag of {group} in records", [point.records for point in points], step, tone=Tone.ACCENT),)
+
+
 def _group_row(lag: GroupLagSummary, read: Read, verdict: Verdict | None) -> Row:
-    tone = Tone.FAINT if lag.state in (EMPTY, DEAD) else Tone.PLAIN
-    kind = None if verdict is None else str(verdict.kind)
     topics = some_names(sorted(read.topics), 2) or None
-    cells = lag.name, kind, read.members, lag.lag, topics, lag.state, lag.type, str(lag.coordinator), lag.partitions
-    return Row(lag.name, cells, tone if verdict is None else _LEVEL_TONES.get(verdict.level, tone))
+    details = lag.state, lag.type, str(lag.coordinator), lag.partitions
+    cells = lag.name, verdict_cell(verdict), read.members, lag.lag, topics, *details
+    return Row(lag.name, cells, Tone.FAINT if lag.state in (EMPTY, DEAD) else Tone.PLAIN, source=lag)
 
 
 class ShareGroupsView(ListedView):
-    """Share groups alone. By Kafka's protocol (KIP-932)."""
+    """Lists share groups (KIP-932)."""
 
-    name = "share groups"
+    name = "shares"
+    title = "Share groups"
+    has_detail = True
     command = "share list"
-    empty = "there are no share groups"
+    empty = "No share groups yet."
     columns = header("NAME", "STATE", "COORDINATOR")
 
     async def cells(self, session: Session) -> Iterable[Sequence[object]]:
@@ -145,17 +173,17 @@ class UnreadMessagesView(MessagesView):
 
 
 class GroupOffsetsView(View):
-    """One group of any kind by partition: lag, members, and deliveries of a share group."""
+    """Shows one group of any type by partition: lag, members, and the deliveries of a share group."""
 
     name = "group"
-    empty = "it has read nothing yet"
+    empty = "The group has no offsets or assignments."
     columns = header(
         "TOPIC",
         "#>",
         "OFFSET>",
         "END>",
         "LAG>",
-        "SECONDS>",
+        "(DELAY>)",
         "(COMMITTED)",
         "(DELIVERIES)",
         "(OLDEST LOCK)",
@@ -163,75 +191,82 @@ class GroupOffsetsView(View):
     )
 
     def __init__(self, group: str, *, share: bool | None = None) -> None:
-        """`share`: its members share partitions. None: the cluster is asked."""
+        """`share` is True for a share group, and None if the type is not known yet."""
         self._group = group
         self._path = f"/v1/groups/{quote(group, safe='')}"
         self._share = share
         self._letters = ""
-        """The topic that its dead letters go to."""
+        """The group's dead letter topic."""
         self._cures: list[Cure] = []
         self._has_members = False
         self.title = group
         self.command = f"{_noun(share)} describe {shlex.quote(group)}"
 
-    async def look(self, access: ClusterAccess) -> ViewContent:
+    @property
+    def identity(self) -> str:
+        return f"group {self._group}"
+
+    async def fetch(self, access: ClusterAccess) -> ViewContent:
         progress = await group_progress(access.session, self._group, share=bool(self._share), judged=True)
         self._share = progress.group.type == SHARE
         self.command = f"{_noun(self._share)} describe {shlex.quote(self._group)}"
-        (lags, problem), deliveries, more = await asyncio.gather(
+        lags, deliveries, more, plots = await asyncio.gather(
             self._lags(access, progress.coordinator),
             self._deliveries(access),
             self._shared_notes(access) if self._share else self._rebalances(access),
+            lag_plots(access, self._group),
         )
         verdicts = sorted(progress.verdicts, key=lambda verdict: verdict.gravity)
         self._cures = [cure for verdict in verdicts for cure in verdict.cures]
         self._has_members = any(verdict.members for verdict in verdicts)
         measured = {f"{row.topic}-{row.partition}": row for row in lags}
         delivered = {f"{row.topic}-{row.partition}": row for row in deliveries}
-        unknown = f"; not in seconds: {problem}" if problem else ""
         known = [row.lag_seconds for row in lags if row.lag_seconds is not None]
         records = sum(position.lag or 0 for position in progress.positions.values())
         silent = sum(position.lag is None for position in progress.positions.values())
-        missing = f", without {silent} partitions that did not answer" if silent else ""
-        lag = f"{records:,} records{missing}" + (f", {lasted(max(known) * 1000)}" if known else unknown)
+        missing = f", not counting {plural(silent, 'unavailable partition')}" if silent else ""
+        lag = f"{records:,} records{missing}" + (
+            f", {lasted(max(known) * 1000)}" if known else ", delay unknown" * bool(records)
+        )
+        members = plural(len(progress.group.members), "member")
         notes = [
             Note(
-                "state",
-                f"{progress.group.state}, {len(progress.group.members)} members, coordinator {progress.coordinator}",
+                "State",
+                f"{progress.group.state}, {members}, coordinator {progress.coordinator}",
             ),
-            Note("lag", lag),
+            Note("Lag", lag),
             *_verdict_notes(verdicts),
             *([_delivery_note(list(delivered.values()))] if delivered else []),
         ]
-        return ViewContent(tuple(_rows(progress, measured, delivered, access.session.now_ms())), (*notes, *more))
+        return ViewContent(tuple(_rows(progress, measured, delivered, access.session.now_ms())), (*notes, *more), plots)
 
-    async def _lags(self, access: ClusterAccess, coordinator: int) -> tuple[list[LagRow], str]:
-        """Returns the lags that Sprawl's HTTP API tells, or the reason why it does not."""
+    async def _lags(self, access: ClusterAccess, coordinator: int) -> list[LagRow]:
+        """Returns the delay of each partition, or nothing without the HTTP API."""
         try:
-            return await access.get(f"{self._path}/lag", answer=list[LagRow], broker=coordinator), ""
-        except ClusterRefusedError as problem:
-            return [], str(problem)
+            return await access.get(f"{self._path}/lag", answer=list[LagRow], broker=coordinator)
+        except ClusterRefusedError:
+            return []
 
     async def _deliveries(self, access: ClusterAccess) -> list[PartitionDeliveries]:
-        """Returns the deliveries of a share group. Without Sprawl's HTTP API, the lag shows why there are none."""
+        """Returns the deliveries of a share group. Returns nothing without the HTTP API."""
         try:
             return await access.get(f"{self._path}/deliveries", answer=list[PartitionDeliveries]) if self._share else []
         except ClusterRefusedError:
             return []
 
     async def _rebalances(self, access: ClusterAccess) -> tuple[Note, ...]:
-        """Returns no notes if the cluster has no history. The lag shows the reason then."""
+        """Returns no notes without the HTTP API."""
         try:
             rebalances = await rebalances_of(access, self._group)
         except ClusterRefusedError:
             return ()
         under_way = bool(rebalances) and rebalances[-1].outcome is RebalanceOutcome.UNDER_WAY
-        told = summary(rebalances, access.session.now_ms())
-        return (Note("rebalances", told, Tone.BAD if under_way else Tone.PLAIN),)
+        text = summary(rebalances, access.session.now_ms())
+        return (Note("Rebalances", text, Tone.BAD if under_way else Tone.PLAIN),)
 
     async def _shared_notes(self, access: ClusterAccess) -> tuple[Note, ...]:
         self._letters = await _letters_of(access.session, self._group)
-        return (Note("dead letters", self._letters or f"are not kept: {DEAD_LETTER_QUEUE} is not set for this group"),)
+        return (Note("Dead letters", self._letters or f"Discarded, because {DEAD_LETTER_QUEUE} is not set"),)
 
     def open(self, row: Row) -> View:
         """Shows the records from the next unread one on. Those at the committed offset may be deleted."""
@@ -242,14 +277,14 @@ class GroupOffsetsView(View):
             str(topic), int(str(partition)), place_of("earliest" if offset is None else str(offset))
         )
 
-    def turns(self) -> Sequence[Turn]:
+    def jumps(self) -> Sequence[Jump]:
         if self._share:
-            return (Turn("l", "dead letters", lambda row, _: self._dead()),)
-        return (Turn("t", "rebalances", lambda row, _: RebalancesView(self._group)),)
+            return (Jump("l", "dead letters", lambda row, _: self._dead()),)
+        return (Jump("t", "rebalances", lambda row, _: RebalancesView(self._group)),)
 
     def _dead(self) -> View:
         if not self._letters:
-            raise ValueError(f"{DEAD_LETTER_QUEUE} is not set for this group")
+            raise ValueError(f"{DEAD_LETTER_QUEUE} is not set for this group.")
         return LettersView(self._letters)
 
     def changes(self) -> Sequence[Change]:
@@ -265,7 +300,7 @@ class GroupOffsetsView(View):
         )
 
     async def _cure(self, cures: Sequence[Cure], access: ClusterAccess, row: Row, _: str) -> Plan:
-        """Plans the cure for the selected topic, or else for the gravest. Raises `ValueError` at an obstacle."""
+        """Plans the fix for the selected topic, or else for the worst one. Raises `ValueError` if it is blocked."""
         cure = next((cure for cure in cures if row.cells[:1] == (cure.topic,)), cures[0])
         path = f"{self._path}/cures"
         live = cure.moves_offsets and self._has_members
@@ -274,16 +309,16 @@ class GroupOffsetsView(View):
         if plan.obstacle:
             raise ValueError(plan.obstacle)
         moves = [
-            f"{part.topic}-{part.partition}: {text_of(part.committed)} -> {text_of(part.target)}"
+            f"{part.topic}-{part.partition}: {text_of(part.committed)} → {text_of(part.target)}"
             for part in plan.partitions[:_SHOWN]
             if part.target != part.committed
         ]
         return Plan(
-            f"Cure group {self._group}?",
+            f"Apply the fix to group {self._group}?",
             [plan.action, *plan.effects, *moves],
             f"{cure.command(self._group).removeprefix('sprawl-admin ')}{' --live' * live} --yes",
             lambda access: access.post(path, options, answer=CurePlan, timeout=LIVE_SECONDS),
-            "done: the column OFFSET shows whether the group moves" if plan.partitions else f"done: {plan.action}",
+            "Applied. The OFFSET column shows the group's progress." if plan.partitions else f"Applied: {plan.action}",
         )
 
     async def _seek_all(self, access: ClusterAccess, row: Row, answer: str) -> Plan:
@@ -296,19 +331,19 @@ class GroupOffsetsView(View):
 
 def _departure_note(change: GroupMemberChange) -> Note:
     member = f"{change.client}@{change.host} " if change.client else ""
-    return Note("last member", f"{member}{_DEPARTURES.get(change.kind, 'was found missing')} at {local(change.at)}")
+    return Note("Last member", f"{member}{_DEPARTURES.get(change.kind, 'disappeared')} at {local(change.at)}")
 
 
-def _verdict_notes(gravest: Sequence[Verdict]) -> Iterator[Note]:
-    """Shows only the first verdicts, because the partitions need the room."""
-    if gravest and gravest[0].last_departure and not gravest[0].members:
-        yield _departure_note(gravest[0].last_departure)
-    for verdict in gravest[:_VERDICTS_SHOWN]:
-        yield Note(verdict.kind, verdict.cause, _LEVEL_TONES.get(verdict.level, Tone.PLAIN))
-        if step := verdict.step_with_command:
-            yield Note("next", step)
-    if len(gravest) > _VERDICTS_SHOWN:
-        yield Note("verdicts", f"{len(gravest) - _VERDICTS_SHOWN} more, none of them graver")
+def _verdict_notes(verdicts: Sequence[Verdict]) -> Iterator[Note]:
+    """Shows only the worst diagnoses, so that the partitions keep their room."""
+    if verdicts and verdicts[0].last_departure and not verdicts[0].members:
+        yield _departure_note(verdicts[0].last_departure)
+    for verdict in verdicts[:_VERDICTS_SHOWN]:
+        yield from diagnosis_notes(verdict)
+    if len(verdicts) > _VERDICTS_SHOWN:
+        yield Note(
+            "More", f"Diagnoses for {plural(len(verdicts) - _VERDICTS_SHOWN, 'other topic')}, none of them worse"
+        )
 
 
 def _noun(share: bool | None) -> str:
@@ -333,7 +368,7 @@ def _rows(
             lock = age_text(delivered[key].oldest_lock_seconds)
         seconds, commit = None, None
         if lag := measured.get(key):
-            seconds = lag.lag_seconds
+            seconds = seconds_cell(lag.lag_seconds)
             commit = None if lag.committed_at is None else f"{lasted(max(now_ms - lag.committed_at, 0))} ago"
         offsets = (position.offset, position.end, position.lag)
         yield Row(key, (topic, str(index), *offsets, seconds, commit, counts, lock, _readers(readers[topic, index])))
@@ -349,7 +384,7 @@ def _delivery_note(delivered: Sequence[PartitionDeliveries]) -> Note:
     locks = [row.oldest_lock_seconds for row in delivered if row.oldest_lock_seconds is not None]
     locked = sum(row.locked for row in delivered)
     oldest = f", the oldest for {age_text(max(locks))}" if locks else ""
-    return Note("deliveries", f"{locked:,} records are with members{oldest}; unfinished: {counts or 'none'}")
+    return Note("Deliveries", f"{locked:,} records are acquired{oldest}; unacknowledged: {counts or 'none'}")
 
 
 def _readers(names: Sequence[str]) -> str | None:
@@ -370,26 +405,27 @@ _TONES: Final = {"done": Tone.PLAIN, "interrupted": Tone.WARNING, "under way": T
 
 
 class RebalancesView(View):
-    """The last rebalances of a group: time, reason, pause, and members that joined or left. Sprawl only."""
+    """Lists recent rebalances with their reason, duration and member changes. Needs the HTTP API."""
 
     name = "rebalances"
     follows = True
-    empty = "no rebalance since its coordinator started"
-    columns = header("#>", "BEGAN", "TOOK>", "OUTCOME", "MEMBERS>", "JOINED, LEFT", "(REASON)")
+    empty = "No rebalances since the coordinator started."
+    columns = header("#>", "STARTED", "DURATION>", "OUTCOME", "MEMBERS>", "JOINED, LEFT", "(REASON)")
 
     def __init__(self, group: str) -> None:
         self._group = group
-        self.title = f"rebalances of {group}"
+        self.title = f"Rebalances of {group}"
         self.command = f"group rebalances {shlex.quote(group)}"
 
-    async def look(self, access: ClusterAccess) -> ViewContent:
-        found = await rebalances_of(access, self._group)
-        still = stood_still(found, access.session.now_ms())
-        title = f"time in rebalances in the last {MINUTES} minutes: {lasted(sum(still))}"
-        return ViewContent(tuple(map(_row, found)), plot=Plot(title, tuple(still)))
+    async def fetch(self, access: ClusterAccess) -> ViewContent:
+        rebalances = await rebalances_of(access, self._group)
+        pauses = stood_still(rebalances, access.session.now_ms())
+        plot = Plot("time spent rebalancing", pauses, MINUTES * 60 / len(pauses), lasted)
+        total = Styled(f"{lasted(sum(pauses))} in the last {MINUTES} min")
+        return ViewContent(tuple(map(_row, rebalances)), plots=(plot,), summary=total)
 
     def open(self, row: Row) -> View:
-        return OneRowView(f"rebalance {row.key}", self.columns, row, self.command)
+        return TextView.of_row(f"rebalance {row.key}", self.columns, row, self.command)
 
 
 async def rebalances_of(access: ClusterAccess, group: str) -> list[Rebalance]:
@@ -400,23 +436,23 @@ def _row(rebalance: Rebalance) -> Row:
     took = None if rebalance.took_ms is None else lasted(rebalance.took_ms)
     known = (str(rebalance.generation), local(rebalance.began_ms), took, rebalance.outcome, rebalance.members)
     return Row(
-        str(rebalance.generation), (*known, change(rebalance), rebalance.reason or "-"), _TONES[rebalance.outcome]
+        str(rebalance.generation), (*known, change(rebalance), rebalance.reason or None), _TONES[rebalance.outcome]
     )
 
 
 async def _seek(access: ClusterAccess, row: Row, answer: str) -> Plan:
-    return await seek_plan(access, row.key, answer, share=row.cells[_TYPE] == SHARE)
+    return await seek_plan(access, row.key, answer, share=row.source.type == SHARE)
 
 
-QUESTION: Final = "New position: earliest, latest, an offset, +N or -N records from here, or 2026-01-31T12:00:00"
+QUESTION: Final = "New position: earliest, latest, an offset, +N or -N records, or a time such as 2026-01-31T12:00:00"
 _SHOWN: Final = 200
-"""Lines of a plan."""
+"""Maximum number of partitions that a plan lists."""
 _NAMED: Final = 5
-"""Topics that a plan names."""
+"""Maximum number of topics that a plan lists."""
 
 
 async def seek_plan(access: ClusterAccess, group: str, answer: str, *, share: bool, only: str | None = None) -> Plan:
-    """The dry run: where each partition would be read on. Raises `ValueError`, `ClusterRefusedError`."""
+    """Computes the new offsets in a dry run. Raises `ValueError`, `ClusterRefusedError`."""
     place = place_of(answer)
     live = not (await membership(access.session, group, await access.session.coordinator(group))).nobody
 
@@ -427,7 +463,7 @@ async def seek_plan(access: ClusterAccess, group: str, answer: str, *, share: bo
     aim = Aim(place.timestamp, place.offset, place.by)
     rows = await move(access, aim, execute=False)
     lines = [
-        f"{row.id}: {text_of(row.present)} -> {text_of(row.target)}, lag {text_of(row.lag)}" for row in rows[:_SHOWN]
+        f"{row.id}: {text_of(row.present)} → {text_of(row.target)}, lag {text_of(row.lag)}" for row in rows[:_SHOWN]
     ]
     if len(rows) > _SHOWN:
         lines.append(f"and {len(rows) - _SHOWN} more")
@@ -436,11 +472,11 @@ async def seek_plan(access: ClusterAccess, group: str, answer: str, *, share: bo
         lines.append(LIVE_EFFECT)
         some += " --live"
     return Plan(
-        f"Change the offsets of group {group}?",
+        f"Reset the offsets of group {group}?",
         lines,
         f"{_noun(share)} seek {shlex.quote(group)} {place.option}{some} --yes",
         lambda access: move(access, aim if live else Aim(each=targets(rows)), execute=True),
-        f"group {group} has new offsets",
+        f"Reset the offsets of group {group}.",
     )
 
 
@@ -455,29 +491,29 @@ def _pause_changes(group_of: Callable[[Row], str]) -> Sequence[Change]:
             must_stand_still(await GroupControl.over_http(access.session, group).pause(options), "paused in part")
 
         words = ["group", "pause", group, "--for", length, *(["--reason", options.reason] if options.reason else [])]
-        lines = [f"members that commit, and give up their partitions: {status.members}"]
-        return Plan(f"Pause group {group}?", lines, shlex.join(words), carry_out, f"group {group} is paused")
+        lines = [f"Members that will commit and release their partitions: {status.members}"]
+        return Plan(f"Pause group {group}?", lines, shlex.join(words), carry_out, f"Paused group {group}.")
 
     async def resume(access: ClusterAccess, row: Row, _: str) -> Plan:
         group = group_of(row)
         status = await HttpPauseOrders(access.session, group).status()
         if status.pause is None:
-            raise ValueError(f"group {group} is not paused")
+            raise ValueError(f"Group {group} is not paused.")
         return Plan(
             f"Resume group {group}?",
             [str(status.pause)],
             shlex.join(["group", "resume", group]),
             lambda access: GroupControl.over_http(access.session, group).resume(),
-            f"group {group} resumes",
+            f"Resumed group {group}.",
         )
 
-    question = "Pause for how long, and why? Such as: 30m the database is down"
+    question = "Duration and reason of the pause, such as: 30m database maintenance"
     return Change("P", "pause", pause, question), Change("R", "resume", resume)
 
 
 async def _delete(access: ClusterAccess, row: Row, _: str) -> Plan:
     """Raises `ClusterRefusedError` if the group has members."""
-    group, share = row.key, row.cells[_TYPE] == SHARE
+    group, share = row.key, row.source.type == SHARE
     await refuse_if_busy(access.session, group)
     partitions = (await describe_group(access.session, group)).partitions
     topics = sorted({partition.topic for partition in partitions})
@@ -485,11 +521,11 @@ async def _delete(access: ClusterAccess, row: Row, _: str) -> Plan:
     return Plan(
         f"Delete group {group}?",
         [
-            f"Its offsets in {', '.join(topics[:_NAMED])}{more} are deleted: {len(partitions)} partitions."
+            f"Deletes its offsets for {plural(len(partitions), 'partition')} of {', '.join(topics[:_NAMED])}{more}."
             if topics
-            else "It has read nothing."
+            else "It has no committed offsets."
         ],
         f"{_noun(share)} delete {shlex.quote(group)} --yes",
         lambda access: delete_groups(access.session, [group]),
-        f"deleted {group}",
+        f"Deleted group {group}.",
     )

@@ -1,43 +1,197 @@
-"""Hotspots with their causes, and a heat map of the busiest partitions. Sprawl only."""
+"""Hot partitions with their causes and forecasts, and the busiest partitions of any Kafka cluster."""
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from typing import Final
 
-from sprawl.admin.operations.cluster.hotspots import (
-    HOTSPOTS_ROUTE,
-    cause_notes,
-    closing_notes,
-    heat_strips,
-    hotspot_cells,
-)
-from sprawl.admin.output import visible
-from sprawl.admin.tui.listing import Row, Tone, header
-from sprawl.admin.tui.view import ClusterAccess, Note, View, ViewContent
-from sprawl.admin.tui.views.partitions import PartitionsView
-from sprawl.base.contract.hotspots import ClusterHotspots
+from sprawl.admin.operations.cluster.hotspots import cause_notes, closing_notes, hotspot_cells
+from sprawl.admin.operations.layout import leaders
+from sprawl.admin.times import moment
+from sprawl.admin.tui.cells import GaugeBar, Styled, Tone, TrendLine, byte_rate_text, compact, marked
+from sprawl.admin.tui.listing import Row, header
+from sprawl.admin.tui.view import ClusterAccess, Note, Plot, TextView, View, ViewContent
+from sprawl.admin.tui.views.partitions import PartitionsView, ReplicasView
+from sprawl.base.contract.diagnosis import Level
+from sprawl.base.contract.hotspots import ClusterHotspots, CourseOfPartition, Hotspot, LoadCourse, LoadMeasure
 
-_PAST_STEPS: Final = 12
+_STEP_SECONDS: Final = 300
+_HOUR_STEPS: Final = 12
+_HORIZONS: Final = 3
+"""The last entries of a course's lists are forecasts."""
+_BUSIEST: Final = 50
+_PANEL_ROWS: Final = 6
 
 
 class HotspotsView(View):
     name = "hotspots"
     command = "hotspots"
-    every = 10.0
-    empty = "no partition is hot"
-    columns = header("PARTITION", "LAST HOUR|+30 MIN", "HOT", "TRAFFIC>", "(PEAK)", "KEY", "(CLIENT)", "(MADE BY)")
+    has_detail = True
+    columns = header("PARTITION", "LAST HOUR│+30 MIN~", "HOT", "TRAFFIC>", "KEY", "(CLIENT)", "(PEAK)", "(CAUSED BY)")
 
-    async def look(self, access: ClusterAccess) -> ViewContent:
-        answer = await access.get(HOTSPOTS_ROUTE, answer=ClusterHotspots)
-        strips = heat_strips(answer.heat, _PAST_STEPS)
+    async def fetch(self, access: ClusterAccess) -> ViewContent:
+        answer = await access.survey.hotspots.get(access.session)
         rows = []
-        for hotspot in answer.hotspots:
-            name, *cells = map(visible, hotspot_cells(hotspot).values())
-            rows.append(Row(hotspot.name, (name, strips.pop(hotspot.name, None), *cells), Tone.WARNING))
-        rows += [Row(name, (name, strip, *[None] * (len(self.columns) - 2))) for name, strip in strips.items()]
-        first = [("first", answer.hotspots[0].name), *cause_notes(answer.hotspots[0])] if answer.hotspots else []
-        notes = [*(first or [("hotspot", answer.summary)]), *closing_notes(answer)]
-        return ViewContent(tuple(rows), tuple(Note(title, visible(text)) for title, text in notes))
+        for partition in _hot_then_busy(answer):
+            when, key, client, made_by = None, None, None, None
+            if isinstance(partition, Hotspot):
+                when = marked(Level.WARNING, _when(partition))
+                key, client, made_by = map(hotspot_cells(partition).get, ("key", "client", "made by"))
+            peak = partition.course.peak
+            expected = f"{_rate_text(partition.course.measure, peak.median)} at {_clock(peak.at)}" if peak else None
+            cells = partition.name, _trend(partition, answer), when, _traffic(partition), key, client, expected, made_by
+            rows.append(Row(partition.name, cells, source=partition))
+        self.empty = _sentence(answer.summary)
+        notes = [Note(title.capitalize(), text, Tone.FAINT) for title, text in closing_notes(answer)]
+        return ViewContent(tuple(rows), tuple(notes), summary=_summary(answer))
+
+    def detail(self, row: Row) -> View:
+        partition: CourseOfPartition = row.source
+        notes = []
+        if isinstance(partition, Hotspot):
+            notes = [Note("", marked(Level.WARNING, partition.text).text, Tone.WARNING)]
+            notes += [Note(title.capitalize(), text) for title, text in cause_notes(partition)]
+        view = TextView("hotspot", notes, self.command, _plots(partition))
+        view.title = partition.name
+        return view
 
     def open(self, row: Row) -> View:
-        return PartitionsView(row.key.rpartition("-")[0])
+        return PartitionsView(row.source.topic)
+
+
+class BusiestView(View):
+    """Ranks partitions by the growth of their logs, so it needs neither the HTTP API nor a forecast."""
+
+    name = "busiest"
+    command = "partition list"
+    has_detail = True
+    columns = header("PARTITION", "LEADER>", "RECORDS/S>", "SHARE~", "TREND~")
+
+    async def fetch(self, access: ClusterAccess) -> ViewContent:
+        rates, led_by, rows = access.survey.rates, leaders(await access.layout()), []
+        for part, rate, share, trend in await _busiest(self, access):
+            name, leader = f"{part[0]}-{part[1]}", led_by.get(part, -1)
+            graphics = GaugeBar(share, f"{share:.0%}"), trend
+            rows.append(Row(name, (name, None if leader < 0 else str(leader), rate, *graphics), source=part))
+        return ViewContent(tuple(rows))
+
+    def detail(self, row: Row) -> View:
+        return ReplicasView(*row.source)
+
+    def open(self, row: Row) -> View:
+        return PartitionsView(row.source[0])
+
+
+class HotspotsPanel(HotspotsView):
+    """The overview's pane. Without a forecast, it lists the busiest partitions instead."""
+
+    name = "hotspots panel"
+    title = "Hotspots"
+    urgency = 4
+    columns = header("", "~", ">", "")
+
+    async def fetch(self, access: ClusterAccess) -> ViewContent:
+        answer = await access.survey.hotspots.peek(access.session)
+        self.title = "Busiest partitions" if answer is None else "Hotspots"
+        if answer is not None and (partitions := _hot_then_busy(answer)):
+            partitions = partitions[: max(len(answer.hotspots), _PANEL_ROWS)]
+            rows = [
+                Row(row.name, (row.name, _trend(row, answer), _traffic(row), _why(row)), source=row)
+                for row in partitions
+            ]
+            legend = (Styled("last hour", Tone.MUTED), Styled("next 30 min", Tone.ACCENT))
+            return ViewContent(tuple(rows), plots=_plots(partitions[0]), summary=_summary(answer), legend=legend)
+        rows = []
+        for part, rate, share, trend in await _busiest(self, access):
+            name = f"{part[0]}-{part[1]}"
+            figures = Styled(f"{compact(rate)} records/s", order=rate), Styled(f"{share:.0%}", Tone.FAINT, share)
+            rows.append(Row(name, (name, trend, *figures), source=part))
+        return ViewContent(tuple(rows), summary=Styled("") if answer is None else _summary(answer))
+
+    def open(self, row: Row) -> View:
+        return self.detail(row) if isinstance(row.source, CourseOfPartition) else PartitionsView(row.source[0])
+
+
+async def _busiest(view: View, access: ClusterAccess) -> list[tuple[tuple[str, int], float, float, TrendLine]]:
+    """Returns partitions with their records/s, share of the total and trend. Also sets the view's empty text."""
+    await access.ends()
+    rates, internal = (
+        access.survey.rates,
+        {partition.topic for partition in await access.layout() if partition.internal},
+    )
+    total = rates.total(without=internal)
+    view.empty = "No records are being produced." if total else "Measuring rates…"
+    peak = rates.peak()
+    return [
+        (part, rate, rate / total[-1], TrendLine(rates.of_partition(part), scale=peak))
+        for part, rate in rates.busiest(_BUSIEST, without=internal)
+    ]
+
+
+def _hot_then_busy(answer: ClusterHotspots) -> Sequence[CourseOfPartition]:
+    hot = {hotspot.name for hotspot in answer.hotspots}
+    return [*answer.hotspots, *(partition for partition in answer.heat if partition.name not in hot)]
+
+
+def _summary(answer: ClusterHotspots) -> Styled:
+    if not answer.hotspots:
+        return (
+            Styled("no forecast yet", Tone.FAINT) if answer.at is None else marked(Level.OK, "none expected in 30 min")
+        )
+    first, others = answer.hotspots[0], len(answer.hotspots) - 1 + answer.unlisted
+    return marked(Level.WARNING, f"{first.name} hot {_when(first)}{f', {others} more' if others else ''}")
+
+
+def _why(partition: CourseOfPartition) -> Styled:
+    """Returns the most specific cause that is known."""
+    if not isinstance(partition, Hotspot):
+        return Styled("")
+    cells, when = hotspot_cells(partition), _when(partition)
+    if when != "now":
+        return marked(Level.WARNING, f"hot {when}")
+    cause = next((f"{kind} {cells[kind]}" for kind in ("key", "client") if cells[kind]), "hot now")
+    return marked(Level.WARNING, cause)
+
+
+def _when(hotspot: Hotspot) -> str:
+    rise = hotspot.rise
+    return "now" if rise.chance is None or hotspot.topic_share else f"at {_clock(rise.at)} ({rise.chance:.0%})"
+
+
+def _past(course: LoadCourse) -> Sequence[float | None]:
+    return course.actual[:-_HORIZONS]
+
+
+def _trend(partition: CourseOfPartition, answer: ClusterHotspots) -> TrendLine:
+    """All byte rates share one scale, so that the rows read as a heat map."""
+
+    def steps(course: LoadCourse) -> tuple[Sequence[float | None], list[float]]:
+        return _past(course)[-_HOUR_STEPS:], [step.median for step in course.ahead]
+
+    peers = answer.heat if partition.course.measure is LoadMeasure.BYTES else ()
+    scale = max((value or 0 for peer in peers for values in steps(peer.course) for value in values), default=0)
+    return TrendLine(*steps(partition.course), scale)
+
+
+def _traffic(partition: CourseOfPartition) -> Styled | None:
+    rate = partition.traffic if isinstance(partition, Hotspot) else next(reversed(_past(partition.course)), None)
+    return None if rate is None else Styled(_rate_text(partition.course.measure, rate), order=rate)
+
+
+def _plots(partition: CourseOfPartition) -> tuple[Plot, ...]:
+    course = partition.course
+    unit = byte_rate_text if course.measure is LoadMeasure.BYTES else compact
+    title = f"{partition.name} in+out" if course.measure is LoadMeasure.BYTES else f"{partition.name} batches/s"
+    return (Plot(title, _past(course), _STEP_SECONDS, unit, forecast=[step.median for step in course.ahead]),)
+
+
+def _rate_text(measure: LoadMeasure, rate: float) -> str:
+    return byte_rate_text(rate) if measure is LoadMeasure.BYTES else f"{compact(rate)} batches/s"
+
+
+def _clock(time_ms: int) -> str:
+    return f"{moment(time_ms).astimezone():%H:%M}"
+
+
+def _sentence(text: str) -> str:
+    return f"{text[:1].upper()}{text[1:].removesuffix('.')}."

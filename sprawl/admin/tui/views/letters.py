@@ -1,4 +1,4 @@
-"""Dead letters of a topic: where each came from and why it lies here; written back to there, after a dry run."""
+"""The dead letters in a topic with their origin and error, and the action that redrives them."""
 
 from __future__ import annotations
 
@@ -15,7 +15,10 @@ from sprawl.admin.operations.records.dead_letters import (
 )
 from sprawl.admin.operations.records.record_reading import StartPosition
 from sprawl.admin.times import local
-from sprawl.admin.tui.listing import Row, having, header
+from sprawl.admin.tui.cells import (
+    plural,
+)
+from sprawl.admin.tui.listing import Row, header, matching
 from sprawl.admin.tui.view import Change, ClusterAccess, Plan, View, ViewContent
 from sprawl.admin.tui.views.messages import MessageView, Shape, line_of
 
@@ -23,29 +26,30 @@ _LAST: Final = 200
 """Number of letters per partition."""
 _NAMED: Final = 20
 _ALL: Final = "all"
-_WHICH: Final = "Which ones: words that must be in them, as behind /, or all"
+_WHICH: Final = "Records to redrive: PARTITION@OFFSET, filter words as for /, or all"
 
 
 class LettersView(View):
     name = "letters"
-    every = 5.0
+    interval = 5.0
     follows = True
-    empty = "no dead letters"
-    columns = header("(TIME)", "AT", "CAME FROM", "(BY)", "(TRIES>)", "WHY")
+    has_detail = True
+    empty = "No dead letters."
+    columns = header("(TIME)", "POSITION", "ORIGIN", "(CONSUMER)", "(ATTEMPTS>)", "ERROR")
 
     def __init__(self, topic: str) -> None:
         self._topic = topic
         self._letters: dict[str, Letter] = {}
-        self.title = f"dead letters in {topic}"
+        self.title = f"Dead letters in {topic}"
         self.command = f"topic letters {topic} --limit {_LAST}"
 
-    async def look(self, access: ClusterAccess) -> ViewContent:
-        found = await read_letters(access.session, self._topic, StartPosition(tail=_LAST))
-        self._letters = {each.id: each for each in sorted(found, key=lambda each: each.record.timestamp)}
+    async def fetch(self, access: ClusterAccess) -> ViewContent:
+        letters = await read_letters(access.session, self._topic, StartPosition(tail=_LAST))
+        self._letters = {letter.id: letter for letter in sorted(letters, key=lambda letter: letter.record.timestamp)}
         return ViewContent(tuple(map(_row, self._letters.values())))
 
     def open(self, row: Row) -> View:
-        letter = self._letters[row.key]
+        letter: Letter = row.source
         return MessageView(letter.part, letter.record, Shape.JSON)
 
     def changes(self) -> Sequence[Change]:
@@ -53,22 +57,25 @@ class LettersView(View):
 
     async def _redrive(self, access: ClusterAccess, row: Row, answer: str) -> Plan:
         letters = self._letters
-        chosen = [each for each in letters.values() if _place(each) == answer] or [
-            letters[row.key] for row in having(map(_row, letters.values()), "" if answer == _ALL else answer)
+        chosen = [letter for letter in letters.values() if _place(letter) == answer] or [
+            letters[row.key] for row in matching(map(_row, letters.values()), "" if answer == _ALL else answer)
         ]
         if not chosen:
-            raise ValueError(f"no letter here has {answer!r}")
+            raise ValueError(f"No dead letter matches {answer!r}.")
         returns = await plan_redrive(LetterSource(access.session), chosen)
-        able = [each for each in returns if each.line is not None]
+        able = [entry for entry in returns if entry.line is not None]
         if not able:
             raise ValueError(returns[0].problem)
-        topics = ", ".join(sorted({each.into for each in able}))
+        topics = ", ".join(sorted({entry.into for entry in able}))
         return Plan(
-            f"Write {len(able)} of {len(returns)} letters into {topics} again?",
-            ["All groups that read these topics get them again. The dead letters stay here.", *map(_line, returns)],
+            f"Redrive {len(able)} of {len(returns)} dead letters to {topics}?",
+            [
+                "Every group that consumes these topics receives them again. The dead letters are not deleted.",
+                *map(_line, returns),
+            ],
             _command(self._topic, chosen),
             lambda access: redrive(access.session, able),
-            f"{len(able)} were written into {topics}",
+            f"Produced {plural(len(able), 'record')} to {topics}.",
         )
 
 
@@ -77,15 +84,16 @@ def _row(letter: Letter) -> Row:
     return Row(
         letter.id,
         (local(letter.record.timestamp), _place(letter), letter.came_from, letter.who or None, letter.tries, why),
+        source=letter,
     )
 
 
-def _line(each: Return) -> str:
-    return f"{_place(each.letter)}: {each.problem or f'from {each.letter.came_from} into {each.into}'}"
+def _line(entry: Return) -> str:
+    return f"{_place(entry.letter)}: {entry.problem or f'from {entry.letter.came_from} into {entry.into}'}"
 
 
 def _command(topic: str, letters: Sequence[Letter]) -> str:
-    places = [_place(each) for each in letters]
+    places = [_place(letter) for letter in letters]
     some = " ".join(places[:_NAMED]) + (f" ... {places[-1]}" if len(places) > _NAMED else "")
     return f"topic redrive {topic} {some} --yes"
 

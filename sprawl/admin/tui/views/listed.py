@@ -19,23 +19,28 @@ from sprawl.admin.operations.cluster.features import list_features, set_levels
 from sprawl.admin.operations.errors import CONFLICT, ClusterRefusedError
 from sprawl.admin.operations.groups.transactions import list_transactions
 from sprawl.admin.session import Session
-from sprawl.admin.tui.listing import Cell, Row, Tone, header
-from sprawl.admin.tui.view import Change, ClusterAccess, Note, OneRowView, Plan, Turn, View, ViewContent
+from sprawl.admin.tui.cells import (
+    Cell,
+    marked,
+)
+from sprawl.admin.tui.listing import Row, header
+from sprawl.admin.tui.view import Change, ClusterAccess, Jump, Note, Plan, TextView, View, ViewContent
+from sprawl.base.contract.diagnosis import Level
 from sprawl.base.contract.quotas import QUOTA_LIMITS
 from sprawl.base.security.access import Resource, word
 from sprawl.base.security.acl import ANY_HOST, Permission
 
 
 class ListedView(View):
-    """Rows of a `list` command, under its names."""
+    """Shows the rows of a `list` command."""
 
-    every = 5.0
+    interval = 5.0
 
     async def cells(self, session: Session) -> Iterable[Sequence[object]]:
         """Returns the values of each row, in the order of the columns."""
         raise NotImplementedError
 
-    async def look(self, access: ClusterAccess) -> ViewContent:
+    async def fetch(self, access: ClusterAccess) -> ViewContent:
         rows = [tuple(map(_cell, values)) for values in await self.cells(access.session)]
         return ViewContent(tuple(Row(" ".join(map(str, cells)), cells) for cells in rows))
 
@@ -43,7 +48,7 @@ class ListedView(View):
 class TransactionsView(ListedView):
     name = "transactions"
     command = "txn list"
-    empty = "there are no transactions"
+    empty = "No transactions."
     columns = header("ID", "STATE", "PRODUCER", "COORDINATOR")
 
     async def cells(self, session: Session) -> Iterable[Sequence[object]]:
@@ -59,29 +64,31 @@ class FeaturesView(ListedView):
         return [(row.name, row.level, row.lowest, row.highest) for row in await list_features(session)]
 
     def changes(self) -> Sequence[Change]:
-        return (Change("U", "highest levels", _raise_levels, anywhere=True),)
+        return (Change("U", "upgrade all", _raise_levels, anywhere=True),)
 
 
 async def _raise_levels(access: ClusterAccess, row: Row, _: str) -> Plan:
     changes = await set_levels(access.session, {}, execute=False)
     if not changes:
-        raise ClusterRefusedError("all features have their highest level", CONFLICT)
+        raise ClusterRefusedError("All features are at their highest level.", CONFLICT)
     return Plan(
-        "Raise the levels of features?",
+        "Upgrade the feature levels?",
         [
-            *(f"{change.name}: {change.level} -> {change.target}" for change in changes),
+            *(f"{change.name}: {change.level} → {change.target}" for change in changes),
             "Older brokers can no longer join.",
         ],
         "feature alter --yes",
         lambda access: set_levels(access.session, {}, execute=True),
-        "the features have their highest levels",
+        "Upgraded the feature levels.",
     )
 
 
 class AclsView(ListedView):
     name = "acls"
     command = "acl list"
-    empty = "there are no rules"
+    title = "ACLs"
+    has_detail = True
+    empty = "No ACLs."
     columns = header("PRINCIPAL", "PERMISSION", "OPERATION", "RESOURCE", "NAME", "PATTERN", "HOST")
 
     async def cells(self, session: Session) -> Iterable[Sequence[object]]:
@@ -95,14 +102,14 @@ class AclsView(ListedView):
         one = None if host == ANY_HOST or "/" in host else host
         return SecurityView(principal, What(KINDS[resource], name), one) if resource in KINDS else None
 
-    def turns(self) -> Sequence[Turn]:
-        return (Turn("w", "why denied?", lambda _, answer: SecurityView.of(answer), WHO_AND_WHAT),)
+    def jumps(self) -> Sequence[Jump]:
+        return (Jump("w", "why denied?", lambda _, answer: SecurityView.of(answer), WHO_AND_WHAT),)
 
 
 class UsersView(ListedView):
     name = "users"
     command = "user list"
-    empty = "there are no users with passwords"
+    empty = "No SCRAM users."
     columns = header("NAME", "MECHANISMS", "ITERATIONS")
 
     async def cells(self, session: Session) -> Iterable[Sequence[object]]:
@@ -112,7 +119,7 @@ class UsersView(ListedView):
 class QuotasView(ListedView):
     name = "quotas"
     command = "quota list"
-    empty = "there are no quotas"
+    empty = "No quotas."
     columns = header("NAME", *(f"({limit.upper()}>)" for limit in QUOTA_LIMITS))
 
     async def cells(self, session: Session) -> Iterable[Sequence[object]]:
@@ -125,69 +132,73 @@ def _cell(value: Any) -> Cell:
     return value if value is None or isinstance(value, (str, float)) else str(value)
 
 
-WHO_AND_WHAT: Final = "Who, and what: User:alice topic orders, and an address if it matters"
-KINDS: Final = {word(each): each for each in OPTIONS}
+WHO_AND_WHAT: Final = "Principal, resource and optionally a client address, such as: User:alice topic orders"
+KINDS: Final = {word(kind): kind for kind in OPTIONS}
 _CLUSTER: Final = str(THE_CLUSTER.name)
-_ALLOWED: Final = {True: ("yes", Tone.GOOD), False: ("no", Tone.BAD), None: ("not known", Tone.WARNING)}
+_ALLOWED: Final = {
+    True: marked(Level.OK, "yes"),
+    False: marked(Level.CRITICAL, "no"),
+    None: marked(Level.UNKNOWN, "unknown"),
+}
 
 
 class SecurityView(View):
     """Explains which operations a user may do on a topic, group, transaction or the cluster, and names the entries."""
 
     name = "security"
-    every = 5.0
-    columns = header("OPERATION", "ALLOWED", "WHY")
+    interval = 5.0
+    columns = header("OPERATION", "ALLOWED", "REASON")
+    has_detail = True
 
     def __init__(self, principal: str, what: What, host: str | None = None) -> None:
         self._rule = Rule(what, principal, host=host, permission=Permission.ALLOW)
-        self._answers: dict[str, Answer] = {}
         self.title = f"{principal} on {word(what.type)}" + ("" if what == THE_CLUSTER else f" {what.name}")
         resource = option(Resource(what.type, str(what.name)))
         self.command = f"acl explain {quote(principal)} {resource}" + (f" --host {host}" if host else "")
 
     @classmethod
     def of(cls, text: str) -> Self:
-        """`User:alice topic orders`, `User:alice cluster`, an address behind it or not; names with blanks in quotes.
-        Raises `ValueError`."""
+        """Parses `User:alice topic orders` or `User:alice cluster`, with an optional address. Raises `ValueError`."""
         words = split(text)
         principal, kind, *rest = words if len(words) > 1 else ("", "")
         if kind == "cluster":
-            rest = [_CLUSTER, *(each for each in rest if each != _CLUSTER)]
+            rest = [_CLUSTER, *(part for part in rest if part != _CLUSTER)]
         if not all(principal.partition(":")) or kind not in KINDS or len(rest) not in (1, 2):
-            raise ValueError(f"say who and what, such as `User:alice topic orders`; what is one of {', '.join(KINDS)}")
+            raise ValueError(
+                f"Specify a principal and a resource, such as `User:alice topic orders`. Types: {', '.join(KINDS)}."
+            )
         return cls(principal, What(KINDS[kind], rest[0]), *rest[1:])
 
-    async def look(self, access: ClusterAccess) -> ViewContent:
+    async def fetch(self, access: ClusterAccess) -> ViewContent:
         answers = await explain(access.session, questions([self._rule]))
-        self._answers = {word(each.question.operation): each for each in answers}
+        by_operation = {word(answer.question.operation): answer for answer in answers}
         rows = tuple(
-            Row(key, (key, _ALLOWED[each.allowed][0], each.why), _ALLOWED[each.allowed][1])
-            for key, each in self._answers.items()
+            Row(key, (key, _ALLOWED[answer.allowed], answer.why), source=answer) for key, answer in by_operation.items()
         )
-        return ViewContent(rows, (Note("from", self._rule.host or "any address"),))
+        return ViewContent(rows, (Note("Client address", self._rule.host or "any"),))
 
     def open(self, row: Row) -> View:
-        commands = "; ".join(f"sprawl-admin {each}" for each in self._answers[row.key].commands)
-        columns = (*self.columns, *header("TO ALLOW IT"))
-        return OneRowView(row.key, columns, Row(row.key, (*row.cells, commands or None)), self.command)
+        commands = "; ".join(f"sprawl-admin {command}" for command in row.source.commands)
+        columns = (*self.columns, *header("TO ALLOW"))
+        return TextView.of_row(row.key, columns, Row(row.key, (*row.cells, commands or None)), self.command)
 
     def changes(self) -> Sequence[Change]:
         return (Change("A", "allow", self._allow),)
 
     async def _allow(self, access: ClusterAccess, row: Row, _: str) -> Plan:
-        answer = self._answers[row.key]
+        answer: Answer = row.source
         if answer.allowed:
-            raise ClusterRefusedError(f"it is allowed already: {answer.why}", CONFLICT)
+            raise ClusterRefusedError(f"Already allowed: {answer.why}", CONFLICT)
         *deletes, create = answer.commands
         if deletes or not create.startswith("acl create"):
             raise ClusterRefusedError(
-                f"{answer.why}: delete that first, by sprawl-admin {answer.commands[0]}", CONFLICT
+                f"{answer.why}. Delete that ACL first: sprawl-admin {answer.commands[0]}", CONFLICT
             )
         rule = replace(self._rule, operation=answer.question.operation)
         return Plan(
             f"Allow {rule.principal} to {row.key}?",
-            [f"on {word(rule.what.type)} {rule.what.name}, from {rule.host or 'any address'}"],
+            [f"On {word(rule.what.type)} {rule.what.name}, from {rule.host or 'any address'}"],
             create,
             lambda access: create_acls(access.session, [rule]),
-            f"{rule.principal} may {row.key}",
+            f"Allowed {rule.principal} to {row.key}.",
         )

@@ -1,4 +1,4 @@
-"""Shows the load of each node, and the producers that cost most."""
+"""The load of each broker, and its most expensive producers."""
 
 from __future__ import annotations
 
@@ -6,72 +6,91 @@ from collections.abc import Sequence
 from typing import Final
 
 from sprawl.admin.operations.cluster.loads import client_name, costliest_clients, latency_caveat, list_loads
-from sprawl.admin.tui.listing import Row, Tone, header
-from sprawl.admin.tui.view import ClusterAccess, Note, OneRowView, Turn, View, ViewContent
+from sprawl.admin.tui.cells import (
+    GaugeBar,
+    Tone,
+)
+from sprawl.admin.tui.listing import Row, header
+from sprawl.admin.tui.view import ClusterAccess, Jump, Note, TextView, View, ViewContent
 from sprawl.base.contract.loads import ClientLoadRow, LoadRow
 from sprawl.base.reporting.node_load import is_overloaded
 
 LOAD: Final = "/v1/load"
+_HIGH_LOAD: Final = 0.7
 
 
 class LoadView(View):
     name = "load"
     command = "broker load"
-    every = 5.0
+    has_detail = True
+    interval = 5.0
     columns = header(
-        "NODE>",
-        "LOAD %>",
+        "BROKER>",
+        "LOAD~",
         "(BUSY %>)",
         "BATCHES/S>",
         "(RECORDS/S>)",
         "(WAIT MS>)",
         "(PACED>)",
-        "PRODUCE MS>",
-        "P99>",
+        "P50 MS>",
+        "P99 MS>",
         "(COMMIT P99>)",
-        "COSTLIEST CLIENT",
-        "BYTES/BATCH>",
+        "TOP CLIENT",
+        "(BYTES/BATCH>)",
     )
 
-    async def look(self, access: ClusterAccess) -> ViewContent:
+    async def fetch(self, access: ClusterAccess) -> ViewContent:
         loads = await list_loads(access.session)
-        caveats = [Note(f"broker {load.node}", text, Tone.WARNING) for load in loads if (text := latency_caveat(load))]
+        caveats = [Note(f"Broker {load.node}", text, Tone.WARNING) for load in loads if (text := latency_caveat(load))]
         return ViewContent(tuple(map(_node_row, loads)), (*_unknown(loads), *caveats))
 
     def open(self, row: Row) -> View:
         return ClientLoadView(int(row.key))
 
-    def turns(self) -> Sequence[Turn]:
-        return (Turn("c", "all clients", lambda row, _: ClientLoadView()),)
+    def jumps(self) -> Sequence[Jump]:
+        return (Jump("c", "all clients", lambda row, _: ClientLoadView()),)
 
 
 class ClientLoadView(View):
     name = "clients"
     command = "broker load --clients"
-    every = 5.0
-    empty = "no producer has written in the last ten seconds"
-    columns = header("NODE>", "CLIENT", "(USER)", "(HOST)", "COST %>", "BATCHES/S>", "BYTES/BATCH>", "RECORDS/BATCH>")
+    interval = 5.0
+    empty = "No producer was active in the last 10 seconds."
+    columns = header("BROKER>", "CLIENT", "(USER)", "(HOST)", "COST~", "BATCHES/S>", "BYTES/BATCH>", "RECORDS/BATCH>")
 
     def __init__(self, node: int | None = None) -> None:
         self._node = node
+        self.title = "Producers" if node is None else f"Producers on broker {node}"
 
-    async def look(self, access: ClusterAccess) -> ViewContent:
+    @property
+    def identity(self) -> str:
+        return self.title
+
+    async def fetch(self, access: ClusterAccess) -> ViewContent:
         loads = [load for load in await list_loads(access.session) if self._node in (None, load.node)]
         return ViewContent(tuple(map(_client_row, costliest_clients(loads))), _unknown(loads))
 
     def open(self, row: Row) -> View:
-        return OneRowView("client", self.columns, row, self.command)
+        return TextView.of_row("client", self.columns, row, self.command)
+
+
+def load_gauge(load: LoadRow | None) -> GaugeBar | None:
+    """Returns a broker's traffic as a fraction of its capacity."""
+    if load is None or load.full is None:
+        return None
+    tone = Tone.BAD if load.full >= 1 else Tone.WARNING if load.full >= _HIGH_LOAD else Tone.GOOD
+    return GaugeBar(load.full, f"{load.full:.0%}", tone)
 
 
 def _unknown(loads: Sequence[LoadRow]) -> tuple[Note, ...]:
-    return tuple(Note(f"broker {load.node}", load.unknown, Tone.WARNING) for load in loads if load.unknown)
+    return tuple(Note(f"Broker {load.node}", load.unknown, Tone.WARNING) for load in loads if load.unknown)
 
 
 def _node_row(load: LoadRow) -> Row:
     first = load.clients[0] if load.clients else None
     cells = (
         str(load.node),
-        _percent(load.full),
+        load_gauge(load),
         _percent(load.busy),
         _whole(load.batches_per_second),
         _whole(load.records_per_second),
@@ -89,7 +108,10 @@ def _node_row(load: LoadRow) -> Row:
 def _client_row(client: ClientLoadRow) -> Row:
     names = (str(client.node), client_name(client), client.principal, client.host)
     sizes = (round(client.batch_bytes), client.batch_records)
-    return Row(" ".join(names[:3]), (*names, round(client.cost * 100), round(client.batches_per_second), *sizes))
+    return Row(
+        " ".join(names[:3]),
+        (*names, GaugeBar(client.cost, f"{client.cost:.0%}"), round(client.batches_per_second), *sizes),
+    )
 
 
 def _percent(part: float | None) -> int | None:

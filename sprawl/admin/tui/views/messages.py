@@ -1,7 +1,4 @@
-"""Records of a topic: as they come, or from a place; one of them in full; and written again, there or elsewhere.
-
-Belongs to no group and commits nothing. Each look reads on from where the last one ended.
-"""
+"""The records of a topic, one record in full, and the actions that produce records. Uses no consumer group."""
 
 from __future__ import annotations
 
@@ -11,7 +8,6 @@ import shlex
 from collections import deque
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
-from itertools import islice
 from typing import Final
 
 from sprawl.admin.operations.errors import DENIED, NOT_FOUND, ClusterRefusedError
@@ -21,17 +17,20 @@ from sprawl.admin.operations.records.record_lines import Content, RecordLine, on
 from sprawl.admin.operations.records.record_reading import Reader, StartPosition, begins
 from sprawl.admin.operations.records.record_writing import Writer
 from sprawl.admin.times import moment, typed_ms
-from sprawl.admin.tui.listing import Row, Tone, header
-from sprawl.admin.tui.view import Change, ClusterAccess, Form, FormEntry, Note, Plan, Turn, View, ViewContent
+from sprawl.admin.tui.cells import (
+    JsonText,
+    Styled,
+    Tone,
+)
+from sprawl.admin.tui.listing import Row, header
+from sprawl.admin.tui.view import Change, ClusterAccess, Form, FormEntry, Jump, Note, Plan, View, ViewContent
 from sprawl.base.schemas.framing import RecordPart, SchemaName
 from sprawl_protocol.compression import Codec
 from sprawl_protocol.primitives import Buffer
 from sprawl_protocol.records import Record
 
-_WIDE: Final = 76
-"""Lines fit a terminal of 80 columns."""
 _BYTES: Final = 16
-_MOST: Final = 64 * 1024
+_MAX_SHOWN_BYTES: Final = 64 * 1024
 """Longest value that is shown completely."""
 
 
@@ -47,37 +46,35 @@ class Shape(enum.StrEnum):
         return shapes[(shapes.index(self) + 1) % len(shapes)]
 
 
-def line_of(data: Buffer | None, shape: Shape, most: int = 300) -> str | None:
+def line_of(data: Buffer | None, shape: Shape, limit: int = 300) -> str | None:
     """Returns the data on one shortened line; None if there are none."""
     if data is None:
         return None
-    raw = bytes(data[: most * 4])
+    raw = bytes(data[: limit * 4])
     text = _text(raw, whole=len(raw) == len(data))
     if shape is Shape.HEX or text is None:
-        return raw[:most].hex(" ")
-    return " ".join(text.split())[:most]
+        return raw[:limit].hex(" ")
+    return JsonText(" ".join(text.split())[:limit])
 
 
 def lines_of(data: Buffer | None, shape: Shape) -> Iterator[str]:
-    """All of it, folded: JSON indented, bytes sixteen to a line."""
+    """Yields the whole value: text as it is, JSON indented, or a hex dump with 16 bytes per line."""
     if data is None:
         yield "null"
         return
-    raw = bytes(data[:_MOST])
+    raw = bytes(data[:_MAX_SHOWN_BYTES])
     text = _text(raw, whole=len(raw) == len(data))
     if shape is Shape.HEX or text is None:
         yield from _dumped(raw)
     else:
-        if shape is Shape.JSON:
-            text = _indented(text)
-        for line in text.splitlines() or [""]:
-            yield from (line[at : at + _WIDE] for at in range(0, max(1, len(line)), _WIDE))
-    if len(data) > _MOST:
-        yield f"... {len(data) - _MOST:,} bytes more"
+        indented = _indented(text) if shape is Shape.JSON else None
+        yield from (text.splitlines() or [""]) if indented is None else map(JsonText, indented.splitlines())
+    if len(data) > _MAX_SHOWN_BYTES:
+        yield f"… {len(data) - _MAX_SHOWN_BYTES:,} more bytes"
 
 
 def _text(raw: bytes, *, whole: bool) -> str | None:
-    """None where it is no text; the end of what was cut may lack a few bytes."""
+    """Returns None for binary data. Unless the data is `whole`, its last character may be incomplete."""
     try:
         text = raw.decode()
     except UnicodeDecodeError as problem:
@@ -87,11 +84,11 @@ def _text(raw: bytes, *, whole: bool) -> str | None:
     return text if all(letter.isprintable() or letter.isspace() for letter in text) else None
 
 
-def _indented(text: str) -> str:
+def _indented(text: str) -> str | None:
     try:
         return json.dumps(json.loads(text), indent=2, ensure_ascii=False)
     except (ValueError, RecursionError):
-        return text
+        return None
 
 
 def _dumped(raw: bytes) -> Iterator[str]:
@@ -104,17 +101,19 @@ def _dumped(raw: bytes) -> Iterator[str]:
 _KEPT: Final = 2000
 _AT_ONCE: Final = 1000
 _TAIL: Final = 50
-_HEADERS: Final = 8
+_HEADERS: Final = 100
 Contents = Mapping[RecordPart, Content]
 """Key and value by their schemas; empty without a registry."""
-_FROM: Final = "From where: earliest, latest, an offset, -N records before the end, or 2026-01-31T12:00:00"
+_FROM: Final = "Start at: earliest, latest, an offset, -N records before the end, or a time such as 2026-01-31T12:00:00"
 
 
 class MessagesView(View):
     name = "messages"
-    every = 1.0
+    interval = 1.0
     follows = True
-    empty = "no records yet; new ones appear here"
+    has_detail = True
+    detail_beside = True
+    empty = "No records yet. New ones will appear here."
     columns = header("(TIME)", "#>", "OFFSET>", "KEY", "VALUE")
 
     def __init__(
@@ -126,31 +125,33 @@ class MessagesView(View):
         self._place = place
         self._shape = shape
         self._position: Mapping[Partition, int] | None = None
-        self._records: deque[tuple[Partition, Record]] = deque(maxlen=_KEPT)
         self._rows: deque[Row] = deque(maxlen=_KEPT)
         self._problem = ""
         """The last reason why a value was not decoded."""
-        self.title = f"messages of {topic}" + ("" if partition is None else f"-{partition}")
+        self.title = f"Messages of {topic}" + ("" if partition is None else f"-{partition}")
         part = "" if partition is None else f" --partition {partition}"
         self.command = f"topic consume {topic}{part} {_option(place)}"
 
-    async def look(self, access: ClusterAccess) -> ViewContent:
+    async def fetch(self, access: ClusterAccess) -> ViewContent:
         if self._position is None:
             begin = _begin(self._place)
             self._position = await begins(access.session, self._topic, self._partition, begin)
-        room = _AT_ONCE if self._tails else min(_AT_ONCE, _KEPT - len(self._records))
+        room = _AT_ONCE if self._tails else min(_AT_ONCE, _KEPT - len(self._rows))
         reader = Reader(access.session, self._position, committed=True)
-        found = await reader.take(room)
+        records = await reader.take(room)
         self._position = reader.position
-        for part, record in sorted(found, key=lambda one: one[1].timestamp):
+        for part, record in sorted(records, key=lambda entry: entry[1].timestamp):
             contents = await _contents(access, part[0], record)
-            self._records.append((part, record))
             self._rows.append(self._row(part, record, contents))
             if RecordPart.VALUE in contents and contents[RecordPart.VALUE].problem:
-                self._problem = f"{_name(part, record)} is shown as it is: {contents[RecordPart.VALUE].problem}"
-        notes = [] if self._tails else [Note("shown", f"the first {_KEPT:,} from there on; `o` goes elsewhere")]
+                self._problem = f"{_name(part, record)} is not decoded: {contents[RecordPart.VALUE].problem}"
+        notes = (
+            []
+            if self._tails
+            else [Note("", f"Showing up to {_KEPT:,} records. Press o to start elsewhere.", Tone.FAINT)]
+        )
         if self._problem:
-            notes.append(Note("schema", self._problem, Tone.WARNING))
+            notes.append(Note("Schema", self._problem, Tone.WARNING))
         return ViewContent(tuple(self._rows), tuple(notes))
 
     @property
@@ -160,21 +161,20 @@ class MessagesView(View):
     def _row(self, part: Partition, record: Record, contents: Contents) -> Row:
         key = line_of(_readable(record.key, contents.get(RecordPart.KEY), self._shape), self._shape)
         value = line_of(_readable(record.value, contents.get(RecordPart.VALUE), self._shape), self._shape)
-        return Row(
-            f"{part[0]}-{part[1]}@{record.offset}", (_time(record)[5:23], str(part[1]), record.offset, key, value)
-        )
+        cells = Styled(_time(record)[5:23], Tone.FAINT), str(part[1]), record.offset, key, value
+        return Row(_name(part, record), cells, source=(part, record))
 
     def open(self, row: Row) -> View:
-        part, record = next(each for each in self._records if _name(*each) == row.key)
+        part, record = row.source
         return MessageView(part, record, self._shape if self._shape is Shape.HEX else Shape.JSON)
 
-    def turns(self) -> Sequence[Turn]:
+    def jumps(self) -> Sequence[Jump]:
         def again(place: SeekPosition | None, shape: Shape) -> View:
             return MessagesView(self._topic, self._partition, place, shape)
 
         return (
-            Turn("o", "from", lambda row, answer: again(place_of(answer), self._shape), _FROM, instead=True),
-            Turn("f", f"as {self._shape.next()}", lambda row, _: again(self._place, self._shape.next()), instead=True),
+            Jump("o", "start at", lambda row, answer: again(place_of(answer), self._shape), _FROM, replaces=True),
+            Jump("f", f"as {self._shape.next()}", lambda row, _: again(self._place, self._shape.next()), replaces=True),
         )
 
     def changes(self) -> Sequence[Change | Form]:
@@ -183,8 +183,7 @@ class MessagesView(View):
 
 class MessageView(View):
     name = "message"
-    every = 3600.0
-    columns = header("VALUE")
+    interval = 3600.0
 
     def __init__(self, part: Partition, record: Record, shape: Shape) -> None:
         self._part = part
@@ -195,43 +194,49 @@ class MessageView(View):
         topic, partition = part
         self.command = f"topic consume {topic} --partition {partition} --from {record.offset} --count 1 --format json"
 
-    async def look(self, access: ClusterAccess) -> ViewContent:
+    @property
+    def identity(self) -> str:
+        return f"{self.title} as {self._shape}"
+
+    async def fetch(self, access: ClusterAccess) -> ViewContent:
         record = self._record
         contents = await _contents(access, self._part[0], record)
-        size = "no value" if record.value is None else f"{len(record.value):,} bytes"
+        size = "tombstone" if record.value is None else f"{len(record.value):,} bytes"
         self._key = line_of(_readable(record.key, contents.get(RecordPart.KEY), self._shape), self._shape) or "-"
-        notes = [Note("time", _time(record)), Note("key", self._key), Note("size", size)]
-        notes += [Note(f"{part} by schema", each.schema) for part, each in contents.items() if each.schema]
+        notes = [Note("Time", _time(record)), Note("Key", self._key)]
+        for part, content in contents.items():
+            if content.schema or content.problem:
+                tone = Tone.WARNING if content.problem else Tone.PLAIN
+                notes.append(Note(f"{part.capitalize()} schema", content.problem or content.schema, tone))
         notes += [
-            Note(f"{part} as it is", each.problem, Tone.WARNING) for part, each in contents.items() if each.problem
+            Note("Header", f"{name}={line_of(value, self._shape) or ''}") for name, value in record.headers[:_HEADERS]
         ]
-        notes += [
-            Note(f"header {name}", line_of(value, self._shape) or "-") for name, value in record.headers[:_HEADERS]
-        ]
+        if len(record.headers) > _HEADERS:
+            notes.append(Note("Header", f"and {len(record.headers) - _HEADERS:,} more", Tone.FAINT))
         value = _readable(record.value, contents.get(RecordPart.VALUE), self._shape)
-        lines = islice(lines_of(value, self._shape), 5000)
-        return ViewContent(tuple(Row(str(at), (line,)) for at, line in enumerate(lines)), tuple(notes))
+        body = tuple(lines_of(value, self._shape))
+        return ViewContent(notes=tuple(notes), body=body, summary=Styled(size, Tone.FAINT))
 
-    def turns(self) -> Sequence[Turn]:
+    def jumps(self) -> Sequence[Jump]:
         shape = self._shape.next()
-        return (Turn("f", f"as {shape}", lambda row, _: MessageView(self._part, self._record, shape), instead=True),)
+        return (Jump("f", f"as {shape}", lambda row, _: MessageView(self._part, self._record, shape), replaces=True),)
 
     def changes(self) -> Sequence[Change]:
-        return (Change("P", "produce again", self._again, "Into which topic?", lambda row: self._part[0]),)
+        return (Change("P", "produce again", self._again, "Target topic", lambda row: self._part[0], anywhere=True),)
 
     async def _again(self, access: ClusterAccess, row: Row, topic: str) -> Plan:
         record = self._record
         await writable_partitions(access, topic)
         line = RecordLine.of(record)
         return Plan(
-            f"Write this record into {topic}?",
+            f"Produce this record to {topic}?",
             [
                 f"{self.title}: key {self._key}, {len(record.headers)} headers",
-                "with the time of now, to the partition that its key belongs to",
+                "It gets a new timestamp, and its key selects the partition.",
             ],
             f"{self.command} --raw | sprawl-admin topic produce {topic} --format json",
             lambda access: Writer(access.session, topic, Codec.NONE).write([line]),
-            f"written into {topic}",
+            f"Produced the record to {topic}.",
         )
 
 
@@ -250,7 +255,7 @@ def _name(part: Partition, record: Record) -> str:
 
 
 def _time(record: Record) -> str:
-    """Local, as the places that are asked for are."""
+    """Returns the record's timestamp in local time, which is also what the prompts accept."""
     return moment(record.timestamp).astimezone().isoformat(sep=" ", timespec="milliseconds")
 
 
@@ -274,15 +279,12 @@ def _option(place: SeekPosition | None) -> str:
     return f"--from {place.option.rpartition(' ')[2].removeprefix('--to-')}"
 
 
-_LOOKED_AT: Final = 20
-"""Number of records in which a schema is looked for."""
+_SCHEMA_SAMPLE: Final = 20
+"""Number of records that are searched for a schema."""
 
 
 def new_record(topic: str | None = None, partition: int | None = None) -> Form:
-    """The form that writes a new record: key, value, headers, partition, and schemas where there is a registry.
-
-    Without a topic, the record goes into the one that the cursor is on.
-    """
+    """Returns the form that produces a record. Without a topic, it uses the selected row's."""
 
     def topic_of(row: Row) -> str:
         return row.key if topic is None else topic
@@ -290,45 +292,45 @@ def new_record(topic: str | None = None, partition: int | None = None) -> Form:
     async def entries(access: ClusterAccess, row: Row) -> Sequence[FormEntry]:
         lines = [
             FormEntry("key", "none"),
-            FormEntry("value", "none: a tombstone, which deletes the key in compacted topics"),
-            FormEntry("headers", "such as source=shell 'note=with blanks'"),
-            FormEntry("partition", "as the key says", "" if partition is None else str(partition)),
+            FormEntry("value", "empty: a tombstone"),
+            FormEntry("headers", "such as source=shell 'note=with spaces'"),
+            FormEntry("partition", "chosen by the key", "" if partition is None else str(partition)),
         ]
         if access.schemas is None:
             return lines
-        found = await _newest_schemas(access, topic_of(row))
-        hint = "none; an id, a subject, or `topic` for its newest"
-        return [*lines, *(FormEntry(f"{part} schema", hint, found.get(part, "")) for part in RecordPart)]
+        schema_ids = await _newest_schemas(access, topic_of(row))
+        hint = "none, an ID, a subject, or `topic` for the latest"
+        return [*lines, *(FormEntry(f"{part} schema", hint, schema_ids.get(part, "")) for part in RecordPart)]
 
     async def plan(access: ClusterAccess, row: Row, answers: Mapping[str, str]) -> Plan:
         return await _plan(access, topic_of(row), answers)
 
-    title = f"A new record in {'{name}' if topic is None else topic}"
+    title = f"New record in {'{name}' if topic is None else topic}"
     return Form("P", "produce", title, entries, plan, anywhere=topic is not None)
 
 
 async def _newest_schemas(access: ClusterAccess, topic: str) -> dict[RecordPart, str]:
     """Returns the schemas of the topic's last records."""
     assert access.schemas is not None
-    found: dict[RecordPart, str] = {}
+    schema_ids: dict[RecordPart, str] = {}
     reader = Reader(access.session, await begins(access.session, topic, None, StartPosition(tail=1)), committed=True)
-    for _, record in await reader.take(_LOOKED_AT):
+    for _, record in await reader.take(_SCHEMA_SAMPLE):
         contents = await access.schemas.contents(topic, record)
-        found |= {part: each.schema for part, each in contents.items() if each.schema}
-    return found
+        schema_ids |= {part: content.schema for part, content in contents.items() if content.schema}
+    return schema_ids
 
 
 async def _plan(access: ClusterAccess, topic: str, answers: Mapping[str, str]) -> Plan:
-    """Raises `ValueError`, `ClusterRefusedError` for what could not be written."""
+    """Raises `ValueError`, `ClusterRefusedError` if the record cannot be produced."""
     key, value, partition = answers["key"], answers["value"], answers["partition"]
     if not key and not value:
-        raise ValueError("a record has a key or a value")
+        raise ValueError("Enter a key or a value.")
     if partition and not partition.isdecimal():
-        raise ValueError(f"{partition}: a partition is a number")
+        raise ValueError(f"The partition must be a number, not {partition}.")
     there = await writable_partitions(access, topic)
     if partition and int(partition) not in there:
-        raise ClusterRefusedError(f"{topic} has no partition {partition}; the last one is {max(there)}", NOT_FOUND)
-    headers = list(assignments(answers["headers"], "a header is NAME=VALUE, such as source=shell"))
+        raise ClusterRefusedError(f"{topic} has no partition {partition}. The highest is {max(there)}.", NOT_FOUND)
+    headers = list(assignments(answers["headers"], "expected NAME=VALUE, such as source=shell"))
     line = RecordLine(
         key.encode() if key else None,
         value.encode() if value else None,
@@ -346,18 +348,16 @@ async def _plan(access: ClusterAccess, topic: str, answers: Mapping[str, str]) -
         words += [word for part, text in named.items() for word in (f"--{part}-schema", text)]
         line = await access.schemas.encode(topic, line, {part: SchemaName.parse(text) for part, text in named.items()})
     return Plan(
-        f"Write this record into {topic}?",
+        f"Produce this record to {topic}?",
         [
-            f"key: {key or 'none'}",
-            f"value: {line_of(value.encode(), Shape.TEXT) if value else 'none, a tombstone'}",
-            f"{len(line.headers)} headers, {len(line.value or b''):,} bytes of value",
-            f"to partition {partition}"
-            if partition
-            else "to the partition that its key belongs to, or any without one",
+            f"Key: {key or 'none'}",
+            f"Value: {line_of(value.encode(), Shape.TEXT) if value else 'none (a tombstone)'}",
+            f"Headers: {len(line.headers)}, value size: {len(line.value or b''):,} bytes",
+            f"Partition: {partition or ('chosen by the key' if key else 'any')}",
         ],
         shlex.join(words),
         lambda access: Writer(access.session, topic, Codec.NONE).write([line]),
-        f"written into {topic}",
+        f"Produced the record to {topic}.",
     )
 
 
@@ -365,8 +365,8 @@ async def writable_partitions(access: ClusterAccess, topic: str) -> list[int]:
     """Raises `ClusterRefusedError` if there is no such topic, or if only the cluster writes to it."""
     placed = await layout(access.session, topic)
     if placed[0].internal:
-        raise ClusterRefusedError(f"{topic} is an internal topic: only the cluster writes to it", DENIED)
-    return [each.partition for each in placed]
+        raise ClusterRefusedError(f"{topic} is an internal topic, which only brokers may write to.", DENIED)
+    return [partition.partition for partition in placed]
 
 
 def assignments(answer: str, wrong: str) -> Iterator[tuple[str, str]]:
@@ -385,7 +385,7 @@ class SeekPosition:
     option: str
     """Option for the same position in `sprawl-admin group seek`."""
     timestamp: int | None = None
-    """`EARLIEST` and `LATEST` among them."""
+    """May be `EARLIEST` or `LATEST`."""
     offset: int | None = None
     by: int | None = None
 
@@ -404,5 +404,5 @@ def place_of(text: str) -> SeekPosition:
     try:
         timestamp = typed_ms(text.strip())
     except ValueError:
-        raise ValueError(f"{text}: neither earliest, latest, an offset, +N, -N nor a time") from None
+        raise ValueError(f"Invalid position {text}. Use earliest, latest, an offset, +N, -N or a time.") from None
     return SeekPosition(f"--to-datetime {text.strip()}", timestamp=timestamp)

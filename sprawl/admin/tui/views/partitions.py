@@ -1,4 +1,4 @@
-"""Partitions of a topic, of a broker, or all: replicas, leader, offsets, growth, segments, and the cloud tier."""
+"""Partitions, their replicas with the DHT's ranking, and their segments."""
 
 from __future__ import annotations
 
@@ -10,45 +10,65 @@ from urllib.parse import quote
 from sprawl.admin.operations.errors import CONFLICT, NOT_FOUND, ClusterRefusedError
 from sprawl.admin.operations.layout import Placed
 from sprawl.admin.operations.topics.partitions import describe_partition, elect, move, placed_at, plan_move, state_of
-from sprawl.admin.operations.topics.tiered import ENABLED, list_tiered
 from sprawl.admin.times import lasted, local
-from sprawl.admin.tui.listing import Row, Tone, header, text_of
-from sprawl.admin.tui.view import Change, ClusterAccess, Note, Plan, Turn, View, ViewContent, selected
+from sprawl.admin.tui.cells import (
+    Styled,
+    Tone,
+    marked,
+    plural,
+    size_cell,
+    size_text,
+    text_of,
+)
+from sprawl.admin.tui.listing import Row, header
+from sprawl.admin.tui.survey import TRAFFIC
+from sprawl.admin.tui.view import Change, ClusterAccess, Jump, Note, Plan, View, ViewContent, selected
 from sprawl.admin.tui.views.messages import MessagesView
+from sprawl.admin.tui.views.traffic import rate_plots, traffic_plots, traffic_summary
+from sprawl.base.contract.diagnosis import Level
+from sprawl.base.contract.gossip import PartitionRanking
+from sprawl.base.contract.loads import ClusterTraffic
 from sprawl.base.contract.partitions import StoredReplica
 from sprawl.base.contract.topics import LocatedSegment, Tier
 
-TONES = {"ok": Tone.PLAIN, "under-replicated": Tone.WARNING, "offline": Tone.BAD}
+STATES: Final = {
+    "offline": marked(Level.CRITICAL, "offline"),
+    "under-replicated": marked(Level.WARNING, "under-replicated"),
+    "ok": marked(Level.OK, "ok"),
+}
+"""The worst state comes first."""
 
 
 class PartitionsView(View):
     name = "partitions"
-    columns = header("TOPIC", "#>", "LEADER>", "REPLICAS", "IN SYNC", "(START>)", "END>", "IN/S>", "STATE")
+    has_detail = True
+    empty = "No partitions yet."
+    columns = header("TOPIC", "#>", "LEADER>", "REPLICAS", "ISR", "(START>)", "END>", "RECORDS/S>", "STATE")
 
     def __init__(self, topic: str | None = None, broker: int | None = None) -> None:
         self._topic = topic
         self._broker = broker
-        self.title = topic or ("partitions" if broker is None else f"broker {broker}")
+        self.title = topic or ("" if broker is None else f"Partitions on broker {broker}")
         some = f" {topic}" if topic else ""
         self.command = "partition list" + (some if broker is None else f" --broker {broker}")
 
-    async def look(self, access: ClusterAccess) -> ViewContent:
+    async def fetch(self, access: ClusterAccess) -> ViewContent:
         placed, begins, ends = await asyncio.gather(access.layout(), access.begins(), access.ends())
         if self._topic is not None:
-            placed = [each for each in placed if each.topic == self._topic]
+            placed = [place for place in placed if place.topic == self._topic]
             if not placed:
-                raise ClusterRefusedError(f"there is no topic {self._topic}", NOT_FOUND)
+                raise ClusterRefusedError(f"Topic {self._topic} does not exist.", NOT_FOUND)
         if self._broker is not None:
-            placed = [each for each in placed if self._broker in each.replicas]
-        growing = access.survey.rates.latest()
+            placed = [place for place in placed if self._broker in place.replicas]
+        rates = access.survey.rates
         known: dict[tuple[object, ...], _Placement] = {}
-        """Few placements, many partitions."""
+        """Cached by placement, because many partitions share one."""
         rows = []
-        for each in placed:
-            part = topic, partition = each.topic, each.partition
-            key = each.leader, each.replicas, each.in_sync
+        for place in placed:
+            part = topic, partition = place.topic, place.partition
+            key = place.leader, place.replicas, place.in_sync
             if key not in known:
-                known[key] = _Placement.of(each)
+                known[key] = _Placement.of(place)
             placement = known[key]
             cells = (
                 topic,
@@ -58,23 +78,30 @@ class PartitionsView(View):
                 placement.in_sync,
                 begins.get(part),
                 ends.get(part),
-                growing.get(part, 0.0),
+                rates.latest(part),
                 placement.state,
             )
-            rows.append(Row(f"{topic}-{partition}", cells, placement.tone, each.internal))
-        return ViewContent(tuple(rows))
+            rows.append(
+                Row(f"{topic}-{partition}", cells, Tone.FAINT if place.internal else Tone.PLAIN, place.internal)
+            )
+        if self._topic is None:
+            return ViewContent(tuple(rows))
+        traffic = await access.get_optional(f"{TRAFFIC}&topic={quote(self._topic)}", answer=ClusterTraffic)
+        if traffic is not None and (plots := traffic_plots(traffic)):
+            return ViewContent(tuple(rows), plots=plots, summary=traffic_summary(traffic))
+        return ViewContent(tuple(rows), plots=rate_plots(rates.of_topic(self._topic), rates.step))
 
     def open(self, row: Row) -> View:
         return ReplicasView(*_part(row))
 
-    def turns(self) -> Sequence[Turn]:
+    def jumps(self) -> Sequence[Jump]:
         return (
-            Turn("m", "messages", lambda row, _: MessagesView(*_part(row))),
-            Turn("s", "segments", lambda row, _: SegmentsView(*_part(row))),
+            Jump("m", "messages", lambda row, _: MessagesView(*_part(row))),
+            Jump("s", "segments", lambda row, _: SegmentsView(*_part(row))),
         )
 
     def changes(self) -> Sequence[Change]:
-        brokers = "To which brokers, the preferred leader first: 3,4"
+        brokers = "New replicas of {name}, with the preferred leader first, such as 3,4"
         return (
             Change("E", "elect", _elect),
             Change("M", "move", _move, brokers, lambda row: str(row.cells[3])),
@@ -87,22 +114,20 @@ class _Placement(NamedTuple):
     leader: str
     replicas: str
     in_sync: str
-    state: str
-    tone: Tone
+    state: Styled
 
     @classmethod
-    def of(cls, each: Placed) -> _Placement:
-        replicas, in_sync = (",".join(map(str, brokers)) for brokers in (each.replicas, each.in_sync))
-        state = state_of(each)
-        return cls("none" if each.leader < 0 else str(each.leader), replicas, in_sync, state, TONES[state])
+    def of(cls, place: Placed) -> _Placement:
+        replicas, in_sync = (",".join(map(str, brokers)) for brokers in (place.replicas, place.in_sync))
+        return cls("none" if place.leader < 0 else str(place.leader), replicas, in_sync, STATES[state_of(place)])
 
 
 class ReplicasView(View):
-    """One partition: what each broker has of it."""
+    """Lists the replicas of one partition, and the DHT's ranking of brokers for it."""
 
     name = "replicas"
-    every = 5.0
-    columns = header("BROKER>", "ROLE", "IN SYNC", "BYTES>", "LAG>", "DIRECTORY")
+    interval = 5.0
+    columns = header("BROKER>", "ROLE", "IN SYNC", "(DHT RANK>)", "SIZE>", "LAG>", "(DIRECTORY)")
 
     def __init__(self, topic: str, partition: int) -> None:
         self._topic = topic
@@ -110,19 +135,31 @@ class ReplicasView(View):
         self.title = f"{topic}-{partition}"
         self.command = f"partition describe {topic} {partition}"
 
-    async def look(self, access: ClusterAccess) -> ViewContent:
-        partition = await describe_partition(access.session, self._topic, self._partition)
-        reach = f"{text_of(partition.start)} to {text_of(partition.end)}, leader epoch {partition.epoch}"
-        return ViewContent(tuple(map(_replica_row, partition.replicas)), (Note("offsets", reach),))
+    async def fetch(self, access: ClusterAccess) -> ViewContent:
+        partition, rankings, _ = await asyncio.gather(
+            describe_partition(access.session, self._topic, self._partition),
+            access.get_optional(f"/v1/topics/{quote(self._topic)}/ranking", answer=list[PartitionRanking]),
+            access.ends(),
+        )
+        ranking = next((row.brokers for row in rankings or () if row.partition == self._partition), [])
+        notes = [
+            Note("Offsets", f"{text_of(partition.start)} to {text_of(partition.end)}, leader epoch {partition.epoch}")
+        ]
+        if ranking:
+            notes.append(Note("DHT ranking", " › ".join(f"broker {node_id}" for node_id in ranking)))
+        rates = access.survey.rates
+        plots = rate_plots(rates.of_partition((self._topic, self._partition)), rates.step)
+        return ViewContent(tuple(_replica_row(replica, ranking) for replica in partition.replicas), tuple(notes), plots)
 
     def open(self, row: Row) -> View:
         return SegmentsView(self._topic, self._partition)
 
 
-def _replica_row(replica: StoredReplica) -> Row:
+def _replica_row(replica: StoredReplica, ranking: Sequence[int]) -> Row:
     broker, role = str(replica.broker), "leader" if replica.leader else "follower"
-    in_sync, tone = ("yes", Tone.PLAIN) if replica.in_sync else ("no", Tone.WARNING)
-    return Row(broker, (broker, role, in_sync, replica.bytes, replica.lag, replica.directory), tone)
+    in_sync = marked(Level.OK, "yes") if replica.in_sync else marked(Level.WARNING, "no")
+    rank = ranking.index(replica.broker) + 1 if replica.broker in ranking else None
+    return Row(broker, (broker, role, in_sync, rank, size_cell(replica.bytes), replica.lag, replica.directory))
 
 
 def _part(row: Row | None) -> tuple[str, int]:
@@ -136,103 +173,83 @@ async def _elect(access: ClusterAccess, row: Row, _: str) -> Plan:
     placed = await placed_at(access.session, topic, partition)
     preferred = placed.replicas[0]
     if placed.leader == preferred:
-        raise ClusterRefusedError(f"{row.key}: its preferred leader, broker {preferred}, leads already", CONFLICT)
+        raise ClusterRefusedError(f"Broker {preferred}, the preferred leader, already leads {row.key}.", CONFLICT)
     if preferred not in placed.in_sync:
-        raise ClusterRefusedError(f"{row.key}: its preferred leader, broker {preferred}, is not in sync yet", CONFLICT)
+        raise ClusterRefusedError(
+            f"Broker {preferred}, the preferred leader of {row.key}, is not in the ISR.", CONFLICT
+        )
     return Plan(
         f"Elect the preferred leader of {row.key}?",
-        [f"Leader now: {placed.leader}. Preferred, and in sync: {preferred}."],
+        [f"Leader: broker {placed.leader} → broker {preferred}"],
         f"partition elect {topic} {partition}",
         lambda access: elect(access.session, topic, partition, unclean=False),
-        f"{row.key}: broker {preferred} was asked to lead",
+        f"Requested the election of broker {preferred} for {row.key}.",
     )
 
 
 async def _move(access: ClusterAccess, row: Row, answer: str) -> Plan:
-    """Raises `ValueError` for what is no list of brokers."""
+    """Raises `ValueError` unless the answer is a list of distinct broker IDs."""
     topic, partition = _part(row)
     brokers = [int(part) for part in answer.split(",") if part.strip()]
     if len(set(brokers)) < len(brokers):
-        raise ValueError(f"{answer}: each broker keeps one replica of a partition")
+        raise ValueError(f"{answer} lists a broker twice. A broker can hold only one replica of a partition.")
     (plan,) = await plan_move(access.session, topic, partition, brokers)
     if plan.replicas == plan.target:
-        raise ValueError(f"{row.key} is there already")
+        raise ValueError(f"{row.key} already has these replicas.")
     return Plan(
         f"Move {row.key}?",
         [
-            f"from {plan.replicas} to {plan.target}",
-            f"copied to {plan.adding or 'nobody'}, then dropped by {plan.removing or 'nobody'}",
+            f"Replicas: {plan.replicas} → {plan.target}",
+            f"Adds {plan.adding or 'none'} first, then removes {plan.removing or 'none'}.",
         ],
         f"partition move {topic} {partition} --to {','.join(map(str, brokers))} --yes",
         lambda access: move(access.session, topic, {partition: brokers}),
-        f"{row.key} is on its way",
+        f"Started the reassignment of {row.key}.",
     )
 
 
 SEGMENTS: Final = "/v1/topics/{topic}/partitions/{partition}/segments"
+_TIERS: Final = {Tier.DISK: "disk", Tier.CLOUD: "bucket", Tier.BOTH: "disk and bucket"}
 
 
 class SegmentsView(View):
-    """The segments of a partition: how large and how old, on disk, in the cloud or both. Sprawl only."""
+    """Lists the segments of a partition with their size, age and tier. Needs the HTTP API."""
 
     name = "segments"
-    every = 5.0
+    interval = 5.0
     follows = True
-    columns = header("FROM>", "TO>", "BYTES>", "(NEWEST RECORD)", "AGE>", "WHERE")
+    columns = header("FROM>", "TO>", "SIZE>", "(NEWEST RECORD)", "AGE>", "TIER")
 
     def __init__(self, topic: str, partition: int) -> None:
         self._topic = topic
         self._partition = partition
-        self.title = f"segments of {topic}-{partition}"
+        self.title = f"Segments of {topic}-{partition}"
         self.command = f"partition segments {topic} {partition}"
 
     @classmethod
     def of(cls, text: str) -> Self:
-        """`orders 3`, or `orders` for its first partition. Raises `ValueError`."""
+        """Parses `orders 3`, or `orders` for partition 0. Raises `ValueError`."""
         topic, _, partition = text.partition(" ")
         if partition.strip() and not partition.strip().isdecimal():
-            raise ValueError(f"{partition} is no partition: say {topic} 0")
+            raise ValueError(f"{partition} is not a partition number. Example: segments {topic} 0")
         return cls(topic, int(partition or 0))
 
-    async def look(self, access: ClusterAccess) -> ViewContent:
+    async def fetch(self, access: ClusterAccess) -> ViewContent:
         path = SEGMENTS.format(topic=quote(self._topic, safe=""), partition=self._partition)
         segments = await access.get(path, answer=list[LocatedSegment])
         now = access.session.now_ms()
-        notes = (Note("on disk", _whole(segments, Tier.DISK)), Note("in the cloud", _whole(segments, Tier.CLOUD)))
+        notes = (Note("On disk", _total(segments, Tier.DISK)), Note("In the bucket", _total(segments, Tier.CLOUD)))
         return ViewContent(tuple(_row(segment, now) for segment in segments), notes)
 
 
-def _whole(segments: list[LocatedSegment], tier: Tier) -> str:
+def _total(segments: list[LocatedSegment], tier: Tier) -> str:
     sizes = [segment.bytes for segment in segments if segment.tier in (tier, Tier.BOTH)]
-    return f"{len(sizes):,} segments, {sum(sizes):,} bytes" if sizes else "nothing"
+    return f"{plural(len(sizes), 'segment')}, {size_text(sum(sizes))}" if sizes else "none"
 
 
 def _row(segment: LocatedSegment, now: int) -> Row:
     newest = segment.newest
-    where = ("disk and cloud" if segment.tier is Tier.BOTH else segment.tier) + (
-        ", written to" if segment.active else ""
-    )
+    where = _TIERS[segment.tier] + (" (active)" if segment.active else "")
     age = (None, None) if newest is None else (local(newest), lasted(max(0, now - newest)))
     tone = Tone.FAINT if segment.tier is Tier.CLOUD else Tone.PLAIN
-    return Row(str(segment.id), (segment.id, segment.end_offset, segment.bytes, *age, where), tone)
-
-
-class TiersView(View):
-    """The cloud tier by partition: from where records are on the brokers' disks, up to where in the cloud."""
-
-    name = "tiers"
-    command = "tier list"
-    every = 5.0
-    empty = f"no topic has {ENABLED}=true"
-    columns = header("TOPIC", "#>", "START>", "IN CLOUD UP TO>", "ON DISK FROM>", "END>", "ONLY IN CLOUD>")
-
-    async def look(self, access: ClusterAccess) -> ViewContent:
-        rows = []
-        for row in await list_tiered(access.session, await access.layout()):
-            offsets = row.start, row.in_cloud_to, row.on_disk_from, row.end, row.only_in_cloud
-            tone = Tone.FAINT if row.in_cloud_to is None else Tone.PLAIN
-            rows.append(Row(row.id, (row.topic, str(row.partition), *offsets), tone))
-        return ViewContent(tuple(rows))
-
-    def open(self, row: Row) -> View:
-        return SegmentsView(*_part(row))
+    return Row(str(segment.id), (segment.id, segment.end_offset, size_cell(segment.bytes), *age, where), tone)

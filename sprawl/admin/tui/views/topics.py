@@ -1,4 +1,4 @@
-"""Topics, with their records and how many come in; enter leads to a topic's partitions. New topics and partitions."""
+"""Topics with their rates, the actions that create, change and delete them, and configurations."""
 
 from __future__ import annotations
 
@@ -14,17 +14,24 @@ from sprawl.admin.operations.groups.unread import TopicReaders
 from sprawl.admin.operations.layout import Placed
 from sprawl.admin.operations.topics.partitions import set_replicas, state_of
 from sprawl.admin.operations.topics.topics import add_partitions, create_topic, delete_topics, plan_delete
-from sprawl.admin.tui.listing import Row, Tone, header, text_of
-from sprawl.admin.tui.view import Change, ClusterAccess, Form, FormEntry, Plan, Turn, View, ViewContent, selected
+from sprawl.admin.tui.cells import (
+    Tone,
+    TrendLine,
+    byte_rate_cell,
+    size_cell,
+    text_of,
+)
+from sprawl.admin.tui.listing import Row, header
+from sprawl.admin.tui.view import Change, ClusterAccess, Form, FormEntry, Jump, Plan, View, ViewContent, selected
 from sprawl.admin.tui.views.messages import MessagesView, assignments, new_record
-from sprawl.admin.tui.views.partitions import TONES, PartitionsView
+from sprawl.admin.tui.views.partitions import STATES, PartitionsView
 from sprawl.base.contract.topics import NewTopic
 
 _DELETION: Final = "delete.topic.enable"
 _NEW_TOPIC: Final = (
     FormEntry("name", "letters, digits, . _ and -"),
-    FormEntry("partitions", "the brokers' num.partitions"),
-    FormEntry("replicas", "the brokers' default.replication.factor"),
+    FormEntry("partitions", "default: num.partitions"),
+    FormEntry("replicas", "default: default.replication.factor"),
     FormEntry("settings", "such as retention.ms=86400000 cleanup.policy=compact"),
 )
 
@@ -32,48 +39,62 @@ _NEW_TOPIC: Final = (
 class TopicsView(View):
     name = "topics"
     command = "topic list"
-    columns = header("NAME", "PARTITIONS>", "REPLICAS>", "(RECORDS>)", "IN/S>", "STATE")
+    has_detail = True
+    empty = "No topics yet. Press N to create one."
+    columns = header("NAME", "PARTITIONS>", "RF>", "(RECORDS>)", "RECORDS/S>", "TREND~", "STATE", "(IN>)", "(ON DISK>)")
 
-    async def look(self, access: ClusterAccess) -> ViewContent:
-        placed, begins, ends = await asyncio.gather(access.layout(), access.begins(), access.ends())
-        growing: defaultdict[str, float] = defaultdict(float)
-        for (topic, _), rate in access.survey.rates.latest().items():
-            growing[topic] += rate
+    async def fetch(self, access: ClusterAccess) -> ViewContent:
+        placed, begins, ends, activity = await asyncio.gather(
+            access.layout(), access.begins(), access.ends(), access.survey.activity.peek(access.session)
+        )
+        sizes = {topic.name: (byte_rate_cell(topic.bytes_in), size_cell(topic.bytes)) for topic in activity or ()}
         by_topic: defaultdict[str, list[Placed]] = defaultdict(list)
-        for each in placed:
-            by_topic[each.topic].append(each)
+        for partition in placed:
+            by_topic[partition.topic].append(partition)
 
-        def row(topic: str, parts: list[Placed]) -> Row:
-            states = {state_of(each) for each in parts}
-            state = next(each for each in ("offline", "under-replicated", "ok") if each in states)
-            width = max(len(each.replicas) for each in parts)
-            internal = parts[0].internal
-            tone = Tone.FAINT if internal and state == "ok" else TONES[state]
-            records = None  # unknown while a leader does not answer
-            names = [(each.topic, each.partition) for each in parts]
-            if all(part in begins and part in ends for part in names):
-                records = sum(max(0, ends[part] - begins[part]) for part in names)
-            return Row(topic, (topic, len(parts), width, records, growing[topic], state), tone, last=internal)
+        peak = access.survey.rates.peak(of_topics=True)
+
+        def row(topic: str, partitions: list[Placed]) -> Row:
+            states = set(map(state_of, partitions))
+            state = next(cell for name, cell in STATES.items() if name in states)
+            factor = max(len(partition.replicas) for partition in partitions)
+            keys = [(topic, partition.partition) for partition in partitions]
+            rates = access.survey.rates.of_topic(topic)
+            records, rate = None, None  # unknown while a leader does not respond
+            if all(key in begins and key in ends for key in keys):
+                records, rate = sum(max(0, ends[key] - begins[key]) for key in keys), next(reversed(rates), None)
+            cells = (
+                topic,
+                len(partitions),
+                factor,
+                records,
+                rate,
+                TrendLine(rates, scale=peak),
+                state,
+                *sizes.get(topic, (None, None)),
+            )
+            is_internal = partitions[0].internal
+            return Row(topic, cells, Tone.FAINT if is_internal else Tone.PLAIN, last=is_internal)
 
         return ViewContent(tuple(row(topic, by_topic[topic]) for topic in sorted(by_topic)))
 
     def open(self, row: Row) -> View:
         return PartitionsView(row.key)
 
-    def turns(self) -> Sequence[Turn]:
+    def jumps(self) -> Sequence[Jump]:
         return (
-            Turn("m", "messages", lambda row, _: MessagesView(selected(row).key)),
-            Turn("c", "configs", lambda row, _: ConfigsView("topic", selected(row).key)),
+            Jump("m", "messages", lambda row, _: MessagesView(selected(row).key)),
+            Jump("c", "configs", lambda row, _: ConfigsView("topic", selected(row).key)),
         )
 
     def changes(self) -> Sequence[Change | Form]:
         many = "New total number of partitions of {name}"
         return (
             new_record(),
-            Form("N", "new", "A new topic", _new_topic, _create, anywhere=True),
+            Form("N", "new", "New topic", _new_topic, _create, anywhere=True),
             Change("A", "add partitions", _add_partitions, many, lambda row: str(row.cells[1])),
-            Change("R", "replicas", _set_replicas, "New number of replicas of {name}", lambda row: str(row.cells[2])),
-            Change("X", "delete", _delete, "Type {name} to delete this topic with all its records"),
+            Change("R", "replicas", _set_replicas, "New replication factor of {name}", lambda row: str(row.cells[2])),
+            Change("X", "delete", _delete, "Type {name} to delete the topic and all of its records."),
         )
 
 
@@ -82,8 +103,8 @@ async def _new_topic(access: ClusterAccess, row: Row) -> Sequence[FormEntry]:
 
 
 async def _create(access: ClusterAccess, row: Row, answers: Mapping[str, str]) -> Plan:
-    """Checked by the broker, which creates nothing yet. Raises `ValueError`, `ClusterRefusedError`."""
-    settings = dict(assignments(answers["settings"], "a setting is NAME=VALUE, such as retention.ms=86400000"))
+    """Has the broker validate the topic. Raises `ValueError`, `ClusterRefusedError`."""
+    settings = dict(assignments(answers["settings"], "expected NAME=VALUE, such as retention.ms=86400000"))
     partitions, replicas = _count("partitions", answers["partitions"]), _count("replicas", answers["replicas"])
     topic = NewTopic(answers["name"], partitions, replicas, settings)
     made = await create_topic(access.session, topic, only_check=True)
@@ -93,37 +114,37 @@ async def _create(access: ClusterAccess, row: Row, answers: Mapping[str, str]) -
     return Plan(
         f"Create topic {topic.name}?",
         [
-            f"partitions: {made.partitions}, each with {made.replicas} replicas",
+            f"Partitions: {made.partitions}, replication factor: {made.replicas}",
             *(f"{name}: {value}" for name, value in settings.items()),
-            "The broker has checked it, and would create it.",
+            "The broker has validated the request.",
         ],
         shlex.join(words),
         lambda access: create_topic(access.session, topic),
-        f"created {topic.name}",
+        f"Created topic {topic.name}.",
     )
 
 
 def _count(what: str, answer: str) -> int:
-    """Returns -1 for an empty answer: the brokers' own setting counts. Raises `ValueError`."""
+    """Returns -1 for an empty answer, which selects the broker's default. Raises `ValueError`."""
     if answer and not (answer.isdecimal() and int(answer)):
-        raise ValueError(f"{what}: {answer} is no number from 1 on")
+        raise ValueError(f"{what.capitalize()} must be a positive integer, not {answer}.")
     return int(answer or -1)
 
 
 async def _add_partitions(access: ClusterAccess, row: Row, answer: str) -> Plan:
-    """Checked by the broker. Raises `ValueError`, `ClusterRefusedError`."""
+    """Has the broker validate the change. Raises `ValueError`, `ClusterRefusedError`."""
     count = _count("partitions", answer)
     await add_partitions(access.session, row.key, count, only_check=True)
     return Plan(
         f"Add partitions to {row.key}?",
         [
-            f"{row.cells[1]} -> {count} partitions. You cannot remove them again.",
-            "Many keys then belong to another partition, but their older records do not move.",
+            f"{row.cells[1]} → {count} partitions. Partitions cannot be removed later.",
+            "Many keys will map to a different partition, and their existing records do not move.",
             *(warning.message for warning in await TopicReaders(access.session).before_more_partitions(row.key)),
         ],
         f"topic alter {row.key} --partitions {count}",
         lambda access: add_partitions(access.session, row.key, count, only_check=False),
-        f"{row.key} has {count} partitions",
+        f"{row.key} now has {count} partitions.",
     )
 
 
@@ -132,73 +153,73 @@ async def _set_replicas(access: ClusterAccess, row: Row, answer: str) -> Plan:
     count = _count("replicas", answer)
     moving = await set_replicas(access.session, row.key, count, execute=False)
     if not moving:
-        raise ClusterRefusedError(f"all partitions of {row.key} have {count} replicas", CONFLICT)
+        raise ClusterRefusedError(f"{row.key} already has replication factor {count}.", CONFLICT)
     return Plan(
-        f"Change the replicas of {row.key}?",
-        [f"{len(moving)} partitions get {count} replicas. New ones are copied first."],
+        f"Change the replication factor of {row.key}?",
+        [f"{len(moving)} partitions are reassigned to {count} replicas. New replicas are copied first."],
         f"topic alter {row.key} --replicas {count}",
         lambda access: set_replicas(access.session, row.key, count, execute=True),
-        f"{row.key} is getting {count} replicas",
+        f"Started the reassignment of {row.key}.",
     )
 
 
 async def _delete(access: ClusterAccess, row: Row, answer: str) -> Plan:
     """Raises `ValueError`, `ClusterRefusedError`."""
     if answer != row.key:
-        raise ValueError(f"{answer} is not {row.key}: nothing was deleted")
+        raise ValueError(f"Nothing was deleted, because {answer} does not match {row.key}.")
     (lost,) = await plan_delete(access.session, [row.key])
     if await setting_of(access.session, "broker", min(await access.session.brokers()), _DELETION) == "false":
-        raise ClusterRefusedError(f"topics cannot be deleted here: {_DELETION} is false")
-    unknown = f" and those of {lost.without_leader} without a leader" if lost.without_leader else ""
+        raise ClusterRefusedError(f"Topic deletion is disabled: {_DELETION} is false.")
+    unknown = f" (not counting {lost.without_leader} offline partitions)" if lost.without_leader else ""
     return Plan(
         f"Delete topic {row.key}?",
         [
-            f"{lost.partitions} partitions with {lost.records:,} records{unknown} are deleted, in every tier.",
+            f"Deletes {lost.partitions} partitions with {lost.records:,} records{unknown} from all tiers.",
             *(warning.message for warning in await TopicReaders(access.session).before_deletion(row.key)),
             "Sprawl can undo this as long as `topic list --deleted` shows the topic.",
         ],
         f"topic delete {row.key} --yes",
         lambda access: delete_topics(access.session, [row.key]),
-        f"deleted {row.key}",
+        f"Deleted topic {row.key}.",
     )
 
 
 class ConfigsView(View):
-    """Settings of a topic, a broker or a group: what differs from its default, or all."""
+    """Lists the configuration of a topic, broker or group: the overrides, or all settings."""
 
     name = "configs"
-    every = 5.0
-    empty = "all settings have their defaults; `a` shows them"
-    columns = header("NAME", "VALUE", "DEFAULT", "SET BY")
+    interval = 5.0
+    empty = "All settings have their default values. Press a to list them."
+    columns = header("NAME", "VALUE", "DEFAULT", "SOURCE")
 
     def __init__(self, kind: str, name: str, *, everything: bool = False) -> None:
         self._kind = kind
         self._name = name
         self._everything = everything
-        self.title = f"configs of {kind} {name}"
+        self.title = f"Configs of {kind} {name}"
         self.command = f"config describe {kind} {shlex.quote(name)}" + (" --all" if everything else "")
 
     @classmethod
     def of(cls, text: str) -> ConfigsView:
-        """`orders`, `topic orders`, `broker 1`."""
+        """Parses `orders`, `topic orders` or `broker 1`."""
         kind, _, name = text.partition(" ")
         return cls(kind, name.strip()) if kind in KINDS and name.strip() else cls("topic", text)
 
-    async def look(self, access: ClusterAccess) -> ViewContent:
+    async def fetch(self, access: ClusterAccess) -> ViewContent:
         rows = []
         for setting in await describe_settings(access.session, self._kind, self._name, everything=self._everything):
             tone = Tone.FAINT if setting.set_by == "default" else Tone.PLAIN
             rows.append(Row(setting.name, (setting.name, setting.value, setting.default, setting.set_by), tone))
         return ViewContent(tuple(rows))
 
-    def turns(self) -> Sequence[Turn]:
+    def jumps(self) -> Sequence[Jump]:
         other = ConfigsView(self._kind, self._name, everything=not self._everything)
-        return (Turn("a", "what differs" if self._everything else "all", lambda row, _: other, instead=True),)
+        return (Jump("a", "overrides" if self._everything else "all", lambda row, _: other, replaces=True),)
 
     def changes(self) -> Sequence[Change]:
         return (
-            Change("S", "set", self._set, "The new value", lambda row: str(row.cells[1] or "")),
-            Change("U", "back to default", self._unset),
+            Change("S", "set", self._set, "New value of {name}", lambda row: str(row.cells[1] or "")),
+            Change("U", "reset to default", self._unset),
         )
 
     async def _set(self, access: ClusterAccess, row: Row, answer: str) -> Plan:
@@ -208,7 +229,7 @@ class ConfigsView(View):
         return await self._plan(access, row, None, f"--unset {row.key}")
 
     async def _plan(self, access: ClusterAccess, row: Row, value: str | None, option: str) -> Plan:
-        """Checked by the broker, which leaves it as it is."""
+        """Has the broker validate the change."""
         changes = {row.key: value}
         await alter_settings(access.session, self._kind, self._name, changes, only_check=True)
         unread = (
@@ -217,11 +238,11 @@ class ConfigsView(View):
         return Plan(
             f"Change {self._kind} {self._name}?",
             [
-                f"{row.key}: {text_of(row.cells[1])} -> {'its default' if value is None else value}",
-                f"default: {text_of(row.cells[2])}. The broker has checked it, and would take it.",
+                f"{row.key}: {text_of(row.cells[1])} → {'default' if value is None else value}",
+                f"Default: {text_of(row.cells[2])}. The broker has validated the change.",
                 *(warning.message for warning in unread),
             ],
             f"config alter {self._kind} {shlex.quote(self._name)} {option}",
             lambda access: alter_settings(access.session, self._kind, self._name, changes, only_check=False),
-            f"{row.key} was changed",
+            f"Changed {row.key}.",
         )

@@ -1,0 +1,28 @@
+"""Throughput charts, which the overview and the views of topics and partitions share."""
+
+from __future__ import annotations
+
+from sprawl.admin.tui.cells import Samples, Styled, Tone, byte_rate_text, trimmed
+from sprawl.admin.tui.view import Plot
+from sprawl.base.contract.loads import ClusterTraffic
+
+
+def traffic_plots(traffic: ClusterTraffic) -> tuple[Plot, ...]:
+    """Returns bytes in and out, or nothing until the brokers have two samples."""
+    points = traffic.points
+    bytes_in, bytes_out = [point.bytes_in for point in points], [point.bytes_out for point in points]
+    if len(trimmed(bytes_in)) < 2:
+        return ()
+    step = (points[1].time - points[0].time) / 1000
+    return Plot("in", bytes_in, step, byte_rate_text), Plot("out", bytes_out, step, byte_rate_text, Tone.SECONDARY)
+
+
+def traffic_summary(traffic: ClusterTraffic) -> Styled:
+    latest = traffic.points[-1]
+    if latest.bytes_in is None or latest.bytes_out is None:
+        return Styled("")
+    return Styled(f"in {byte_rate_text(latest.bytes_in)} · out {byte_rate_text(latest.bytes_out)}")
+
+
+def rate_plots(rates: Samples, step: float) -> tuple[Plot, ...]:
+    return (Plot("records/s in", rates, step),)
