@@ -89,6 +89,7 @@ SHELL |= {
 SHELL |= {"sprawl/base/objects/azure_blobs.py", "sprawl/base/objects/gcs.py", "sprawl/base/objects/urls.py"}
 """Real object stores, with the variables and threads of their libraries. A simulation has a store of its own."""
 SHELL |= {"sprawl/server/demo/invented_past.py", "sprawl/server/demo/nodes.py", "sprawl/server/demo/running.py"}
+SHELL |= {"sprawl/server/demo/terminal.py"}
 """The demo, which starts real nodes and is none itself."""
 SHELL |= {"sprawl/features/links/client_file.py"}
 """Reads the files of a user's Kafka client, before there is a Runtime."""

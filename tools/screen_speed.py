@@ -1,8 +1,7 @@
-"""Measures the response time of each screen of `sprawl-admin` on a large cluster: `python -m tools.screen_speed`.
+"""Measures the TUI on a large cluster: `python -m tools.screen_speed`.
 
-Starts a node with 10,000 partitions and 2,000 groups, and opens each screen several times. Prints the milliseconds
-until its rows were drawn, for the first opening and for the quickest of the others, and the CPU time that the screens'
-own process and the node spent meanwhile. On a busy machine only CPU times tell something.
+Starts a broker with 5,000 partitions and 500 groups. For each tab, prints the time from a key press until the screen is
+redrawn, and the share of a core that the open TUI costs the broker. On a busy host, only the CPU times are meaningful.
 """
 
 from __future__ import annotations
@@ -13,45 +12,44 @@ import time
 from collections.abc import Sequence
 from pathlib import Path
 from tempfile import TemporaryDirectory
-from typing import Final, NamedTuple
+from typing import Final
 
 import psutil
+from textual.events import Key
 
 from sprawl.admin.operations.groups.seeking import seek
 from sprawl.admin.session import Target, connected
 from sprawl.admin.tui.app import AdminApp
-from sprawl.admin.tui.names import NAMES, offered, view_of
-from sprawl.admin.tui.screen import ViewScreen
-from sprawl.admin.tui.view import ClusterAccess, View, ViewContent
 from sprawl.base.runtime import collector
 from sprawl_protocol.messages import CreatableTopic, CreateTopicsRequest, CreateTopicsResponse
 from tools.harness.server import cpu_seconds, family
 from tools.harness.sprawl_server import SprawlServer
 
-TOPICS: Final = 100
+TOPICS: Final = 50
 PARTITIONS: Final = 100
 """Number of partitions of each topic."""
-GROUPS: Final = 2000
+GROUPS: Final = 500
 _PARTITIONS_AT_ONCE: Final = 500
 """Partitions that one request creates."""
-ROUNDS: Final = 4
-_BETWEEN: Final = 1.0
-_LONGEST: Final = 60.0
-"""Seconds."""
+_SETTLE_SECONDS: Final = 15.0
+_SCREENS: Final = {
+    "overview": "1",
+    "topics": "2",
+    "partitions": "right_square_bracket",
+    "groups": "3",
+    "brokers": "4",
+    "storage": "6",
+}
+_KEYS: Final = ("down", "pagedown", "end", "greater_than_sign", "home", "tab")
 
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=(__doc__ or "").partition("\n")[0])
-    parser.add_argument(
-        "--bootstrap-server", "-b", help="Address of a running cluster; by default one is made and filled."
-    )
-    given = parser.parse_args()
-    if given.bootstrap_server:
-        asyncio.run(measure(given.bootstrap_server))
-        return
+    parser.add_argument("--seconds", type=float, default=120, help="duration of each measurement of the broker")
+    seconds = parser.parse_args().seconds
     with TemporaryDirectory(prefix="sprawl-screens-") as directory, SprawlServer(Path(directory)) as server:
         asyncio.run(fill(server.bootstrap))
-        asyncio.run(measure(server.bootstrap, family(server.pid)))
+        asyncio.run(measure(server.bootstrap, family(server.pid), seconds))
 
 
 async def fill(bootstrap: str, topics: int = TOPICS, partitions: int = PARTITIONS, groups: int = GROUPS) -> None:
@@ -65,7 +63,7 @@ async def fill(bootstrap: str, topics: int = TOPICS, partitions: int = PARTITION
             ]
             request = CreateTopicsRequest(topics=wanted, timeout_ms=session.timeout_ms)
             answer = await session.ask(request, CreateTopicsResponse)
-            assert not any(each.error_code for each in answer.topics)
+            assert not any(topic.error_code for topic in answer.topics)
         for number in range(groups):
             await seek(session, f"billing-{number:04d}", _commits(number))
     finally:
@@ -79,65 +77,42 @@ def _commits(number: int) -> dict[tuple[str, int], int]:
     return {(topic, partition): 0 for partition in range(first, first + 10)}
 
 
-class Opening(NamedTuple):
-    """Milliseconds that one opening of a screen took."""
-
-    wall: float
-    screens: float
-    """CPU time of this process."""
-    node: float
-    """CPU time of the node."""
-
-
-async def measure(bootstrap: str, node: Sequence[psutil.Process] = ()) -> None:
-    """`node`: its processes, if they are on this machine."""
+async def measure(bootstrap: str, broker: Sequence[psutil.Process], seconds: float) -> None:
     collector.calm()  # as `sprawl-admin tui` does
+    await asyncio.sleep(_SETTLE_SECONDS)
+    idle = await _core_share(broker, seconds)
+    print(f"The broker uses {idle:.1%} of a core without a TUI.")
     app = AdminApp(Target((bootstrap,), 120.0))
-    async with app.run_test(size=(80, 24)):
-        await app.connection.ask(_surveyed)
-        await asyncio.sleep(_BETWEEN)
-        await _opened(app, "profile", node)  # reads the style sheet of this class of screens
-        print(f"{'':<24}{'milliseconds':>16}{'CPU ms of screens':>20}{'CPU ms of node':>20}")
-        print(f"{'screen':<14}{'rows':>10}{'first':>8}{'later':>8}{'first':>12}{'later':>8}{'first':>12}{'later':>8}")
-        for name in offered(app.connection.offers):
-            words = {"topic": f"{name} orders-000", "group": f"{name} billing-0000"}
-            text = words[NAMES[name].noun or ""] if NAMES[name].needed else name
-            first, *others = [await _opened(app, text, node) for _ in range(ROUNDS)]
-            later = Opening(*map(min, zip(*others, strict=True)))
-            rows = len(app.screens_open()[-1].listing)
-            spent = (f"{a:>{room}.0f}{b:>8.0f}" for a, b, room in zip(first, later, (8, 12, 12), strict=True))
-            print(f"{name:<14}{rows:>10,}{''.join(spent)}", flush=True)
+    async with app.run_test(size=(200, 50)):
+        print(f"{'screen':<12}{'rows':>8}{'slowest key':>14}{'its CPU':>10}{'broker CPU':>12}")
+        for name, opening_key in _SCREENS.items():
+            timings = [await _press(app, opening_key)]
+            await asyncio.sleep(_SETTLE_SECONDS)
+            share = await _core_share(broker, seconds) - idle
+            timings += [await _press(app, key) for key in _KEYS]
+            wall, cpu = map(max, zip(*timings, strict=True))
+            print(
+                f"{name:<12}{len(app.frame.page.main.listing):>8,}{wall:>11.0f} ms{cpu:>7.0f} ms{share:>12.1%}",
+                flush=True,
+            )
 
 
-async def _surveyed(access: ClusterAccess) -> None:
-    """Waits for what the screens ask ahead."""
-    await access.survey.facts.get(access.session)
-    await access.survey.groups.get(access.session)
+async def _core_share(broker: Sequence[psutil.Process], seconds: float) -> float:
+    before = cpu_seconds(broker)
+    await asyncio.sleep(seconds)
+    return (cpu_seconds(broker) - before) / seconds
 
 
-async def _opened(app: AdminApp, text: str, node: Sequence[psutil.Process]) -> Opening:
-    """Opens a screen as if it had not been open before."""
-    app.remembered.clear()
-    begun, used, used_by_node = time.perf_counter(), time.process_time(), cpu_seconds(node)
-    screen = _WatchedScreen(view_of(text))
-    await app.push_screen(screen)
-    async with asyncio.timeout(_LONGEST):
-        await screen.drawn.wait()
-    spent = (time.perf_counter() - begun, time.process_time() - used, cpu_seconds(node) - used_by_node)
-    await asyncio.sleep(_BETWEEN)
-    return Opening(*(seconds * 1000 for seconds in spent))
-
-
-class _WatchedScreen(ViewScreen):
-    """Tells when it has drawn the cluster's first answer."""
-
-    def __init__(self, view: View) -> None:
-        super().__init__(view)
-        self.drawn = asyncio.Event()
-
-    def answered(self, found: ViewContent | None, problem: str) -> None:
-        super().answered(found, problem)
-        self.call_after_refresh(self.drawn.set)
+async def _press(app: AdminApp, key: str) -> tuple[float, float]:
+    """Returns the elapsed time and the CPU time of the UI thread until the next frame, in milliseconds."""
+    await asyncio.sleep(0.5)
+    started, used = time.perf_counter(), time.thread_time()
+    app.post_message(Key(key, key if len(key) == 1 else None))
+    for _ in range(2):  # the key passes the application first, and then the screen
+        drawn = asyncio.Event()
+        app.call_later(app.frame.call_after_refresh, drawn.set)
+        await drawn.wait()
+    return (time.perf_counter() - started) * 1000, (time.thread_time() - used) * 1000
 
 
 if __name__ == "__main__":

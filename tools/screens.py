@@ -65,7 +65,7 @@ def main() -> None:
             sheets = asyncio.run(_manual(app, options.warm_up))
     with browser() as page:
         for name, pictures in sheets.items():
-            save(page, pictures, options.into / f"{name}.png", 2440 if options.review else 1488)
+            save(page, pictures, options.into / f"{name}.png", 2940 if options.review else 1488)
 
 
 async def review(app: AdminApp, lines: Sequence[str], warm_up: float) -> Mapping[str, list[str]]:
@@ -105,7 +105,7 @@ async def _picture(app: AdminApp, pilot: Pilot[None], line: str) -> str:
 
 
 def save(page: Browser, pictures: Sequence[str], path: Path, width: int) -> None:
-    """Draws SVG screenshots in rows of `width` pixels. Uses a local font instead of the one that they would download."""
+    """Draws SVG screenshots in rows of `width` pixels. Uses a local font, so that nothing is downloaded."""
     html = re.sub(r"@font-face\s*{.*?}", "", "".join(pictures), flags=re.DOTALL)
     html = re.sub(r'<svg class="rich-terminal" viewBox="0 0 ([\d.]+) ([\d.]+)"', _without_title_bar, html)
     html = html.replace("Fira Code, monospace", "DejaVu Sans Mono, monospace").replace(

@@ -215,10 +215,10 @@ def demo(
     ] = 9092,
     keep: Annotated[bool, Option("--keep", help="Keep the cluster running at the end, until Ctrl-C.")] = False,
 ) -> None:
-    """Run three nodes with a small shop's traffic, and explain what they do. Takes up to ten minutes.
+    """Run a narrated three-broker demo with a shop's traffic. Takes up to ten minutes.
 
-    Shows the tiers, a hot key, foreseen hotspots, a move, a node that joins and one that is killed. Uses a
-    temporary directory, and removes it at the end or after Ctrl-C.
+    Shows the storage tiers, a hot key, a predicted hotspot, a leader move, a broker that joins, and a failover. Press
+    Enter to watch in the terminal UI. The data directory is temporary, and is removed at the end or after Ctrl-C.
 
     Example: `sprawl demo`
     """
@@ -230,7 +230,7 @@ def demo(
         is_complete = run_demo(port, click.echo, keep=keep)
     except (DemoError, ClusterRefusedError, ConfigError, OSError) as problem:
         fail(f"the demo has failed: {problem}", FAILED)
-    click.echo("\nThe nodes are stopped, and their directory is removed. `sprawl start` runs a broker of your own.")
+    click.echo("\nStopped the brokers and removed their data. Run `sprawl start` for a broker of your own.")
     raise CommandExit(0 if is_complete else INTERRUPTED)
 
 

@@ -43,7 +43,7 @@ def test_wording_of_a_hotspot_with_its_chart_and_record(monkeypatch: pytest.Monk
 async def test_screen_has_a_heat_map_that_continues_into_the_forecast() -> None:
     content = await HotspotsView().fetch(ClusterAccess(AsyncMock(http=AsyncMock(return_value=ANSWER))))
     sale, keyed, *calm = content.rows
-    assert "".join(span.text for span in sale.cells[1].draw(19)) == "▂" * 12 + "│▂▃▆▇▇▆"
+    assert "".join(span.text for span in sale.cells[1].draw(19)) == "▂▂▂▂▂▂▂▃▂▂▂▂│▃▃▇▇▇▆"
     assert {"tenant-42 90%", "shop-7 96%", "writes"} <= set(keyed.cells[2:])
     assert [len(row.cells) for row in calm] == [len(HotspotsView.columns)] * 3
 

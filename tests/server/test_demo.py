@@ -8,6 +8,7 @@ import signal
 import socket
 import subprocess
 import sys
+from contextlib import closing
 from pathlib import Path
 from uuid import UUID
 
@@ -23,6 +24,8 @@ from sprawl.server.demo.running import run_demo, started
 from sprawl.server.demo.story import DemoError
 from tests.intelligence.test_forecaster import BEGIN, begun, foresee
 from tools.harness.ports import lease
+from tools.harness.terminal import TmuxTerminal
+from tools.harness.waiting import until
 
 
 def demo_port() -> int:
@@ -73,7 +76,7 @@ async def test_shop_loses_nothing_while_a_node_joins_and_one_is_killed(tmp_path:
             await cancel_all([selling])
         count = await shop.count()
     assert count.intact == count.acknowledged > 0
-    assert re.search(r"Gossip: node 4 joined.*Gossip: node [23] (suspected|died)", "\n".join(lines), re.DOTALL)
+    assert re.search(r"Gossip: broker 4 joined.*Gossip: broker [23] (suspected|died)", "\n".join(lines), re.DOTALL)
 
 
 @pytest.mark.long
@@ -91,3 +94,18 @@ def test_ctrl_c_leaves_no_node_and_no_file(tmp_path: Path, monkeypatch: pytest.M
     assert list(tmp_path.iterdir()) == []
     for number in range(NEWCOMER):
         socket.create_server((HOST, port + number)).close()
+
+
+@pytest.mark.long
+@pytest.mark.needs("tmux")
+def test_enter_opens_the_tui_and_q_returns_to_the_narration(tmp_path: Path) -> None:
+    with closing(TmuxTerminal()) as terminal:
+        demo = sys.executable, "-m", "sprawl.server.cli", "demo", "--port", str(demo_port())
+        terminal.run(f"TMPDIR={tmp_path}", "sh", "-c", '"$@"; read -r _', "sh", *demo)
+        terminal.shows("PRESS ENTER")
+        terminal.press("Enter")
+        terminal.shows("1 Overview", "3/3 brokers", "Throughput")
+        terminal.press("q")
+        terminal.shows("PRESS ENTER", "INVENTED")
+        terminal.press("C-c")
+        until("the demo has cleaned up", lambda: not list(tmp_path.glob("sprawl-demo-*")))

@@ -19,8 +19,9 @@ import psutil
 from tools.console.browser import Browser, browser
 from tools.harness.server import cpu_seconds, family
 from tools.harness.sprawl_server import SprawlServer
-from tools.screen_speed import ROUNDS, fill
+from tools.screen_speed import fill
 
+ROUNDS: Final = 4
 VIEWS: Final = (
     "#/topics",
     "#/",

@@ -29,6 +29,9 @@ class TmuxTerminal:
 
         until(f"{', '.join(words)} on the screen", are_visible, seconds=200, pause=0.5)
 
+    def press(self, key: str) -> None:
+        self._tmux("send-keys", key)
+
     def close(self) -> None:
         self._tmux("kill-server")
 

@@ -59,7 +59,7 @@ class AdminApp(App[None], inherit_bindings=False):
         first: str = "pulse",
         theme: str | None = None,
     ) -> None:
-        super().__init__()
+        super().__init__(ansi_color=True if environ.get("NO_COLOR") else None)  # no shades of gray either
         self.animation_level = "none"
         self.theme = theme_name(theme, environ)
         self.where = where or ",".join(target.bootstrap)

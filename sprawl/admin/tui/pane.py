@@ -121,16 +121,18 @@ class Pane(Vertical):
 
         room = max(region.height - _BORDER, 0)
         rows = len(listing.shown) + listing.header_height if listing.shown else 0
-        notes = min(len(self.notes.lines), room - min(rows, room - room // 2))
+        reserved = min(rows, room if is_compact and not problem else room - room // 2)
+        notes = min(len(self.notes.lines), room - reserved)
         room -= notes
         charts = room - rows if content.plots else 0
         if content.plots and rows and charts < MIN_CHART_HEIGHT:
             charts = room // 3 if room >= 3 * MIN_CHART_HEIGHT and not is_compact else 0
+        charts = charts if charts >= 3 else 0
         table = room - charts if rows else 0
         self.notes.styles.height, self.table.styles.height, self._charts.styles.height = notes, table, charts
         self._charts.styles.padding = (int(charts > MIN_CHART_HEIGHT and charts < room + notes), 0, 0, 0)
         self._placeholder.styles.height = room - charts - table
-        if not rows and self._placeholder.content != (text := Text(_placeholder_text(live), justify="center")):
+        if not rows and self._placeholder.content != (text := Text(_placeholder_text(live))):
             self._placeholder.update(text, layout=False)
         self.table.show(listing)
         self._charts.show(content.plots)

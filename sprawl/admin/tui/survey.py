@@ -154,7 +154,7 @@ class Survey:
         self.loads = CachedQuery(list_loads, 5)
         self.events = CachedQuery(_recent_events, 10)
         self.activity = CachedQuery(topic_activity, 5, lambda: 2 * pace())
-        self.verdicts = CachedQuery(_route("/v1/verdicts", list[Verdict]), 10, pace)
+        self.verdicts = CachedQuery(_verdicts, 10, pace)
         self.lags = CachedQuery(_route("/v1/lags", list[TotalLag]), 10)
         self.traffic = CachedQuery(_route(TRAFFIC, ClusterTraffic), 10)
         self.hotspots = CachedQuery(_route(HOTSPOTS_ROUTE, ClusterHotspots), 10)
@@ -224,6 +224,10 @@ class Survey:
             raise
 
 
+async def _verdicts(session: Session) -> list[Verdict]:
+    return await session.verdicts() or []
+
+
 async def _recent_events(session: Session) -> list[ListedEvent]:
     return [event async for event in events(session, last=_RECENT_EVENTS, follow=False, kinds=())]
 
@@ -262,15 +266,20 @@ class Rates:
         """Returns None before the second sample, and for a partition whose leader did not respond."""
         return self._partitions[-1].get(partition, 0.0) if self._partitions and partition in self._ends else None
 
-    def busiest(self, limit: int, without: Container[str] = ()) -> list[tuple[Partition, float]]:
-        latest = self._partitions[-1] if self._partitions else {}
-        rates = [(part, rate) for part, rate in latest.items() if part[0] not in without]
-        return sorted(rates, key=lambda item: (-item[1], item[0]))[:limit]
+    def busiest(self, without: Container[str] = (), samples: int = 1) -> list[tuple[Partition, float]]:
+        """Returns mean rates over the latest `samples`, so that the ranking does not flicker with bursty producers."""
+        recent = list(self._partitions)[-samples:]
+        means: defaultdict[Partition, float] = defaultdict(float)
+        for sample in recent:
+            for part, rate in sample.items():
+                means[part] += rate / len(recent)
+        rates = [(part, rate) for part, rate in means.items() if part[0] not in without]
+        return sorted(rates, key=lambda item: (-item[1], item[0]))
 
     def peak(self, *, of_topics: bool = False) -> float:
-        """Returns the highest rate of any partition or topic in the latest sample, as a common scale."""
+        """Returns the highest rate of any partition or topic in the history, as a common scale."""
         samples = self._topics if of_topics else self._partitions
-        return max(samples[-1].values(), default=0) if samples else 0
+        return max((max(sample.values(), default=0) for sample in samples), default=0)
 
     def of_partition(self, partition: Partition) -> tuple[float, ...]:
         return tuple(rates.get(partition, 0.0) for rates in self._partitions)

@@ -76,7 +76,7 @@ class DemoNodes:
         for node, process in self._processes.items():
             if process.returncode is not None:
                 lines = self._log(node).read_text(errors="replace").splitlines()[-_LOG_LINES:]
-                return "\n".join([f"node {node} has ended with code {process.returncode}:", *lines])
+                return "\n".join([f"broker {node} exited with code {process.returncode}:", *lines])
         return ""
 
     def _log(self, node: int) -> Path:

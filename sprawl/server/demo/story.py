@@ -1,4 +1,4 @@
-"""The steps of the demo. Each waits until the cluster has done something, and then prints what the cluster says."""
+"""The steps of the demo. Each one waits for the cluster to act, and then prints what the cluster reports."""
 
 from __future__ import annotations
 
@@ -90,23 +90,27 @@ class Narrator:
     def show(self, lines: Sequence[str]) -> None:
         self._write("\n".join(f"         {line}" for line in lines))
 
-    async def until(self, what: str, look: Callable[[], Awaitable[T | None]], seconds: float = _PATIENCE) -> T:
-        """Asks each second until `look` returns something true. Raises `DemoError`."""
-        deadline, last_refusal = self._clock() + seconds, ""
+    async def until(self, what: str, check: Callable[[], Awaitable[T | None]], seconds: float = _PATIENCE) -> T:
+        """Calls `check` once a second until its result is truthy. Raises `DemoError`."""
+        deadline, last_error = self._clock() + seconds, ""
         while not (failure := self._nodes.failure()):
             try:
-                if answer := await look():
+                if answer := await check():
                     return answer
-            except ClusterRefusedError as refusal:
-                last_refusal = f"; last error: {refusal}"
+            except ClusterRefusedError as error:
+                last_error = f"; last error: {error}"
             if self._clock() > deadline:
-                raise DemoError(f"waited {seconds:.0f} s for {what}{last_refusal}")
+                raise DemoError(f"waited {seconds:.0f} s for {what}{last_error}")
             await sleep(1)
         raise DemoError(failure)
 
 
 class DemoStory:
-    def __init__(self, nodes: DemoNodes, session: Session, shop: Shop, narrator: Narrator) -> None:
+    def __init__(
+        self, nodes: DemoNodes, session: Session, shop: Shop, narrator: Narrator, *, offers_tui: bool = False
+    ) -> None:
+        self.tui_command = (admin_program(), "tui", "-b", nodes.bootstrap[0])
+        self._offers_tui = offers_tui
         self._nodes = nodes
         self._session = session
         self._shop = shop
@@ -144,18 +148,23 @@ class DemoStory:
         for name in TOPICS:
             await create_topic(self._session, NewTopic(name, PARTITIONS, FIRST_NODES, _TOPIC_SETTINGS))
         placed = await self._until("leaders of all partitions", self._settled)
-        self._say(f"The DHT has placed the topics {' and '.join(TOPICS)}, with three replicas. {_leaders(placed)}")
+        self._say(f"The DHT placed the topics {' and '.join(TOPICS)} with replication factor 3. {_leaders(placed)}")
         self._invite()
         return placed
 
     def _invite(self) -> None:
         admin = f"{shlex.quote(admin_program())} -b {self._nodes.bootstrap[0]}"
-        self._say(f"Open http://{self._nodes.http}/console/ in a browser, or join in from another terminal:")
+        self._say(f"Open http://{self._nodes.http}/console/ in a browser, or run these in another terminal:")
         self._narrator.show([admin, f"{admin} hotspots", f"{admin} topic produce orders --value hello"])
+        self._offer_tui()
+
+    def _offer_tui(self) -> None:
+        if self._offers_tui:
+            self._say("PRESS ENTER at any time to watch the cluster in the terminal UI. Press q there to come back.")
 
     async def keep_running(self) -> None:
         """Runs until it is cancelled."""
-        self._say("The cluster and the shop keep running, without the killed node. Ctrl-C removes it all.")
+        self._say("The cluster and the shop keep running without the killed broker. Ctrl-C stops them and cleans up.")
         self._invite()
         self._shop.on_sale = ()
         await self._shop.run()
@@ -179,12 +188,12 @@ class DemoStory:
             f"INVENTED: the traffic of the last {invented_past.DAYS} days, up to the end of this minute. "
             f"{_names([growing])} began to grow in the last hour. Each day, a sale multiplied the traffic of "
             f"{_names(on_sale)} by {SALE_RECORDS // USUAL_RECORDS} for an hour. Today's sale is due in "
-            f"{self._minutes_to(sale * MINUTE_MS)} min. All that follows is real."
+            f"{self._minutes_to(sale * MINUTE_MS)} min. Everything from here on is real."
         )
         return on_sale, sale * MINUTE_MS
 
     async def _tiers(self) -> None:
-        self._narrator.chapter("Records go from memory to disk to the bucket")
+        self._narrator.chapter("Records move from memory to disk to the bucket")
 
         async def written() -> bool:
             return all(self._shop.ends().values())
@@ -193,10 +202,10 @@ class DemoStory:
             return [(row.topic, row.partition) for row in await list_tiered(self._session) if row.only_in_cloud]
 
         await self._until("the first records", written)
-        self._say("The shop writes. New records are in memory for fast readers, and on the disks of three nodes:")
+        self._say("The shop is producing. New records are cached in memory and stored on the disks of three brokers:")
         await self._show_tiers()
         partition, *_ = await self._until("a segment that has left the disk", only_in_bucket)
-        self._say("Closed segments are copied to the bucket, here a directory. The oldest have left the disks:")
+        self._say("Closed segments are uploaded to the bucket (here a directory). The oldest are no longer on disk:")
         await self._show_tiers()
         async with aclosing(Reader(self._session, {partition: 0}, committed=False).records(follow=False)) as records:
             _, record = await anext(records)
@@ -212,37 +221,37 @@ class DemoStory:
         self._narrator.show(lines)
 
     async def _growth(self) -> None:
-        self._narrator.chapter("One partition grows as never before, and one key is the cause")
+        self._narrator.chapter("A hot key makes one partition grow")
 
         async def sampled() -> list[Hotspot]:
             answer = await self._session.http("GET", HOTSPOTS_ROUTE, answer=ClusterHotspots)
             rows = (row for row in answer.hotspots if (row.topic, row.partition) == self._shop.growing)
             return [row for row in rows if row.cause and row.course.ahead]
 
-        self._say("No earlier day has this growth, so no simple baseline can continue it. The first forecast:")
+        self._say("No earlier day shows this growth, so a seasonal baseline cannot predict it. First forecast:")
         (hotspot,) = await self._until("the first forecast", sampled)
         self._say(hotspot.text)
         causes = [f"{title}: {text}" for title, text in cause_notes(hotspot) if title in ("keys", "producers", "helps")]
         self._narrator.show([*course_chart(hotspot), *map(visible, causes)])
 
     async def _forecast(self, on_sale: Sequence[Partition]) -> None:
-        self._narrator.chapter("The sale is foreseen, from the invented days")
+        self._narrator.chapter("The forecast predicts the daily sale")
 
-        async def foreseen() -> list[Hotspot]:
+        async def predicted() -> list[Hotspot]:
             plan = (await self._balancer()).plan
             if plan is None or not any(move.minutes for move in plan.moves):
                 return []
             answer = await self._session.http("GET", HOTSPOTS_ROUTE, answer=ClusterHotspots)
             return [hotspot for hotspot in answer.hotspots if (hotspot.topic, hotspot.partition) in on_sale]
 
-        self._say("Each figure comes from the source with the smallest recent errors, which may be a simple baseline.")
-        hotspots = await self._until("a warning, and a plan", foreseen)
+        self._say("Each prediction uses the model with the lowest recent error, which may be a simple baseline.")
+        hotspots = await self._until("a warning, and a plan", predicted)
         for hotspot in hotspots:
             self._say(hotspot.text)
         self._narrator.show(course_chart(hotspots[0]))
 
     async def _move(self) -> None:
-        self._narrator.chapter("Load moves before it comes")
+        self._narrator.chapter("The balancer acts before the load arrives")
 
         async def approved() -> list[MoveRow]:
             plan = (await self._balancer()).plan
@@ -252,20 +261,23 @@ class DemoStory:
             return (await self._session.http("POST", "/v1/balancer/approve", approval, answer=MadeMoves)).moves
 
         self._say(
-            f"Each node is told that its network carries {NETWORK_BYTES // 1000} KB/s. Used now: "
-            f"{_network(await self._balancer())}. The demo approves the plan, which mode `auto` would not need."
+            f"Each broker's network capacity is set to {NETWORK_BYTES // 1000} KB/s. Utilization: "
+            f"{_network(await self._balancer())}. The demo approves the plan; mode `auto` needs no approval."
         )
         for move in await self._until("a move", approved):
-            self._say(f"The {move.what} of {move.place} moved from node {move.source} to {move.target}: {move.reason}.")
+            self._say(
+                f"The {move.what} of {move.place} moved from broker {move.source} to {move.target}: {move.reason}."
+            )
 
     async def _sale(self, on_sale: Sequence[Partition], sale_ms: int) -> None:
         if self._session.now_ms() > sale_ms:
-            self._say("This machine is busy, and the sale was due before the move. The shop has waited with it.")
+            self._say("This host is busy, so the shop delayed its sale until after the move.")
         else:
-            self._say(f"Waiting {self._minutes_to(sale_ms)} min for the sale. This is the time to open the console.")
+            self._say(f"Waiting {self._minutes_to(sale_ms)} min for the sale.")
+            self._offer_tui()
             await sleep((sale_ms - self._session.now_ms()) / 1000)
         self._shop.on_sale = on_sale
-        self._say(f"The sale begins on {_names(on_sale)}. The nodes report their traffic once a minute.")
+        self._say(f"The sale begins on {_names(on_sale)}. Brokers report their traffic once a minute.")
 
         async def measured() -> BalancerState | None:
             forecast = await self._session.http("GET", "/v1/forecast", answer=ClusterForecast)
@@ -275,37 +287,35 @@ class DemoStory:
             return await self._session.http("POST", "/v1/balancer/plan", answer=BalancerState)
 
         state = await self._until("a minute of the sale", measured)
-        self._say(f"Measured in the sale, of each node's network: {_network(state)}.")
+        self._say(f"Network utilization during the sale: {_network(state)}.")
 
     async def join(self) -> None:
-        self._narrator.chapter("A node joins")
+        self._narrator.chapter("A broker joins")
 
         async def has_share() -> list[Placed]:
             placed = await layout(self._session, *TOPICS)
             return [partition for partition in placed if NEWCOMER in partition.in_sync]
 
         await self._nodes.start_newcomer()
-        self._say(
-            f"Started node {NEWCOMER}. It knows only the addresses of the others, and the cluster's id and secret."
-        )
+        self._say(f"Started broker {NEWCOMER} with only the seed addresses, the cluster ID and the secret.")
         await self._gossip(NEWCOMER, "joined")
-        share = await self._until(f"replicas on node {NEWCOMER}", has_share)
+        share = await self._until(f"replicas on broker {NEWCOMER}", has_share)
         names = _names([(partition.topic, partition.partition) for partition in share])
-        self._say(f"The DHT gives it a share, step by step. Copied and in sync so far: {names}.")
+        self._say(f"The DHT assigns it replicas in steps. In sync so far: {names}.")
 
     async def kill(self) -> None:
-        """Spares node 1, which serves the console."""
-        self._narrator.chapter("A node is killed")
+        """Spares broker 1, which serves the console."""
+        self._narrator.chapter("A broker is killed")
         led = Counter(partition.leader for partition in await self._until("complete replicas", self._settled))
         victim = max(range(2, NEWCOMER), key=led.__getitem__)
         await self._nodes.kill(victim)
-        self._say(f"kill -9 of node {victim}, which led {led[victim]} partitions, while the shop writes.")
+        self._say(f"kill -9 of broker {victim}, the leader of {led[victim]} partitions, while the shop is producing.")
 
         async def led_by_others() -> list[Placed]:
             placed = await layout(self._session, *TOPICS)
             return [] if any(partition.leader in (victim, -1) for partition in placed) else placed
 
-        self._say(f"The quorum has chosen new leaders. {_leaders(await self._until('new leaders', led_by_others))}")
+        self._say(f"The controller elected new leaders. {_leaders(await self._until('new leaders', led_by_others))}")
         await self._gossip(victim, "suspected", "died")
         before = self._shop.ends()
 
@@ -313,15 +323,15 @@ class DemoStory:
             return all(end > before[partition] for partition, end in self._shop.ends().items())
 
         await self._until("writes to all partitions", all_written)
-        self._say("All partitions acknowledge the shop's records again.")
+        self._say("All partitions accept writes again.")
 
     async def count(self) -> None:
-        self._narrator.chapter("The count")
+        self._narrator.chapter("Verification")
         count = await self._until("all records", self._shop.count)
         self._say(
             f"{count.acknowledged:,} records were acknowledged. Read back from bucket, disks and memory: "
             f"{count.intact:,}. Lost or changed: {count.acknowledged - count.intact:,}. Not acknowledged: "
-            f"{self._shop.refused:,}. Further records, of your clients or not acknowledged: {count.others:,}."
+            f"{self._shop.refused:,}. Other records (from your clients, or unacknowledged): {count.others:,}."
         )
         if count.intact != count.acknowledged:
             raise DemoError("acknowledged records are missing; this is a bug")
@@ -333,8 +343,8 @@ class DemoStory:
             findings = await self._session.http("GET", "/v1/gossip", answer=list[GossipFinding])
             return [row for row in findings if row.node == node and row.finding in kinds and row.time >= since_ms]
 
-        *_, latest = await self._until(f"gossip about node {node}", noticed)
-        self._say(f"Gossip: node {node} {latest.finding}, first noticed by node {latest.seen_by[0]}.")
+        *_, latest = await self._until(f"gossip about broker {node}", noticed)
+        self._say(f"Gossip: broker {node} {latest.finding}, first detected by broker {latest.seen_by[0]}.")
 
     async def _settled(self) -> list[Placed]:
         """Returns the partitions if each has a leader and three replicas in sync; else nothing."""
@@ -355,9 +365,9 @@ def _names(partitions: Sequence[Partition]) -> str:
 
 def _leaders(placed: Sequence[Placed]) -> str:
     led = sorted(Counter(partition.leader for partition in placed).items())
-    return "Partitions led: " + ", ".join(f"{count} by node {node}" for node, count in led) + "."
+    return "Leaders: " + ", ".join(f"{count} on broker {node}" for node, count in led) + "."
 
 
 def _network(state: BalancerState) -> str:
-    parts = (f"node {node.id} {'unknown' if node.network is None else f'{node.network:.0%}'}" for node in state.nodes)
+    parts = (f"broker {node.id} {'unknown' if node.network is None else f'{node.network:.0%}'}" for node in state.nodes)
     return ", ".join(parts)

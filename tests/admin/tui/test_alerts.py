@@ -11,6 +11,7 @@ from sprawl.admin.tui.cells import Tone
 from sprawl.admin.tui.view import ClusterAccess
 from sprawl.admin.tui.views.alerts import AlertsView
 from sprawl.base.contract.alerts import Alert
+from sprawl.base.contract.fields import with_fields
 from sprawl_protocol.messages import DescribeClusterBroker, DescribeClusterResponse
 from tests.node.alerts.staged import alert_of
 
@@ -32,7 +33,9 @@ async def test_brokers_whose_alerts_are_missing_are_named() -> None:
 
 
 async def test_identical_alerts_from_several_brokers_share_a_row() -> None:
-    (row,) = (await AlertsView().fetch(access([alert_of(ALERT.kind, node=node) for node in (1, 3)]))).rows
+    (row,) = (
+        await AlertsView().fetch(access([with_fields(ALERT, node=node, brokers=(node,)) for node in (1, 3)]))
+    ).rows
     assert "1,3" in row.cells
 
 

@@ -29,7 +29,7 @@ def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
     bucket: Path = tmp_path_factory.mktemp("bucket")
     settings = {"remote.log.storage.system.enable": "true", "sprawl.tier.url": bucket.as_uri()}
     with Cluster(1, settings, console=True) as running:
-        running.create_topic("orders", partitions=2)
+        running.create_topic("orders", partitions=2, config={"remote.storage.enable": "true"})
         yield running
 
 
@@ -84,7 +84,7 @@ async def test_details_follow_the_cursor_and_show_dht_ranking_and_tiers(cluster:
         await produce(hands, "orders", RecordLine(None, b"x", partition=1))
         await hands.shows("─ orders-0 ", "DHT ranking  broker 1")
         await hands.press("j")
-        await hands.shows("─ orders-1 ")
+        await hands.shows("─ orders-1 ", "DHT RANK")
         await hands.press("tab", "enter")
         await hands.shows("Segments of orders-1", "disk (active)")
         await hands.press("6")
@@ -125,7 +125,7 @@ async def test_twenty_alerts_take_one_line_each_and_leave_the_rest_visible(monke
             await hands.shows("▲ Warning", "20 warnings", "Throughput", "shop.orders.")
             assert_intact(hands)
             await hands.press("enter")
-            await hands.shows("Evidence", "Fix")
+            await hands.shows("min.insync.replicas", "Fix", "SprawlTooFewReplicas on broker 1")
 
 
 async def test_panes_that_need_the_http_api_give_up_their_space() -> None:

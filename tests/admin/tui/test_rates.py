@@ -14,10 +14,11 @@ def test_rates_are_what_logs_grew_by_in_a_second() -> None:
     rates.record(10.0, {("a", 0): 100, ("a", 1): 0})
     assert (rates.total(), rates.latest(("a", 0))) == ((), None)
     rates.record(12.0, {("a", 0): 300, ("a", 1): 10, ("b", 0): 5_000})
-    assert rates.busiest(5) == [(("a", 0), 100.0), (("a", 1), 5.0)], "what is new has not grown yet"
+    assert rates.busiest() == [(("a", 0), 100.0), (("a", 1), 5.0)], "what is new has not grown yet"
     rates.record(13.0, {("a", 0): 300, ("a", 1): 4, ("b", 0): 5_001})
-    assert rates.busiest(5) == [(("b", 0), 1.0)]
-    assert (rates.busiest(5, without={"b"}), rates.total(without={"b"})[-1]) == ([], 0)
+    assert rates.busiest() == [(("b", 0), 1.0)]
+    assert (rates.busiest(without={"b"}), rates.total(without={"b"})[-1]) == ([], 0)
+    assert rates.busiest(samples=2)[0] == (("a", 0), 50.0)
     assert rates.total() == (105.0, 1.0)
     assert rates.of_partition(("a", 0)) == (100.0, 0.0)
 

@@ -72,7 +72,11 @@ from sprawl.base.contract.pauses import PauseOptions
 from sprawl.base.contract.verdicts import GroupMemberChange, MemberChangeKind, Verdict, VerdictKind
 
 _VERDICTS_SHOWN: Final = 2
-_VERDICT_LABELS: Final = {VerdictKind.WELL: "keeping up", VerdictKind.COMMITS_REFUSED: "commits rejected"}
+_VERDICT_LABELS: Final = {
+    VerdictKind.WELL: "keeping up",
+    VerdictKind.UNKNOWN: "cause unknown",
+    VerdictKind.COMMITS_REFUSED: "commits rejected",
+}
 _DEPARTURES: Final = {
     MemberChangeKind.LEFT: "closed cleanly",
     MemberChangeKind.TIMED_OUT: "stopped sending heartbeats",
@@ -131,7 +135,13 @@ def worst_verdicts(verdicts: Iterable[Verdict]) -> dict[str, Verdict]:
 def verdict_cell(verdict: Verdict | None) -> Cell:
     if verdict is None:
         return None
-    return marked(verdict.level, _VERDICT_LABELS.get(verdict.kind, verdict.kind.replace("-", " ")))
+    return marked(_shown_level(verdict), _VERDICT_LABELS.get(verdict.kind, verdict.kind.replace("-", " ")))
+
+
+def _shown_level(verdict: Verdict) -> Level:
+    """A group that lags within its limit raises no alert, but is not shown in green either."""
+    is_fine = verdict.kind in (VerdictKind.WELL, VerdictKind.IDLE)
+    return Level.ADVICE if verdict.level is Level.OK and not is_fine else verdict.level
 
 
 async def lag_plots(access: ClusterAccess, group: str) -> tuple[Plot, ...]:
@@ -339,7 +349,7 @@ def _verdict_notes(verdicts: Sequence[Verdict]) -> Iterator[Note]:
     if verdicts and verdicts[0].last_departure and not verdicts[0].members:
         yield _departure_note(verdicts[0].last_departure)
     for verdict in verdicts[:_VERDICTS_SHOWN]:
-        yield from diagnosis_notes(verdict)
+        yield from diagnosis_notes(with_fields(verdict, level=_shown_level(verdict)))
     if len(verdicts) > _VERDICTS_SHOWN:
         yield Note(
             "More", f"Diagnoses for {plural(len(verdicts) - _VERDICTS_SHOWN, 'other topic')}, none of them worse"

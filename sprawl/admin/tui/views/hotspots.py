@@ -8,7 +8,7 @@ from typing import Final
 from sprawl.admin.operations.cluster.hotspots import cause_notes, closing_notes, hotspot_cells
 from sprawl.admin.operations.layout import leaders
 from sprawl.admin.times import moment
-from sprawl.admin.tui.cells import GaugeBar, Styled, Tone, TrendLine, byte_rate_text, compact, marked
+from sprawl.admin.tui.cells import BLANK, GaugeBar, Styled, Tone, TrendLine, byte_rate_text, compact, marked
 from sprawl.admin.tui.listing import Row, header
 from sprawl.admin.tui.view import ClusterAccess, Note, Plot, TextView, View, ViewContent
 from sprawl.admin.tui.views.partitions import PartitionsView, ReplicasView
@@ -20,6 +20,7 @@ _HOUR_STEPS: Final = 12
 _HORIZONS: Final = 3
 """The last entries of a course's lists are forecasts."""
 _BUSIEST: Final = 50
+_BUSIEST_SAMPLES: Final = 8
 _PANEL_ROWS: Final = 6
 
 
@@ -68,7 +69,7 @@ class BusiestView(View):
     columns = header("PARTITION", "LEADER>", "RECORDS/S>", "SHARE~", "TREND~")
 
     async def fetch(self, access: ClusterAccess) -> ViewContent:
-        rates, led_by, rows = access.survey.rates, leaders(await access.layout()), []
+        led_by, rows = leaders(await access.layout()), []
         for part, rate, share, trend in await _busiest(self, access):
             name, leader = f"{part[0]}-{part[1]}", led_by.get(part, -1)
             graphics = GaugeBar(share, f"{share:.0%}"), trend
@@ -88,7 +89,7 @@ class HotspotsPanel(HotspotsView):
     name = "hotspots panel"
     title = "Hotspots"
     urgency = 4
-    columns = header("", "~", ">", "")
+    columns = header("", "~", "(>)", "")
 
     async def fetch(self, access: ClusterAccess) -> ViewContent:
         answer = await access.survey.hotspots.peek(access.session)
@@ -100,13 +101,14 @@ class HotspotsPanel(HotspotsView):
                 for row in partitions
             ]
             legend = (Styled("last hour", Tone.MUTED), Styled("next 30 min", Tone.ACCENT))
-            return ViewContent(tuple(rows), plots=_plots(partitions[0]), summary=_summary(answer), legend=legend)
+            notes = (Note("", answer.note, Tone.FAINT),) if answer.note else ()
+            return ViewContent(tuple(rows), notes, plots=_plots(partitions[0]), summary=_summary(answer), legend=legend)
         rows = []
         for part, rate, share, trend in await _busiest(self, access):
             name = f"{part[0]}-{part[1]}"
             figures = Styled(f"{compact(rate)} records/s", order=rate), Styled(f"{share:.0%}", Tone.FAINT, share)
             rows.append(Row(name, (name, trend, *figures), source=part))
-        return ViewContent(tuple(rows), summary=Styled("") if answer is None else _summary(answer))
+        return ViewContent(tuple(rows), summary=BLANK if answer is None else _summary(answer))
 
     def open(self, row: Row) -> View:
         return self.detail(row) if isinstance(row.source, CourseOfPartition) else PartitionsView(row.source[0])
@@ -119,12 +121,11 @@ async def _busiest(view: View, access: ClusterAccess) -> list[tuple[tuple[str, i
         access.survey.rates,
         {partition.topic for partition in await access.layout() if partition.internal},
     )
-    total = rates.total(without=internal)
-    view.empty = "No records are being produced." if total else "Measuring rates…"
-    peak = rates.peak()
+    view.empty = "No records are being produced." if rates.step else "Measuring rates…"
+    busiest = rates.busiest(without=internal, samples=_BUSIEST_SAMPLES)
+    total, peak = sum(rate for _, rate in busiest), rates.peak()
     return [
-        (part, rate, rate / total[-1], TrendLine(rates.of_partition(part), scale=peak))
-        for part, rate in rates.busiest(_BUSIEST, without=internal)
+        (part, rate, rate / total, TrendLine(rates.of_partition(part), scale=peak)) for part, rate in busiest[:_BUSIEST]
     ]
 
 
@@ -139,18 +140,18 @@ def _summary(answer: ClusterHotspots) -> Styled:
             Styled("no forecast yet", Tone.FAINT) if answer.at is None else marked(Level.OK, "none expected in 30 min")
         )
     first, others = answer.hotspots[0], len(answer.hotspots) - 1 + answer.unlisted
-    return marked(Level.WARNING, f"{first.name} hot {_when(first)}{f', {others} more' if others else ''}")
+    return marked(Level.WARNING, f"{first.name}: {_reason(first)}{f', +{others} more' if others else ''}")
 
 
 def _why(partition: CourseOfPartition) -> Styled:
-    """Returns the most specific cause that is known."""
-    if not isinstance(partition, Hotspot):
-        return Styled("")
-    cells, when = hotspot_cells(partition), _when(partition)
-    if when != "now":
-        return marked(Level.WARNING, f"hot {when}")
-    cause = next((f"{kind} {cells[kind]}" for kind in ("key", "client") if cells[kind]), "hot now")
-    return marked(Level.WARNING, cause)
+    return marked(Level.WARNING, _reason(partition)) if isinstance(partition, Hotspot) else BLANK
+
+
+def _reason(hotspot: Hotspot) -> str:
+    """Returns the time of a predicted hotspot, or the most specific known cause of a current one."""
+    cells, when = hotspot_cells(hotspot), _when(hotspot)
+    causes = (f"{kind} {cells[kind]}" for kind in ("key", "client") if cells[kind] and when == "now")
+    return next(causes, f"hot {when}")
 
 
 def _when(hotspot: Hotspot) -> str:

@@ -17,7 +17,7 @@ from sprawl.admin.operations.records.record_lines import Content, RecordLine, on
 from sprawl.admin.operations.records.record_reading import Reader, StartPosition, begins
 from sprawl.admin.operations.records.record_writing import Writer
 from sprawl.admin.times import moment, typed_ms
-from sprawl.admin.tui.cells import (
+from sprawl.admin.tui.cells import UNKNOWN, (
     JsonText,
     Styled,
     Tone,
@@ -202,7 +202,7 @@ class MessageView(View):
         record = self._record
         contents = await _contents(access, self._part[0], record)
         size = "tombstone" if record.value is None else f"{len(record.value):,} bytes"
-        self._key = line_of(_readable(record.key, contents.get(RecordPart.KEY), self._shape), self._shape) or "-"
+        self._key = line_of(_readable(record.key, contents.get(RecordPart.KEY), self._shape), self._shape) or UNKNOWN
         notes = [Note("Time", _time(record)), Note("Key", self._key)]
         for part, content in contents.items():
             if content.schema or content.problem:

@@ -51,10 +51,10 @@ class OverviewView(View):
             access.layout(), access.ends(), access.survey.traffic.peek(access.session)
         )
         if traffic is not None and (plots := traffic_plots(traffic)):
-            missing = [Note("", f"Without {brokers_named(traffic.missing)}", Tone.WARNING)] if traffic.missing else []
-            records = traffic.points[-1].records_in
-            legend = () if records is None else (Styled(f"{records:,.0f} records/s in", Tone.FAINT),)
-            return ViewContent(notes=tuple(missing), plots=plots, summary=traffic_summary(traffic), legend=legend)
+            legend = [Styled(f"without {brokers_named(traffic.missing)}", Tone.WARNING)] if traffic.missing else []
+            if (records := traffic.points[-1].records_in) is not None:
+                legend.append(Styled(f"{records:,.0f} records/s in", Tone.FAINT))
+            return ViewContent(plots=plots, summary=traffic_summary(traffic), legend=tuple(legend))
         total = rates.total(without={partition.topic for partition in placed if partition.internal})
         summary = Styled(f"in {total[-1]:,.0f} records/s" if total else "")
         return ViewContent(plots=rate_plots(total, rates.step), summary=summary)

@@ -41,7 +41,9 @@ class TopicsView(View):
     command = "topic list"
     has_detail = True
     empty = "No topics yet. Press N to create one."
-    columns = header("NAME", "PARTITIONS>", "RF>", "(RECORDS>)", "RECORDS/S>", "TREND~", "STATE", "(IN>)", "(ON DISK>)")
+    columns = header(
+        "NAME", "PARTITIONS>", "RF>", "(RECORDS>)", "RECORDS/S>", "(TREND~)", "STATE", "(IN>)", "(ON DISK>)"
+    )
 
     async def fetch(self, access: ClusterAccess) -> ViewContent:
         placed, begins, ends, activity = await asyncio.gather(

@@ -21,7 +21,8 @@ def traffic_summary(traffic: ClusterTraffic) -> Styled:
     latest = traffic.points[-1]
     if latest.bytes_in is None or latest.bytes_out is None:
         return Styled("")
-    return Styled(f"in {byte_rate_text(latest.bytes_in)} · out {byte_rate_text(latest.bytes_out)}")
+    at_least = "≥ " if traffic.missing else ""
+    return Styled(f"in {at_least}{byte_rate_text(latest.bytes_in)} · out {at_least}{byte_rate_text(latest.bytes_out)}")
 
 
 def rate_plots(rates: Samples, step: float) -> tuple[Plot, ...]:
