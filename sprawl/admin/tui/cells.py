@@ -60,10 +60,6 @@ def marked(level: Level, text: str) -> Styled:
     return Styled(f"{mark} {text}".rstrip(), tone, level.rank)
 
 
-def plural(count: int, noun: str) -> str:
-    return f"{count:,} {noun}{'' if count == 1 else 's'}"
-
-
 def compact(value: float) -> str:
     """Returns at most three significant digits: `7.5`, `950`, `12k`, `3.4M`."""
     return "".join(_scaled(value, ("", "k", "M", "G", "T")))

@@ -10,10 +10,10 @@ from typing import Final
 
 from sprawl.admin.operations.errors import USAGE
 from sprawl.admin.operations.layout import Placed
-from sprawl.admin.tui.cells import Styled, Tone, marked, plural
+from sprawl.admin.tui.cells import Styled, Tone, marked
 from sprawl.admin.tui.view import ClusterAccess
 from sprawl.base.contract.alerts import Alert
-from sprawl.base.contract.diagnosis import Level, some_names
+from sprawl.base.contract.diagnosis import Level, counted, some_names
 from sprawl_protocol.messages import DescribeClusterBroker
 
 _STATES: Final = {Level.CRITICAL: "Critical", Level.WARNING: "Warning", Level.UNKNOWN: "Unknown", Level.OK: "Healthy"}
@@ -53,7 +53,9 @@ async def fetch_health(access: ClusterAccess) -> ClusterHealth:
     )
     problems, facts = replication_health(placed, controller, brokers, silent)
     levels = {Level.WARNING for verdict in verdicts or () if verdict.level is Level.WARNING}
-    if backup is not None and (backup.overdue or backup.problems):
+    if backup is not None and (backup.problems or backup.without_bucket):
+        levels.add(Level.CRITICAL)
+    elif backup is not None and backup.overdue:
         levels.add(Level.WARNING)
     if alerts is not None:
         return ClusterHealth(problems, facts, alert_summary(alerts), levels | alert_levels(alerts))
@@ -83,15 +85,15 @@ def replication_health(
     if controller < 0:
         problems.append((Level.CRITICAL, "No active controller"))
     if offline:
-        problems.append((Level.CRITICAL, plural(offline, "offline partition")))
+        problems.append((Level.CRITICAL, counted(offline, "offline partition")))
     if under_replicated:
-        problems.append((Level.WARNING, plural(under_replicated, "under-replicated partition")))
+        problems.append((Level.WARNING, counted(under_replicated, "under-replicated partition")))
     online = len(active - unresponsive)
     user_topics = [partition.topic for partition in placed if not partition.internal]
     return problems, [
         Styled(f"{online}/{len(known)} brokers", Tone.PLAIN if online == len(known) else Tone.BAD),
-        Styled(plural(len(set(user_topics)), "topic")),
-        Styled(plural(len(user_topics), "partition")),
+        Styled(counted(len(set(user_topics)), "topic")),
+        Styled(counted(len(user_topics), "partition")),
         Styled(f"{offline:,} offline", Tone.BAD if offline else Tone.FAINT),
         Styled(f"{under_replicated:,} under-replicated", Tone.WARNING if under_replicated else Tone.FAINT),
     ]
@@ -112,7 +114,7 @@ def alert_summary(alerts: Sequence[Alert]) -> Styled:
     )
     counts = (
         critical and f"{critical:,} critical",
-        warnings and plural(warnings, "warning"),
+        warnings and counted(warnings, "warning"),
         silenced and f"{silenced:,} silenced",
     )
     text = ", ".join(count for count in counts if count)

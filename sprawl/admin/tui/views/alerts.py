@@ -11,15 +11,16 @@ from sprawl.admin.operations.cluster.alerts import alert_history, silence_alert
 from sprawl.admin.operations.cluster.events import events
 from sprawl.admin.operations.doctor.checks import diagnose
 from sprawl.admin.operations.doctor.incidents import incidents_of
+from sprawl.admin.operations.doctor.summary import summarize
 from sprawl.admin.session import Session
 from sprawl.admin.times import local
-from sprawl.admin.tui.cells import Tone, marked, plural, seconds_cell, seconds_text
+from sprawl.admin.tui.cells import Tone, marked, seconds_cell, seconds_text
 from sprawl.admin.tui.health import alert_summary
 from sprawl.admin.tui.listing import Row, header
 from sprawl.admin.tui.view import Change, ClusterAccess, Jump, Note, Plan, TextView, View, ViewContent
 from sprawl.admin.tui.views.listed import ListedView
 from sprawl.base.contract.alerts import Alert, merge_identical
-from sprawl.base.contract.diagnosis import Diagnosis, Finding, Incident, Level, brokers_named
+from sprawl.base.contract.diagnosis import Diagnosis, DoctorCheck, Finding, Incident, Level, brokers_named
 
 ALERTS: Final = "/v1/alerts"
 _LIMIT: Final = 500
@@ -28,15 +29,15 @@ _LIMIT: Final = 500
 def diagnosis_notes(diagnosis: Diagnosis) -> list[Note]:
     """Returns the headline, the evidence and the fix, as the command line and the console show them."""
     headline = marked(diagnosis.level, diagnosis.title_line)
-    fields = {"Evidence": diagnosis.headline and diagnosis.cause, "Fix": diagnosis.step}
+    fields = {"Evidence": diagnosis.headline and diagnosis.evidence, "Fix": diagnosis.step}
     notes = [Note("", headline.text, headline.tone), *(Note(name, text) for name, text in fields.items() if text)]
-    return [*notes, Note("Command", diagnosis.command, Tone.PRIMARY)] if diagnosis.command else notes
+    return [*notes, Note("Run", diagnosis.command, Tone.PRIMARY)] if diagnosis.command else notes
 
 
 def alert_view(alert: Alert) -> View:
     firing = f"{alert.kind} on {brokers_named(alert.brokers)}, for {seconds_text(alert.for_seconds)}"
     silence = f", silenced until {local(alert.silenced_until)}" if alert.silenced_until else ""
-    notes = [*diagnosis_notes(alert), Note("Alert", firing + silence), Note("Docs", alert.docs, Tone.FAINT)]
+    notes = [*diagnosis_notes(alert), Note("Alert", firing + silence), Note("See", alert.docs, Tone.FAINT)]
     return TextView("alert", notes, "alert list")
 
 
@@ -120,15 +121,12 @@ class DoctorView(View):
 
     async def fetch(self, access: ClusterAccess) -> ViewContent:
         findings = diagnose(await access.survey.facts.get(access.session))
-        incidents, rows = incidents_of(findings), []
-        for incident in incidents:
+        rows = []
+        for incident in incidents_of(findings):
             rows += [_finding_row(incident), *(_finding_row(finding, "└ ") for finding in incident.explained)]
         rows += [_finding_row(finding) for finding in findings if finding.level is Level.OK]
-        problems = [incident.level for incident in incidents if incident.level is not Level.ADVICE]
-        worst = min(problems, key=lambda level: level.rank, default=Level.OK)
-        return ViewContent(
-            tuple(rows), summary=marked(worst, plural(len(problems), "problem") if problems else "no problems")
-        )
+        summary = summarize(findings, list(DoctorCheck))
+        return ViewContent(tuple(rows), summary=marked(summary.level, summary.text.partition(".")[0]))
 
     def open(self, row: Row) -> View:
         finding: Finding = row.source
@@ -136,7 +134,7 @@ class DoctorView(View):
         if isinstance(finding, Incident) and finding.effects:
             notes.append(Note("Effects", "\n".join(finding.effects)))
         return TextView(
-            "check", [*notes, *([Note("Docs", finding.docs, Tone.FAINT)] if finding.docs else [])], self.command
+            "check", [*notes, *([Note("See", finding.docs, Tone.FAINT)] if finding.docs else [])], self.command
         )
 
 

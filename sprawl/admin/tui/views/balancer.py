@@ -11,7 +11,6 @@ from sprawl.admin.tui.cells import (
     Tone,
     TrendLine,
     byte_rate_cell,
-    plural,
 )
 from sprawl.admin.tui.listing import Row, header
 from sprawl.admin.tui.view import Change, ClusterAccess, Note, Plan, TextView, View, ViewContent
@@ -24,6 +23,7 @@ from sprawl.base.contract.balancer import (
     MoveRow,
     PlanApproval,
 )
+from sprawl.base.contract.diagnosis import counted
 
 BALANCER: Final = "/v1/balancer"
 _HISTORY: Final = 200
@@ -77,7 +77,7 @@ async def _approve(access: ClusterAccess, row: Row, _: str) -> Plan:
     if plan is None:
         raise ClusterRefusedError("No plan is awaiting approval.", CONFLICT)
     return Plan(
-        f"Apply the proposed plan with {plural(len(plan.moves), 'move')}?",
+        f"Apply the proposed plan with {counted(len(plan.moves), 'move')}?",
         [f"{move.place}: {move.reason}" for move in plan.moves],
         f"balancer apply {plan.id} --yes",
         lambda access: _done(access, "/v1/balancer/approve", PlanApproval(plan.id)),

@@ -15,14 +15,14 @@ from sprawl.admin.operations.errors import CONFLICT, ClusterRefusedError
 from sprawl.admin.operations.listings import broker_state
 from sprawl.admin.operations.machines import known_machines
 from sprawl.admin.times import local
-from sprawl.admin.tui.cells import Cell, GaugeBar, Styled, Tone, byte_rate_cell, marked, plural
+from sprawl.admin.tui.cells import Cell, GaugeBar, Styled, Tone, byte_rate_cell, marked
 from sprawl.admin.tui.listing import Row, header
 from sprawl.admin.tui.view import Change, ClusterAccess, Jump, Note, Plan, View, ViewContent, selected
 from sprawl.admin.tui.views.loads import LoadView, load_gauge
 from sprawl.admin.tui.views.partitions import PartitionsView
 from sprawl.admin.tui.views.topics import ConfigsView
 from sprawl.base.contract.brokers import BrokerRow, BrokerStatus
-from sprawl.base.contract.diagnosis import Level
+from sprawl.base.contract.diagnosis import Level, counted
 from sprawl.base.contract.gossip import PeerStatus
 from sprawl.base.contract.loads import LoadRow
 
@@ -243,7 +243,7 @@ class QuorumView(View):
             Note("Epoch", f"{quorum.epoch}, high watermark {quorum.committed:,}"),
             Note(
                 "Voters",
-                f"{voters}, tolerating {plural(tolerated, 'failure')}",
+                f"{voters}, tolerating {counted(tolerated, 'failure')}",
                 Tone.PLAIN if tolerated else Tone.WARNING,
             ),
         )
@@ -257,7 +257,7 @@ async def _drain(access: ClusterAccess, row: Row, _: str) -> Plan:
     return Plan(
         f"Drain broker {broker.id}?",
         [
-            f"Reassigns {plural(broker.replicas, 'replica')} ({plural(broker.leaders, 'leader')}) to other brokers.",
+            f"Reassigns {counted(broker.replicas, 'replica')} ({counted(broker.leaders, 'leader')}) to other brokers.",
             "The broker keeps serving clients while they are copied. R cancels the drain.",
         ],
         f"broker drain {broker.id} --no-wait",

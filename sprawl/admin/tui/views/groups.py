@@ -52,7 +52,6 @@ from sprawl.admin.tui.cells import (
     Styled,
     Tone,
     marked,
-    plural,
     seconds_cell,
     text_of,
 )
@@ -65,7 +64,7 @@ from sprawl.admin.tui.views.messages import MessagesView, place_of
 from sprawl.base.config.share_groups import DEAD_LETTER_QUEUE
 from sprawl.base.contract.cures import Cure, CureKind, CureOptions, CurePlan
 from sprawl.base.contract.deliveries import DeliveryCount, PartitionDeliveries
-from sprawl.base.contract.diagnosis import some_names
+from sprawl.base.contract.diagnosis import counted, some_names
 from sprawl.base.contract.fields import with_fields
 from sprawl.base.contract.groups import LagPoint, LagRow, PlannedOffset, Rebalance, RebalanceOutcome
 from sprawl.base.contract.pauses import PauseOptions
@@ -234,11 +233,11 @@ class GroupOffsetsView(View):
         known = [row.lag_seconds for row in lags if row.lag_seconds is not None]
         records = sum(position.lag or 0 for position in progress.positions.values())
         silent = sum(position.lag is None for position in progress.positions.values())
-        missing = f", not counting {plural(silent, 'unavailable partition')}" if silent else ""
+        missing = f", not counting {counted(silent, 'unavailable partition')}" if silent else ""
         lag = f"{records:,} records{missing}" + (
             f", {lasted(max(known) * 1000)}" if known else ", delay unknown" * bool(records)
         )
-        members = plural(len(progress.group.members), "member")
+        members = counted(len(progress.group.members), "member")
         notes = [
             Note(
                 "State",
@@ -352,7 +351,7 @@ def _verdict_notes(verdicts: Sequence[Verdict]) -> Iterator[Note]:
         yield from diagnosis_notes(with_fields(verdict, level=_shown_level(verdict)))
     if len(verdicts) > _VERDICTS_SHOWN:
         yield Note(
-            "More", f"Diagnoses for {plural(len(verdicts) - _VERDICTS_SHOWN, 'other topic')}, none of them worse"
+            "More", f"Diagnoses for {counted(len(verdicts) - _VERDICTS_SHOWN, 'other topic')}, none of them worse"
         )
 
 
@@ -531,7 +530,7 @@ async def _delete(access: ClusterAccess, row: Row, _: str) -> Plan:
     return Plan(
         f"Delete group {group}?",
         [
-            f"Deletes its offsets for {plural(len(partitions), 'partition')} of {', '.join(topics[:_NAMED])}{more}."
+            f"Deletes its offsets for {counted(len(partitions), 'partition')} of {', '.join(topics[:_NAMED])}{more}."
             if topics
             else "It has no committed offsets."
         ],

@@ -11,6 +11,7 @@ from sprawl.admin.times import moment
 from sprawl.admin.tui.cells import BLANK, GaugeBar, Styled, Tone, TrendLine, byte_rate_text, compact, marked
 from sprawl.admin.tui.listing import Row, header
 from sprawl.admin.tui.view import ClusterAccess, Note, Plot, TextView, View, ViewContent
+from sprawl.admin.tui.views.alerts import diagnosis_notes
 from sprawl.admin.tui.views.partitions import PartitionsView, ReplicasView
 from sprawl.base.contract.diagnosis import Level
 from sprawl.base.contract.hotspots import ClusterHotspots, CourseOfPartition, Hotspot, LoadCourse, LoadMeasure
@@ -19,6 +20,7 @@ _STEP_SECONDS: Final = 300
 _HOUR_STEPS: Final = 12
 _HORIZONS: Final = 3
 """The last entries of a course's lists are forecasts."""
+_BEYOND_DIAGNOSIS: Final = ("keys", "producers", "consumers")
 _BUSIEST: Final = 50
 _BUSIEST_SAMPLES: Final = 8
 _PANEL_ROWS: Final = 6
@@ -50,8 +52,13 @@ class HotspotsView(View):
         partition: CourseOfPartition = row.source
         notes = []
         if isinstance(partition, Hotspot):
-            notes = [Note("", marked(Level.WARNING, partition.text).text, Tone.WARNING)]
-            notes += [Note(title.capitalize(), text) for title, text in cause_notes(partition)]
+            diagnosis = partition.diagnosis
+            notes = [Note("", partition.text, Tone.WARNING)] if diagnosis is None else diagnosis_notes(diagnosis)
+            notes += [
+                Note(title.capitalize(), text)
+                for title, text in cause_notes(partition)
+                if diagnosis is None or title in _BEYOND_DIAGNOSIS
+            ]
         view = TextView("hotspot", notes, self.command, _plots(partition))
         view.title = partition.name
         return view

@@ -15,8 +15,8 @@ from sprawl.admin.operations.records.dead_letters import (
 )
 from sprawl.admin.operations.records.record_reading import StartPosition
 from sprawl.admin.times import local
+from sprawl.base.contract.diagnosis import counted
 from sprawl.admin.tui.cells import (
-    plural,
 )
 from sprawl.admin.tui.listing import Row, header, matching
 from sprawl.admin.tui.view import Change, ClusterAccess, Plan, View, ViewContent
@@ -75,7 +75,7 @@ class LettersView(View):
             ],
             _command(self._topic, chosen),
             lambda access: redrive(access.session, able),
-            f"Produced {plural(len(able), 'record')} to {topics}.",
+            f"Produced {counted(len(able), 'record')} to {topics}.",
         )
 
 

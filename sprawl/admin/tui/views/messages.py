@@ -17,7 +17,8 @@ from sprawl.admin.operations.records.record_lines import Content, RecordLine, on
 from sprawl.admin.operations.records.record_reading import Reader, StartPosition, begins
 from sprawl.admin.operations.records.record_writing import Writer
 from sprawl.admin.times import moment, typed_ms
-from sprawl.admin.tui.cells import UNKNOWN, (
+from sprawl.admin.tui.cells import (
+    UNKNOWN,
     JsonText,
     Styled,
     Tone,

@@ -10,7 +10,7 @@ from typing import Final
 from sprawl.admin.client_settings import load, profiles_file
 from sprawl.admin.operations.cluster.events import time_text
 from sprawl.admin.operations.errors import USAGE
-from sprawl.admin.tui.cells import Cell, Styled, Tone, marked, plural, seconds_cell
+from sprawl.admin.tui.cells import Cell, Styled, Tone, marked, seconds_cell
 from sprawl.admin.tui.health import fetch_health
 from sprawl.admin.tui.listing import Row, header
 from sprawl.admin.tui.view import ClusterAccess, Note, TextView, View, ViewContent
@@ -21,7 +21,7 @@ from sprawl.admin.tui.views.hotspots import HotspotsPanel
 from sprawl.admin.tui.views.storage import StoragePanel
 from sprawl.admin.tui.views.traffic import rate_plots, traffic_plots, traffic_summary
 from sprawl.base.contract.alerts import Alert, merge_identical
-from sprawl.base.contract.diagnosis import Level, brokers_named
+from sprawl.base.contract.diagnosis import Level, brokers_named, counted
 from sprawl.base.contract.events import ListedEvent
 from sprawl.base.contract.gossip import GossipFinding
 
@@ -91,7 +91,9 @@ class LagPanel(View):
             more = f" and {lagging - 1:,} more" if lagging > 1 else ""
             summary = marked(Level.WARNING, f"{group}{more} lagging")
         else:
-            summary = Styled(f"{plural(len(lags), 'group')}, {f'{group} lags by {records:,}' if records else 'no lag'}")
+            summary = Styled(
+                f"{counted(len(lags), 'group')}, {f'{group} lags by {records:,}' if records else 'no lag'}"
+            )
         return ViewContent(tuple(rows), plots=await lag_plots(access, group), summary=summary)
 
     def open(self, row: Row) -> View:

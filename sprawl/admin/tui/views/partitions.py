@@ -15,7 +15,6 @@ from sprawl.admin.tui.cells import (
     Styled,
     Tone,
     marked,
-    plural,
     size_cell,
     size_text,
     text_of,
@@ -25,7 +24,7 @@ from sprawl.admin.tui.survey import TRAFFIC
 from sprawl.admin.tui.view import Change, ClusterAccess, Jump, Note, Plan, View, ViewContent, selected
 from sprawl.admin.tui.views.messages import MessagesView
 from sprawl.admin.tui.views.traffic import rate_plots, traffic_plots, traffic_summary
-from sprawl.base.contract.diagnosis import Level
+from sprawl.base.contract.diagnosis import Level, counted
 from sprawl.base.contract.gossip import PartitionRanking
 from sprawl.base.contract.loads import ClusterTraffic
 from sprawl.base.contract.partitions import StoredReplica
@@ -244,7 +243,7 @@ class SegmentsView(View):
 
 def _total(segments: list[LocatedSegment], tier: Tier) -> str:
     sizes = [segment.bytes for segment in segments if segment.tier in (tier, Tier.BOTH)]
-    return f"{plural(len(sizes), 'segment')}, {size_text(sum(sizes))}" if sizes else "none"
+    return f"{counted(len(sizes), 'segment')}, {size_text(sum(sizes))}" if sizes else "none"
 
 
 def _row(segment: LocatedSegment, now: int) -> Row:

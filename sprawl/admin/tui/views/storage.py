@@ -16,7 +16,6 @@ from sprawl.admin.tui.cells import (
     Tone,
     compact,
     marked,
-    plural,
     seconds_text,
     size_cell,
     size_text,
@@ -24,7 +23,7 @@ from sprawl.admin.tui.cells import (
 from sprawl.admin.tui.listing import Row, header
 from sprawl.admin.tui.view import ClusterAccess, Note, View, ViewContent
 from sprawl.admin.tui.views.partitions import PartitionsView, SegmentsView
-from sprawl.base.contract.diagnosis import Level, some_names
+from sprawl.base.contract.diagnosis import Level, brokers_named, counted, some_names
 from sprawl.base.contract.loads import ClusterBackup, DiskRow
 from sprawl.base.contract.topics import ActiveTopic
 
@@ -59,6 +58,8 @@ class StorageView(View):
         notes = [Note("Total", _totals(topics))]
         if backup is not None:
             notes.append(Note("Backup", _backup_text(backup)))
+            for missing in backup.without_bucket:
+                notes += [Note(f"Broker {missing.broker}", missing.cause, Tone.BAD), Note("Fix", missing.step)]
             notes += [Note("Problem", problem, Tone.BAD) for problem in backup.problems]
             if backup.topics_without_backup:
                 notes.append(Note("Excluded", some_names(backup.topics_without_backup, 5), Tone.WARNING))
@@ -89,6 +90,10 @@ def backup_summary(backup: ClusterBackup | None) -> Styled:
         return Styled("? backup unknown", Tone.FAINT)
     if not backup.enabled:
         return Styled("○ no backup: tiering is off")
+    if backup.without_bucket:
+        return marked(
+            Level.CRITICAL, f"no backup on {brokers_named(missing.broker for missing in backup.without_bucket)}"
+        )
     if backup.problems:
         return marked(Level.CRITICAL, "backup at risk")
     if backup.overdue:
@@ -98,7 +103,7 @@ def backup_summary(backup: ClusterBackup | None) -> Styled:
         return marked(Level.UNKNOWN, "backup age unknown")
     age = seconds_text(backup.age_seconds)
     if excluded := len(backup.topics_without_backup):
-        return marked(Level.ADVICE, f"backup {age} old, lacks {plural(excluded, 'topic')}")
+        return marked(Level.ADVICE, f"backup {age} old, lacks {counted(excluded, 'topic')}")
     return marked(Level.OK, f"backup current ({age} old)")
 
 
