@@ -32,3 +32,16 @@ def test_heat_map_continues_into_the_forecast_and_keys_stay_text(page: Browser) 
         page.shows("no move and no added partition cures one hot key")
         page.find("[aria-label^='Traffic of orders.placed-1'] canvas")
         assert page.problems() == []
+
+
+def test_heat_map_of_a_new_broker_starts_where_its_data_starts(page: Browser) -> None:
+    cluster = PretendedCluster()
+    answer = cluster.ask("/v1/hotspots")
+    for row in answer["heat"]:
+        row["course"]["actual"][:33] = [None] * 33
+    cluster.answers["/v1/hotspots"] = lambda: answer
+    with served(cluster) as url:
+        page.open(f"{url}/console/#/")
+        page.find(".heat i")
+        cells = page.run("return [...document.querySelector('.heat div').children].map((i) => i.className)")
+        assert cells == ["measured"] * 3 + ["expected"] * 6

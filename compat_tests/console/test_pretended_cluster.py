@@ -38,12 +38,13 @@ VIEWS = {
     "": "Throughput",
     "topics": "orders.placed",
     "topics/orders.placed": "981442",
-    "topics/orders.placed/partitions": "Leader",
+    "topics/orders.placed/partitions": "1 › 2 › 3",
     "topics/orders.placed/sql?query=FROM+orders": "all 981,442 records",
     "sql?query=FROM+orders.placed": "all 981,442 records",
     "topics/orders.placed/clients": "shop-7",
     "topics/orders.placed/settings": "retention.ms",
-    "brokers": "controller",
+    "brokers": "alive 4/4",
+    "storage": "Oldest → newest",
     "brokers/1": "cleanup.policy",
     "schemas": "orders.placed-value",
     "schemas/orders.placed-value": "Changes",
@@ -90,6 +91,15 @@ def test_every_view_fits(page: Browser, pretended: tuple[str, PretendedCluster],
         page.resize(1280, 860)
 
 
+def test_narrow_window_shows_record_keys(page: Browser, pretended: tuple[str, PretendedCluster]) -> None:
+    page.resize(390, 844)
+    try:
+        page.open(f"{pretended[0]}/console/#/topics/orders.placed")
+        assert page.find(".record .key", "customer-").is_displayed()
+    finally:
+        page.resize(1280, 860)
+
+
 def test_a_long_topic_name_pushes_no_column_out_of_view(page: Browser) -> None:
     cluster = PretendedCluster()
     cluster.topics[0]["name"] = "a-long-name." * 20
@@ -103,9 +113,9 @@ def test_the_overview_names_the_next_hotspot_with_chart_and_record(page: Browser
     with served(PretendedCluster()) as url:
         page.open(f"{url}/console/#/")
         page.shows("clicks.placed-3 gets hot in about 10 min (85% sure)")
-        page.shows("7 foreseen, 5 missed, 4 false")
+        page.shows("7 predicted, 5 missed, 4 false")
         page.find("[aria-label^='Traffic of clicks.placed-3'] canvas")
-        page.shows("Noticed by")
+        page.shows("Detected by")
 
 
 def test_the_balancer_does_not_praise_loads_that_it_does_not_know(page: Browser) -> None:
@@ -114,7 +124,7 @@ def test_the_balancer_does_not_praise_loads_that_it_does_not_know(page: Browser)
     cluster.answers["/v1/balancer"] = lambda: state
     with served(cluster) as url:
         page.open(f"{url}/console/#/balancer")
-        page.shows("Loads are not known yet")
+        page.shows("Load is not measured yet")
         assert "spread well" not in page.text()
 
 
@@ -137,8 +147,8 @@ def test_a_plan_is_carried_out_once_it_is_confirmed(page: Browser) -> None:
     cluster = PretendedCluster()
     with served(cluster) as url:
         page.open(f"{url}/console/#/balancer")
-        page.click("button", "Carry out the plan")
-        page.shows("Carry out the plan?", "2 moves will begin now")
+        page.click("button", "Apply the plan")
+        page.shows("Apply the plan?", "2 moves will begin now")
         assert cluster.changes == []
         page.click("dialog .primary")
         page.find("body:not(:has(dialog))")
@@ -415,7 +425,7 @@ def test_a_topic_shows_why_it_has_refused_records(page: Browser) -> None:
     cluster.answers["/v1/topics/{name}/refusals"] = lambda name: {"validates": True, "refusals": [refusal]}
     with served(cluster) as url:
         page.open(f"{url}/console/#/topics/{quote(name)}/clients")
-        page.shows("Refused for their schema", "<b>shop", "orders-value, value: it has no schema id")
+        page.shows("Rejected by schema validation", "<b>shop", "orders-value, value: it has no schema id")
 
 
 def test_a_new_version_keeps_the_references_of_the_schema(page: Browser) -> None:
@@ -554,9 +564,9 @@ def test_console_reports_healthy_cluster_only_after_all_requests_finished(page: 
     with served(cluster) as url:
         page.open(f"{url}/console/")
         page.shows("Alerts are not known yet", "kafka-1.example.com")
-        assert "The cluster is well" not in page.text()
+        assert "Healthy" not in page.text()
         known.set()
-        page.shows("The cluster is well")
+        page.shows("Healthy")
 
 
 def test_console_renders_only_visible_rows_of_ten_thousand_partitions(page: Browser) -> None:

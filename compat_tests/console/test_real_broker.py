@@ -85,9 +85,9 @@ def test_a_user_logs_in_and_sees_only_what_acls_allow(page: Browser, node: str, 
     log_in(page, node, "guest", GUEST)
     page.shows("User:guest on node 1")
     page.go("#/topics")
-    page.shows("No topics that you may see")
+    page.shows("No visible topics")
     page.go("#/topics/secret-plans")
-    page.shows("Not allowed", "User:guest may not describe topic 'secret-plans'")
+    page.shows("Permission denied", "User:guest may not describe topic 'secret-plans'")
     assert page.run("return document.cookie + JSON.stringify([localStorage, sessionStorage])") == "[{},{}]"
     page.click("button", "Log out")
     page.shows("Log in to Sprawl")
@@ -95,7 +95,7 @@ def test_a_user_logs_in_and_sees_only_what_acls_allow(page: Browser, node: str, 
 
 def test_a_topic_from_its_making_to_its_end(page: Browser, node: str, ask: Ask) -> None:
     log_in(page, node, "admin", PASSWORD)
-    page.shows("The cluster is well", "User:admin on node 1")
+    page.shows("Healthy", "User:admin on node 1")
     page.problems()
     page.go("#/topics")
     page.click("button", "Create a topic")
@@ -141,7 +141,7 @@ def test_delayed_records_are_shown_and_delivered_at_once(page: Browser, node: st
     page.shows("Delivers to", "delayed", "1 record waits")
     page.click("button", "Deliver now")
     page.click("dialog button", "Deliver")
-    page.shows("No record waits")
+    page.shows("No waiting records")
     page.go("#/topics/mails")
     page.shows("tomorrow")
 
@@ -271,7 +271,7 @@ def test_an_order_is_found_by_its_customer_and_sent_again(page: Browser, node: s
     page.fill("[data-search]", "value.total =")
     page.shows("the filter is not complete")
     page.go("#/topics/shop-orders?partition=0&offset=9000")
-    page.shows("No message from there on")
+    page.shows("No messages from this position")
 
 
 def test_a_query_is_written_with_names_of_the_topic_and_passed_on_as_a_link(page: Browser, node: str, ask: Ask) -> None:
@@ -340,7 +340,7 @@ def test_the_buttons_of_a_link_lead_through_a_move(page: Browser, node: str, ask
         log_in(page, node, "admin", PASSWORD)
         page.shows("User:admin on node 1")
         page.go("#/links/old")
-        for words, verb in (("To move producers", "Pass writes on"), ("Promote the topics", "Promote")):
+        for words, verb in (("To move producers", "Forward writes"), ("Promote the topics", "Promote")):
             page.shows(words)
             page.click(".panel button.primary", verb)
             page.click("dialog button.primary:enabled", verb)

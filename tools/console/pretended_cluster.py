@@ -22,6 +22,7 @@ from sprawl import __version__
 from sprawl.admin.operations.cluster.loads import load_row
 from sprawl.base.contract.balancer import BalancerState
 from sprawl.base.contract.diagnosis import Level
+from sprawl.base.contract.gossip import PeerStatus
 from sprawl.base.contract.hotspots import (
     ClusterHotspots,
     CourseOfPartition,
@@ -167,6 +168,8 @@ class PretendedCluster:
             "/v1/gossip": lambda: [
                 {"time": self.now - 7_200_000, "node": 5, "finding": "joined", "seen_by": [2, 1, 3, 4], "life": "1"}
             ],
+            "/v1/peers": self._peers,
+            "/v1/topics/{name}/ranking": self._rankings,
             "/v1/links": lambda: [msgspec.to_builtins(summary(LINK))],
             "/v1/links/{name}": lambda name: json.loads(
                 msgspec.json.encode(with_progress(LINK, LINKED, (), [LINK_FINDING]))
@@ -305,6 +308,8 @@ class PretendedCluster:
                 "memory_bytes": round(2e7 / (at + 1)),
                 "bucket_bytes": 910_000_000 * (at % 23 + 1) * bool({"tiered", "diskless"} & set(each["marks"])),
                 "records": 64_000 * (at % 23 + 1) * each["partitions"],
+                "disk_records": (16_000 if "tiered" in each["marks"] else 64_000) * (at % 23 + 1) * each["partitions"],
+                "memory_records": 30_000 // (at + 1) * each["partitions"],
                 "newest": self.now - at * at * 1000,
                 "bytes_in": round(2e6 / (at + 1), 1),
                 "records_in": round(2900 / (at + 1), 1),
@@ -312,6 +317,23 @@ class PretendedCluster:
             }
             for at, each in enumerate(self._topics(search, only)[int(first) :][: int(limit)])
             if name in ("", each["name"])
+        ]
+
+    def _peers(self) -> Any:
+        brokers = self._brokers()
+        shares = (sum(broker[count] for broker in brokers) / len(brokers) for count in ("leaders", "replicas"))
+        fair_leaders, fair_replicas = shares
+        peers = []
+        for broker in brokers:
+            gossip = {"alive": [other["id"] for other in brokers if other is not broker]}
+            place = broker["id"], broker["machine"], broker["rack"], broker["id"] <= 3, gossip
+            peers.append(PeerStatus(*place, 1.0, broker["leaders"], broker["replicas"], fair_leaders, fair_replicas))
+        return to_builtins(peers)
+
+    def _rankings(self, name: str) -> Any:
+        return [
+            {"partition": row["id"], "brokers": [(row["id"] + step) % 5 + 1 for step in range(5)]}
+            for row in self._partitions(name)
         ]
 
     def _partitions(self, name: str, first: str = "0", limit: str = "1000000") -> Any:

@@ -79,7 +79,7 @@ def measure(page: Browser, server: SprawlServer, views: Iterable[str] = VIEWS) -
 def _opened(page: Browser, view: str, node: Sequence[psutil.Process]) -> tuple[float, float, float]:
     """Returns the milliseconds until the view showed its data, and the CPU time of the node and of the page."""
     page.go(_ELSEWHERE)
-    page.shows("There is no such view")
+    page.shows("Page not found")
     by_node, by_page = cpu_seconds(node), page.cpu_seconds()
     spent = float(page.run(_OPEN, view))
     return spent, (cpu_seconds(node) - by_node) * 1000, (page.cpu_seconds() - by_page) * 1000

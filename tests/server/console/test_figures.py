@@ -26,6 +26,11 @@ def test_marks_of_an_axis_are_round_and_differ(low, high, fractions, marks):
     assert computed("valueMarks(...value)", [low, high, fractions], "chart.mjs") == marks
 
 
+@pytest.mark.parametrize(("lists", "first"), [([[None, None, 0], [None, 5, None]], 1), ([[None], [None]], 0)])
+def test_chart_starts_at_the_first_value_of_any_line(lists, first):
+    assert computed("firstMeasured(value)", lists, "chart.mjs") == first
+
+
 def test_the_console_and_the_node_write_a_duration_alike():
     seconds = [0, 45, 119, 120, 7199, 20_850, 172_800, 10**9]
     texts = ["0 s", "45 s", "119 s", "2 minutes", "120 minutes", "6 hours", "2 days", "11,574 days"]

@@ -11,7 +11,6 @@ from sprawl.base.contract.hotspots import ClusterHotspots, CourseOfPartition, Ho
 
 HOTSPOTS_ROUTE: Final = "/v1/hotspots"
 _BLOCKS: Final = "▁▂▃▄▅▆▇█"
-_SHADES: Final = "·░▒▓█"
 _ENDINGS: Final = {"passed": "its time has passed", "withdrawn": "a newer forecast no longer expects it"}
 
 
@@ -82,15 +81,6 @@ def _client_text(client: HotClient) -> str:
     return f"{client.client_id} ({client.principal} at {client.host}) {client.share:.0%}"
 
 
-def heat_strips(heat: Sequence[CourseOfPartition], steps: int) -> dict[str, str]:
-    """Returns the last `steps` and the forecast of each partition, in shades of one scale."""
-    rows = {row.name: (row.course.actual[:-3][-steps:], [step.median for step in row.course.ahead]) for row in heat}
-    most = max((value or 0.0 for past, ahead in rows.values() for value in (*past, *ahead)), default=0.0)
-    return {
-        name: f"{_blocks(past, most, _SHADES)}|{_blocks(ahead, most, _SHADES)}" for name, (past, ahead) in rows.items()
-    }
-
-
 def course_chart(partition: CourseOfPartition) -> list[str]:
     """Returns a title, and up to four lines of blocks on one scale; nothing without a forecast. A block is a step."""
     course = partition.course
@@ -114,6 +104,6 @@ def course_chart(partition: CourseOfPartition) -> list[str]:
     ]
 
 
-def _blocks(values: Sequence[float | None], most: float, blocks: str = _BLOCKS) -> str:
-    top = len(blocks) - 1
-    return "".join(" " if value is None else blocks[round(value / most * top) if most else 0] for value in values)
+def _blocks(values: Sequence[float | None], most: float) -> str:
+    top = len(_BLOCKS) - 1
+    return "".join(" " if value is None else _BLOCKS[round(value / most * top) if most else 0] for value in values)

@@ -64,7 +64,7 @@ from sprawl.admin.tui.views.messages import MessagesView, place_of
 from sprawl.base.config.share_groups import DEAD_LETTER_QUEUE
 from sprawl.base.contract.cures import Cure, CureKind, CureOptions, CurePlan
 from sprawl.base.contract.deliveries import DeliveryCount, PartitionDeliveries
-from sprawl.base.contract.diagnosis import counted, some_names
+from sprawl.base.contract.diagnosis import Level, counted, some_names
 from sprawl.base.contract.fields import with_fields
 from sprawl.base.contract.groups import LagPoint, LagRow, PlannedOffset, Rebalance, RebalanceOutcome
 from sprawl.base.contract.pauses import PauseOptions

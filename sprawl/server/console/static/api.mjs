@@ -40,7 +40,7 @@ export async function ask(method, path, body, signal) {
     text = await response.text();
   } catch (problem) {
     if (signal?.aborted) throw problem;
-    throw new ApiError(0, "No answer", "This node does not answer. It may be restarting.");
+    throw new ApiError(0, "No response", "The broker is not responding. It may be restarting.");
   }
   const isJson = response.headers.get("Content-Type")?.includes("json");
   const answer = isJson && text ? JSON.parse(text) : null;
@@ -51,5 +51,5 @@ export async function ask(method, path, body, signal) {
   const title = answer?.title ?? `Status ${response.status}`;
   const isPlain = response.headers.get("Content-Type")?.startsWith("text/plain"); // limits of the server, such as 413
   const reason = answer?.detail ?? answer?.message ?? (isPlain ? text.trim() : "");
-  throw new ApiError(response.status, title, reason || "The node gave no reason. See its log.");
+  throw new ApiError(response.status, title, reason || "The response has no details. See the broker's log.");
 }

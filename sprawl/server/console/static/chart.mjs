@@ -29,6 +29,12 @@ export function valueMarks(low, high, fractions) {
   return Array.from({ length: last - first + 1 }, (_, index) => Number(((first + index) * step).toPrecision(12)));
 }
 
+/** Returns the first index at which any list has a value, so that a chart starts where its data starts. */
+export function firstMeasured(lists) {
+  const starts = lists.map((values) => values.findIndex((value) => value !== null && value !== undefined));
+  return starts.some((index) => index >= 0) ? Math.min(...starts.filter((index) => index >= 0)) : 0;
+}
+
 function options(width, series, format, last, fractions) {
   let marksOfValues = [];
   const range = (_, low, high) => {
@@ -102,7 +108,8 @@ function EventLegend({ events }) {
  */
 export function Chart({ label, times, series, format, last = "now", fractions = false, events = [] }) {
   const marked = useRef(null);
-  marked.current = events.filter((event) => event.at >= times[0]);
+  const first = firstMeasured(series.map((line) => line.values));
+  marked.current = events.filter((event) => event.at >= times[first]);
   const box = useRef(null);
   const chart = useRef(null);
   const [dark, setDark] = useState(DARK.matches);
@@ -112,7 +119,7 @@ export function Chart({ label, times, series, format, last = "now", fractions = 
     return () => DARK.removeEventListener("change", changed);
   }, []);
   const shape = series.map((each) => each.label).join();
-  const data = [times.map((at) => at / 1000), ...series.map((each) => each.values)];
+  const data = [times.map((at) => at / 1000), ...series.map((line) => line.values)].map((values) => values.slice(first));
   useEffect(() => {
     const element = box.current;
     const hooks = { draw: [(drawn) => drawEvents(drawn, marked.current)] };

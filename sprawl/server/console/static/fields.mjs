@@ -43,7 +43,7 @@ function JsonInput({ field, json, change }) {
   };
   return html`<textarea class="short" rows="1" aria-label=${field.name} value=${draft} onInput=${typed} spellcheck="false"
       placeholder=${absentOf(field)} aria-invalid=${wrong}></textarea>
-    ${wrong && html`<small class="error">This is no JSON yet: texts need quotes.</small>`}`;
+    ${wrong && html`<small class="error">Invalid JSON. Strings need quotes.</small>`}`;
 }
 
 /** A form for another record. One that may be missing begins without it. */

@@ -9,11 +9,11 @@ const VIEW = "view-before-login"; // in the tab's storage, because the provider'
 
 /** Reasons that the node names in the address, such as `#/login/expired`. */
 const REASONS = {
-  expired: "The login took too long, or began in another browser. Try again.",
-  refused: "The identity provider did not confirm who you are. The node's log has the reason.",
-  unavailable: "The identity provider does not answer as it should. The node's log has the reason.",
-  unwanted: "Your account may not use this console. Ask an administrator: the node's log has your name and groups.",
-  insecure: "Logins need TLS between machines: start the node with --http https://HOST:PORT, or name the proxy that ends TLS in sprawl.http.trusted.proxies.",
+  expired: "The login timed out, or was started in another browser. Try again.",
+  refused: "The identity provider did not authenticate you. See the broker's log for the reason.",
+  unavailable: "The identity provider sent an invalid response. See the broker's log for the reason.",
+  unwanted: "Your account may not use this console. Ask an administrator, who can find your name and groups in the broker's log.",
+  insecure: "Logging in from another host requires TLS. Start the broker with --http https://HOST:PORT, or list the proxy that terminates TLS in sprawl.http.trusted.proxies.",
 };
 
 /** Returns the reason for which a login has failed, and shows the view from before a login. */

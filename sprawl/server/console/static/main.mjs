@@ -83,7 +83,7 @@ function Menu({ current }) {
 function Guarded({ view, at }) {
   const [error, again] = useErrorBoundary();
   if (!error) return html`<${view} at=${at} />`;
-  const told = { title: "This view has failed", message: `It is a bug of the console: ${error.message}`, status: "" };
+  const told = { title: "This view has failed", message: `This is a bug in the console: ${error.message}`, status: "" };
   return html`<${Problem} error=${told} again=${again} />`;
 }
 
@@ -126,7 +126,7 @@ function Frame({ session, again }) {
     <main class="page">
       ${found
         ? html`<${Guarded} key=${found.key} view=${found.view} at=${at} />`
-        : html`<${Empty} title="There is no such view"><a href="#/">Go to the overview</a><//>`}
+        : html`<${Empty} title="Page not found"><a href="#/">Go to the overview</a><//>`}
     </main>
     ${keys && html`<${Keys} close=${() => showKeys(false)} />`}
   </div>`;

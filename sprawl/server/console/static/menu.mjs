@@ -12,6 +12,7 @@ import { Link, Links } from "./views/links.mjs";
 import { Overview } from "./views/overview.mjs";
 import { Schemas, Subject } from "./views/schemas.mjs";
 import { SqlPage } from "./views/sql.mjs";
+import { Storage } from "./views/storage.mjs";
 import { Topic } from "./views/topic.mjs";
 import { DeletedTopics } from "./views/deleted_topics.mjs";
 import { Topics } from "./views/topics.mjs";
@@ -25,6 +26,7 @@ export const MENU = [
   { id: "groups", title: "Groups", href: "#/groups", key: "c", icon: "M7 9.500a2.750 2.750 0 1 0 0-5.500 2.750 2.750 0 0 0 0 5.500zM2 16c0-2.500 2-4 5-4s5 1.500 5 4M13.500 9.500a2.250 2.250 0 1 0 0-4.500M14.500 12c2.200.300 3.500 1.700 3.500 4" },
   { id: "connectors", title: "Connectors", href: "#/connectors", key: "n", icon: "M7 3.500v4M13 3.500v4M5 7.500h10v2.500a5 5 0 0 1-10 0zM10 15v2.500" },
   { id: "brokers", title: "Brokers", href: "#/brokers", key: "b", icon: "M3.500 4h13v4.500h-13zM3.500 11.500h13V16h-13zM6.500 6.250h.01M6.500 13.750h.01" },
+  { id: "storage", title: "Storage", href: "#/storage", key: "d", icon: "M4 5.500c0-2.700 12-2.700 12 0s-12 2.700-12 0v9c0 2.700 12 2.700 12 0v-9M4 10c0 2.700 12 2.700 12 0" },
   { id: "links", title: "Links", href: "#/links", key: "k", icon: "M8.500 11.500l3-3M7 9.500 4.750 11.750a2.475 2.475 0 0 0 3.500 3.500L10.500 13M13 10.500l2.250-2.250a2.475 2.475 0 0 0-3.500-3.500L9.500 7" },
   { id: "balancer", title: "Balancer", href: "#/balancer", key: "l", icon: "M10 3.500v13M6 16.500h8M3.500 6h13M5.500 6l-2.500 5.500h5zM14.500 6 12 11.500h5z" },
   { id: "events", title: "Events", href: "#/events", key: "e", icon: "M10 17a7 7 0 1 0 0-14 7 7 0 0 0 0 14zM10 6.500V10l2.500 2" },
@@ -39,6 +41,7 @@ const VIEWS = {
   connectors: [Connectors, Connector],
   links: [Links, Link],
   balancer: [Balancer],
+  storage: [Storage],
   events: [Events],
   acls: [Acls, AccessPart],
   alerts: [Alerts],

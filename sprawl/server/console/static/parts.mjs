@@ -48,20 +48,20 @@ export const Empty = ({ title, children }) => html`<div class="state">
 </div>`;
 
 const ADVICE = {
-  0: "The page keeps trying. If this lasts, see whether the node runs, or open the console of another node.",
-  401: "Log in to go on.",
+  0: "Retrying. If this persists, check that the broker is running, or open the console of another broker.",
+  401: "Log in to continue.",
   403: "Ask an administrator for the permission, or log in as another user.",
-  404: "It may have been deleted meanwhile. Go back to the list.",
-  429: "The page tries again soon.",
-  503: "The page tries again soon. If this lasts, look at the alerts.",
-  504: "Another node took too long. The page tries again soon.",
+  404: "It may have been deleted. Go back to the list.",
+  429: "Retrying shortly.",
+  503: "Retrying shortly. If this persists, check the alerts.",
+  504: "A request to another broker timed out. Retrying shortly.",
 };
 
 export function Problem({ error, again }) {
   return html`<div class="state bad" role="alert">
-    <strong>${error.status === 403 ? "Not allowed" : error.title}</strong>
+    <strong>${error.status === 403 ? "Permission denied" : error.title}</strong>
     <p>${visible(error.message)}</p>
-    <p>${ADVICE[error.status] ?? "See the log of the node."}</p>
+    <p>${ADVICE[error.status] ?? "See the broker's log."}</p>
     ${again && html`<button onClick=${again}>Try again</button>`}
   </div>`;
 }
@@ -70,7 +70,7 @@ export function Problem({ error, again }) {
 export const Silent = ({ brokers }) =>
   brokers.length > 0 &&
   html`<p class="stale" role="status">
-    Incomplete: ${brokers.length === 1 ? `broker ${brokers[0]} does` : `brokers ${brokers.join(", ")} do`} not answer. The page keeps trying.
+    Incomplete: ${brokers.length === 1 ? `broker ${brokers[0]} is` : `brokers ${brokers.join(", ")} are`} not responding. Retrying.
   </p>`;
 
 /** Shows `children(data)` once there are data. Old data stay while requests fail, with a warning. */
@@ -80,7 +80,7 @@ export function Loaded({ live, what, children }) {
     return html`<div class="state loading" role="status">Loading ${what}…</div>`;
   }
   return html`${live.error &&
-    html`<p class="stale" role="status">Not up to date: ${visible(live.error.message)} The page keeps trying.</p>`}
+    html`<p class="stale" role="status">Not up to date: ${visible(live.error.message)} Retrying.</p>`}
   <${Silent} brokers=${silentOf(live.data)} />
   ${children(live.data)}`;
 }

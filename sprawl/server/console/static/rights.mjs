@@ -12,9 +12,9 @@ export function useRights({ topic, group } = {}) {
   const about = Object.entries({ topic, group }).filter(([, name]) => name);
   const { data: rights } = useLive(`/v1/rights?${new URLSearchParams(about)}`, 60);
   const may = (kind, operation) =>
-    !rights || rights[kind]?.includes(operation) ? {} : off(`It takes the permission ${operation} on the ${kind}`);
-  may.create = !rights || rights.create_topics ? {} : off("It takes the permission create on the cluster or a topic");
-  may.write = !rights || rights.write_topics ? {} : off("It takes the permission write on a topic");
+    !rights || rights[kind]?.includes(operation) ? {} : off(`Requires the permission ${operation} on the ${kind}`);
+  may.create = !rights || rights.create_topics ? {} : off("Requires the permission create on the cluster or a topic");
+  may.write = !rights || rights.write_topics ? {} : off("Requires the permission write on a topic");
   may.seeAllTopics = !rights || rights.sees_all_topics;
   may.seeAllGroups = !rights || rights.sees_all_groups;
   return may;

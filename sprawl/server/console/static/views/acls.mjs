@@ -22,7 +22,7 @@ const NEW = {
 
 const Resource = ({ row }) => html`<span class="muted">${row.resource_type}</span>
   ${row.resource_type !== "cluster" && html` <${Name}>${row.resource}<//>`}
-  ${row.pattern === "prefixed" && html` <${Badge}>and all that begin so<//>`}`;
+  ${row.pattern === "prefixed" && html` <${Badge}>(prefix)<//>`}`;
 
 function Add({ close, changed }) {
   const [entry, setEntry] = useState(NEW);
@@ -46,7 +46,7 @@ function Add({ close, changed }) {
       <${Field} label="On">${choice("resource_type", TYPES)}<//>
       ${!cluster && html`<${Field} label="Names">${choice("pattern", ["literal", "prefixed"])}<//>`}
     </div>
-    ${!cluster && html`<${Field} label=${entry.pattern === "literal" ? "Name" : "Names begin with"}>
+    ${!cluster && html`<${Field} label=${entry.pattern === "literal" ? "Name" : "Name prefix"}>
       <input value=${entry.resource} onInput=${set("resource")} spellcheck="false" />
     <//>`}
     <${Field} label="Host" note="An address or a range; * stands for all"><input value=${entry.host} onInput=${set("host")} /><//>
@@ -102,11 +102,11 @@ export function Acls() {
     ${doomed &&
     html`<${FormDialog} title="Delete this ACL?" verb="Delete the ACL" tone="danger" act=${remove} close=${() => setDoomed(null)}>
       <p>${doomed.permission} <${Name}>${doomed.principal}<//> ${doomed.operation} on <${Resource} row=${doomed} /></p>
-      <p class="muted">Clients feel it at once.</p>
+      <p class="muted">The change takes effect immediately.</p>
     <//>`}`;
 }
 
 const PARTS = { users: Users, quotas: Quotas };
 
 export const AccessPart = ({ at: [, part] }) =>
-  Object.hasOwn(PARTS, part) ? html`<${PARTS[part]} />` : html`<${Empty} title="There is no such view"><a href="#/acls">Go to the ACLs</a><//>`;
+  Object.hasOwn(PARTS, part) ? html`<${PARTS[part]} />` : html`<${Empty} title="Page not found"><a href="#/acls">Go to the ACLs</a><//>`;

@@ -7,25 +7,37 @@ import { useLive } from "../live.mjs";
 import { Badge, Empty, Heading, Loaded, Name, Panel, Sentence } from "../parts.mjs";
 import { useRights } from "../rights.mjs";
 import { Table } from "../table.mjs";
-import { duration, time, visible } from "../text.mjs";
-import { Findings, useIncidents } from "./findings.mjs";
+import { duration, time } from "../text.mjs";
+import { Diagnosis, Findings, useIncidents } from "./findings.mjs";
 import { manualAt } from "./manual.mjs";
 
 export const FIRING = "/v1/alerts?of=cluster";
 
-/** Returns the text of an alert. One about a node itself begins with the node. */
-export const toldOf = (alert) => visible(alert.subject === "node" ? `Broker ${alert.node}: ${alert.text}` : alert.text);
+const brokersOf = (alerts) => {
+  const ids = [...new Set(alerts.map((alert) => alert.node))].sort((one, other) => one - other);
+  return `${ids.length === 1 ? "broker" : "brokers"} ${ids.join(", ")}`;
+};
+
+/** Returns one diagnosis per name and subject, as `merge_identical` in base/contract/alerts.py does. */
+export function merged(alerts) {
+  return groupedBy(alerts, (alert) => `${alert.name} ${alert.subject}`).map((same) => {
+    const alert = same.find((candidate) => candidate.headline) ?? same[0];
+    const causes = groupedBy(same, (one) => one.cause || one.text).map((group) => [brokersOf(group), group[0].cause || group[0].text]);
+    const cause = causes.length === 1 ? causes[0][1] : causes.map((pair) => pair.join(": ")).join("; ");
+    const headline = alert.local_problem ? `${alert.local_problem} on ${brokersOf(same)}` : alert.headline;
+    return { ...alert, cause, headline: headline || `${alert.name} on ${brokersOf(same)}` };
+  });
+}
 
 /** Returns the alerts that are not silenced; undefined before the first answer. */
 export const audible = (alerts) => alerts?.filter((each) => !each.silenced_until);
 
 /** Joins alerts of one name, because one certificate may serve several listeners of all brokers. */
-export function grouped(alerts) {
+export const grouped = (alerts) => groupedBy(alerts ?? [], (alert) => `${alert.name} ${Boolean(alert.silenced_until)}`);
+
+function groupedBy(alerts, keyOf) {
   const groups = new Map();
-  for (const each of alerts ?? []) {
-    const key = `${each.name} ${Boolean(each.silenced_until)}`;
-    groups.set(key, [...(groups.get(key) ?? []), each]);
-  }
+  for (const alert of alerts) groups.set(keyOf(alert), [...(groups.get(keyOf(alert)) ?? []), alert]);
   return [...groups.values()];
 }
 
@@ -50,7 +62,7 @@ function Silence({ alerts, close, changed }) {
     changed();
   };
   return html`<${FormDialog} title="Silence ${alert.name}?" verb="Silence it" act=${silence} close=${close}>
-    <p>The alert stays in this list, but nodes do not send it to the webhook.</p>
+    <p>The alert stays in this list, but brokers do not send it to the webhook.</p>
     <${Field} label="For">
       <select value=${minutes} onInput=${(event) => setMinutes(event.target.value)}>
         ${LENGTHS.map(([value, label]) => html`<option value=${value}>${label}</option>`)}
@@ -61,14 +73,13 @@ function Silence({ alerts, close, changed }) {
 
 function Firing({ alerts, silence, may }) {
   const [alert] = alerts;
-  const brokers = [...new Set(alerts.map((each) => each.node))].sort((one, other) => one - other);
   const manual = manualAt(alert.docs);
   return html`<li class="finding">
     <${Badge} tone=${alert.silenced_until ? "" : toneOf(alert)}>${alert.severity}<//>
     <div>
-      ${[...new Set(alerts.map(toldOf))].map((each) => html`<strong class="told"><${Sentence} text=${each} /></strong>`)}
+      ${merged(alerts).map((diagnosis) => html`<${Diagnosis} ...${diagnosis} />`)}
       <p class="muted">
-        ${alert.name} on ${brokers.length === 1 ? "broker" : "brokers"} ${brokers.join(", ")}, for ${duration(Math.max(...alerts.map((each) => each.for_seconds)))}
+        ${alert.name} on ${brokersOf(alerts)}, for ${duration(Math.max(...alerts.map((each) => each.for_seconds)))}
         ${alert.silenced_until ? `, silenced until ${time(alert.silenced_until)}` : ""}
         ${" "}<button class="small" ...${may} onClick=${silence}>Silence</button>
       </p>

@@ -35,17 +35,17 @@ function Nodes({ nodes }) {
     { title: "Network", by: (row) => row.network, of: (row) => load(row.network, "Network", row.id) },
     { title: "Load", by: (row) => row.cpu, of: (row) => load(row.cpu, "Load", row.id) },
   ];
-  return html`<${Panel} title="Brokers now" note="used parts of their capacity"><${Table} columns=${columns} rows=${nodes} label="Loads" /><//>`;
+  return html`<${Panel} title="Brokers now" note="utilization"><${Table} columns=${columns} rows=${nodes} label="Loads" /><//>`;
 }
 
 function Size({ size, now }) {
   if (size.hours.length < 2) return null;
   const hours = [{ in: 0, nodes: size.advised }, ...size.hours];
   const series = [
-    { label: "Brokers needed by then", colour: "--accent", values: hours.map((each) => each.nodes), fill: true },
+    { label: "Brokers needed", colour: "--accent", values: hours.map((each) => each.nodes), fill: true },
     { label: "Brokers now", colour: "--second", values: hours.map(() => size.nodes), dash: [5, 5] },
   ];
-  return html`<${Panel} title="Size of the cluster" note=${`advised now: ${size.advised}; ${visible(size.reason)}`}>
+  return html`<${Panel} title="Cluster size" note=${`recommended now: ${size.advised}; ${visible(size.reason)}`}>
     <${Chart} label="Brokers needed in the next hours" times=${hours.map((each) => now + each.in * 60 * MINUTE)} series=${series}
       format=${(value) => (value === null ? "–" : String(Math.round(value)))} last="at the end" />
   <//>`;
@@ -57,7 +57,7 @@ function Forecast() {
   return html`<${Loaded} live=${live} what="the forecast">
     ${(forecast) => {
       if (!forecast.partitions.length) {
-        return html`<${Panel} title="Forecast"><${Empty} title="No forecast yet">${visible(forecast.why ?? "No partition carries anything.")}<//><//>`;
+        return html`<${Panel} title="Forecast"><${Empty} title="No forecast yet">${visible(forecast.why ?? "No partition has traffic.")}<//><//>`;
       }
       const rows = forecast.partitions;
       const row = rows[Math.min(chosen, rows.length - 1)];
@@ -81,10 +81,10 @@ function Forecast() {
 }
 
 function NoPlan({ state }) {
-  if (state.held) return html`<${Empty} title="Moves are held back">${visible(state.held)}<//>`;
-  if (state.worst === null) return html`<${Empty} title="Loads are not known yet">The controller first measures them for some minutes.<//>`;
+  if (state.held) return html`<${Empty} title="Moves are on hold">${visible(state.held)}<//>`;
+  if (state.worst === null) return html`<${Empty} title="Load is not measured yet">The controller needs a few minutes of measurements.<//>`;
   if (state.worst > TOO_FULL) return html`<${Empty} title="No move would help now">A broker is expected to be overloaded. Add brokers, or partitions to the busiest topics.<//>`;
-  return html`<${Empty} title="Nothing needs to move">Loads are spread well enough, now and in the next half hour.<//>`;
+  return html`<${Empty} title="Nothing needs to move">Load is balanced now, and is predicted to stay so for 30 minutes.<//>`;
 }
 
 export function Balancer() {
@@ -114,7 +114,7 @@ export function Balancer() {
         <${Panel} title="Plan" note=${plan ? plural(plan.moves.length, "move") : ""}>
           ${plan
             ? html`<${Table} columns=${MOVES} rows=${plan.moves} label="Planned moves" />
-                <p class="below"><button class="primary" ...${allowed} onClick=${() => setDialog("approve")}>Carry out the plan</button></p>`
+                <p class="below"><button class="primary" ...${allowed} onClick=${() => setDialog("approve")}>Apply the plan</button></p>`
             : html`<${NoPlan} state=${state} />`}
         <//>
         ${state.nodes.length > 0 && html`<${Nodes} nodes=${state.nodes} />`}
@@ -122,21 +122,21 @@ export function Balancer() {
     <//>
     <${Forecast} />
     ${history.data?.length > 0 &&
-    html`<${Panel} title="Moves so far" note=${`${count(history.data.length)} latest`}>
-      <${Table} columns=${[{ title: "Time", of: (row) => time(row.time) }, ...MOVES]} rows=${[...history.data].reverse()} label="Moves so far" />
+    html`<${Panel} title="Completed moves" note=${`${count(history.data.length)} latest`}>
+      <${Table} columns=${[{ title: "Time", of: (row) => time(row.time) }, ...MOVES]} rows=${[...history.data].reverse()} label="Completed moves" />
       <p class="below"><button ...${allowed} onClick=${() => setDialog("undo")}>Revert the last plan</button></p>
     <//>`}
-    ${dialog === "approve" && html`<${FormDialog} title="Carry out the plan?" verb="Carry out" act=${() => act("approve", { plan: plan.id })} close=${close}>
-      <p>${plural(plan.moves.length, "move")} will begin now. Clients go on, and find new leaders by themselves.</p>
+    ${dialog === "approve" && html`<${FormDialog} title="Apply the plan?" verb="Apply" act=${() => act("approve", { plan: plan.id })} close=${close}>
+      <p>${plural(plan.moves.length, "move")} will start now. Clients discover the new leaders automatically.</p>
     <//>`}
     ${dialog === "undo" && html`<${FormDialog} title="Revert the last plan?" verb="Revert" act=${() => act("undo")} close=${close}>
-      <p>Partitions go back to where they were before the last plan.</p>
+      <p>Restores the assignments from before the last plan.</p>
     <//>`}
     ${dialog === "plan" && html`<${FormDialog} title="Plan moves now?" verb="Plan" act=${() => act("plan")} close=${close}>
-      <p>The controller looks at all loads now. Nothing moves before you carry out the plan.</p>
+      <p>The controller evaluates the load now. Nothing moves until you apply the plan.</p>
     <//>`}
     ${["pause", "resume"].includes(dialog) && html`<${FormDialog} title=${dialog === "pause" ? "Pause the balancer?" : "Resume the balancer?"}
       verb=${dialog === "pause" ? "Pause" : "Resume"} act=${() => act(dialog)} close=${close}>
-      <p>${dialog === "pause" ? "No partition moves by itself until you resume." : "In mode auto, the balancer moves partitions by itself again."}</p>
+      <p>${dialog === "pause" ? "No partition moves automatically until you resume." : "In mode auto, the balancer moves partitions automatically again."}</p>
     <//>`}`;
 }

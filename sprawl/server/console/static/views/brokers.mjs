@@ -10,11 +10,12 @@ import { Table } from "../table.mjs";
 import { count, plural, visible } from "../text.mjs";
 import { Disks } from "./disks.mjs";
 import { Load } from "./load.mjs";
+import { Gossip, Peers } from "./peers.mjs";
 import { Settings } from "./settings.mjs";
 
 const address = ({ host, port }) => (host?.includes(":") ? `[${host}]:${port}` : `${host}:${port}`);
 
-const STATES = { fenced: ["bad", "down"], silent: ["bad", "no answer"], active: ["good", "running"] };
+const STATES = { fenced: ["bad", "offline"], silent: ["bad", "not responding"], active: ["good", "online"] };
 const State = ({ broker }) => {
   const [tone, told] = STATES[broker.state];
   return html`<${Badge} tone=${tone}>${told}<//>${" "}${broker.controller && html`<${Badge}>controller<//>`}`;
@@ -24,7 +25,7 @@ const COLUMNS = [
   { title: "Broker", by: (row) => row.id, of: (row) => html`<a href=${`#/brokers/${row.id}`}>${row.id}</a>` },
   { title: "State", by: (row) => Object.keys(STATES).indexOf(row.state), of: (row) => html`<${State} broker=${row} />` },
   { title: "Address", by: (row) => row.host, kind: "wide", of: (row) => html`<${Name}>${address(row)}<//>` },
-  { title: "Machine", by: (row) => row.machine, kind: "wide", of: (row) => html`<${Name}>${row.machine}<//>` },
+  { title: "Host", by: (row) => row.machine, kind: "wide", of: (row) => html`<${Name}>${row.machine}<//>` },
   { title: "Rack", by: (row) => row.rack ?? "", kind: "wide", of: (row) => (row.rack === null ? "–" : html`<${Name}>${row.rack}<//>`) },
   { title: "Version", by: (row) => row.version ?? "", kind: "wide", of: (row) => html`<${Name}>${row.version ?? "unknown"}<//>` },
   { title: "Leaders", by: (row) => row.leaders, kind: "number", of: (row) => count(row.leaders) },
@@ -38,14 +39,14 @@ export const BrokerTable = ({ rows }) =>
 function ByMachine({ rows }) {
   const names = [...new Set(rows.map((row) => row.machine))];
   if (names.length === rows.length) return html`<${Panel}><${BrokerTable} rows=${rows} /><//>`;
-  const columns = COLUMNS.filter((column) => !["Machine", "Rack"].includes(column.title));
+  const columns = COLUMNS.filter((column) => !["Host", "Rack"].includes(column.title));
   return names.map((name) => {
     const own = rows.filter((row) => row.machine === name);
     const running = own.filter((row) => row.state === "active").length;
     const leaders = own.reduce((sum, row) => sum + row.leaders, 0);
     const rack = own[0].rack === null ? "" : `rack ${visible(own[0].rack)}, `;
-    const note = `${rack}${running} of ${plural(own.length, "broker")} running, ${plural(leaders, "leader")}`;
-    return html`<${Panel} key=${name} title=${`Machine ${visible(name)}`} note=${note}>
+    const note = `${rack}${running} of ${plural(own.length, "broker")} online, ${plural(leaders, "leader")}`;
+    return html`<${Panel} key=${name} title=${`Host ${visible(name)}`} note=${note}>
       <${Table} columns=${columns} rows=${own} label=${`Brokers of ${visible(name)}`} keyOf=${(row) => row.id} />
     <//>`;
   });
@@ -54,7 +55,7 @@ function ByMachine({ rows }) {
 const FEATURES = [
   { title: "Feature", kind: "lead", by: (row) => row.name, of: (row) => html`<${Name}>${row.name}<//>` },
   { title: "Level", kind: "number", by: (row) => row.level, of: (row) => row.level },
-  { title: "Possible", kind: "number", by: (row) => row.highest, of: (row) => `${row.lowest}–${row.highest}` },
+  { title: "Supported", kind: "number", by: (row) => row.highest, of: (row) => `${row.lowest}–${row.highest}` },
 ];
 
 /** Features whose level may rise after all brokers are upgraded. */
@@ -67,14 +68,14 @@ function Features() {
     await ask("POST", "/v1/features", {});
     live.refresh();
   };
-  return html`<${Panel} title="Features" note="that need all brokers to be upgraded">
+  return html`<${Panel} title="Features" note="levels can be raised once all brokers are upgraded">
       ${low.length > 0 && html`<p class="inside"><button ...${may("cluster", "alter")} onClick=${() => setRaising(true)}>Raise ${plural(low.length, "level")}</button></p>`}
       <${Loaded} live=${live} what="features">${(rows) => html`<${Table} columns=${FEATURES} rows=${rows} label="Features" />`}<//>
     <//>
     ${raising &&
-    html`<${FormDialog} title="Raise the levels of features?" verb="Raise" act=${raise} close=${() => setRaising(false)}>
+    html`<${FormDialog} title="Raise the feature levels?" verb="Raise" act=${raise} close=${() => setRaising(false)}>
       <ul>${low.map((each) => html`<li>${visible(each.name)}: ${each.level} → ${each.highest}</li>`)}</ul>
-      <p>Brokers of older versions cannot join the cluster then.</p>
+      <p>Brokers with older versions can no longer join the cluster.</p>
     <//>`}`;
 }
 
@@ -82,6 +83,8 @@ export function Brokers() {
   const live = useLive("/v1/brokers");
   return html`<${Heading} title="Brokers" />
     <${Loaded} live=${live} what="brokers">${(rows) => html`<${ByMachine} rows=${rows} />`}<//>
+    <${Peers} />
+    <${Gossip} />
     <${Disks} />
     <${Load} clients />
     <${Features} />`;
@@ -98,8 +101,8 @@ function Remove({ id, close }) {
     location.hash = "#/brokers";
   };
   return html`<${FormDialog} title=${`Remove broker ${id} from the cluster?`} verb="Remove" tone="danger" act=${remove} close=${close}>
-    <p>Do this only if it never starts again.${" "}
-      ${left?.length > 0 && `${plural(left.length, "partition needs", "partitions need")} another replica for it.`}</p>
+    <p>Do this only if the broker will never start again.${" "}
+      ${left?.length > 0 && `${plural(left.length, "partition needs", "partitions need")} a new replica.`}</p>
   <//>`;
 }
 
@@ -114,7 +117,7 @@ export function Broker({ at: [, id] }) {
       ${(broker) => html`<${Facts}>
           <${Fact} label="State"><${State} broker=${broker} /><//>
           <${Fact} label="Address"><${Name}>${address(broker)}<//><//>
-          <${Fact} label="Machine"><${Name}>${broker.machine}<//><//>
+          <${Fact} label="Host"><${Name}>${broker.machine}<//><//>
           <${Fact} label="Version"><${Name}>${broker.version ?? "unknown"}<//><//>
           <${Fact} label="Leaders">${count(broker.leaders)}<//>
           <${Fact} label="Replicas">${count(broker.replicas)}<//>

@@ -92,7 +92,7 @@ export function ChooseColumns({ records, columns, choose, close }) {
     <p class="muted">
       ${offered.length
         ? `Choose up to ${MOST_COLUMNS} fields. These are from the first messages of the list.`
-        : "These messages have no fields, because they are no JSON and have no schema."}
+        : "These messages have no fields, because they are not JSON and have no schema."}
     </p>
     <div class="offered">
       ${offered.map((path) => html`<label>

@@ -56,8 +56,8 @@ function Configure({ connector, close, changed }) {
 }
 
 /** Kafka Connect is optional: status 501 says that none is set. */
-const NotSet = () => html`<${Empty} title="No Kafka Connect is set">
-  Set sprawl.connect.url to the address of a worker, such as http://127.0.0.1:8083, and restart the nodes.
+const NotSet = () => html`<${Empty} title="Kafka Connect is not configured">
+  Set sprawl.connect.url to the address of a worker, such as http://127.0.0.1:8083, and restart the brokers.
 <//>`;
 
 export function Connectors() {
@@ -113,7 +113,7 @@ export function Connector({ at: [, name] }) {
     <//>
     ${["restart", "pause", "resume"].includes(dialog) &&
     html`<${FormDialog} title=${`${dialog[0].toUpperCase()}${dialog.slice(1)} ${visible(name)}?`} verb=${dialog[0].toUpperCase() + dialog.slice(1)} act=${() => act(dialog)} close=${close}>
-      <p>${dialog === "restart" ? "The connector and all its tasks start again, from their last committed offsets." : dialog === "pause" ? "Its tasks stop to copy records until you resume them." : "Its tasks go on where they stopped."}</p>
+      <p>${dialog === "restart" ? "The connector and all its tasks start again, from their last committed offsets." : dialog === "pause" ? "Its tasks stop copying records until you resume them." : "Its tasks continue where they stopped."}</p>
     <//>`}
     ${dialog === "config" && html`<${Configure} connector=${found} close=${close} changed=${live.refresh} />`}
     ${dialog === "delete" && html`<${DeleteDialog} what="connector" name=${name} act=${remove} close=${close}>Its tasks stop. Records that it has copied stay.<//>`}`;

@@ -23,16 +23,16 @@ function Undelete({ topic, close }) {
     await ask("POST", path, wanted);
     location.hash = at`#/topics/${wanted.name}`;
   };
-  const verb = warnings ? "Undelete all the same" : "Undelete";
+  const verb = warnings ? "Undelete anyway" : "Undelete";
   return html`<${FormDialog} key=${verb} title=${`Undelete topic ${visible(topic.name)}?`} verb=${verb} act=${undelete} close=${close} ready=${name.trim() !== ""} stays>
-    <p>Its ${plural(topic.partitions, "partition")} come back with their records, settings and the offsets of groups.</p>
+    <p>Its ${plural(topic.partitions, "partition")} are restored with their records, settings and group offsets.</p>
     <${Field} label="Name" note="If a new topic has the former name, choose another one or swap both">
       <input value=${name} onInput=${(event) => (setName(event.target.value), setWarnings(null))} autocomplete="off" spellcheck="false" />
     <//>
     <label>
       <input type="checkbox" checked=${replace} onInput=${(event) => (setReplace(event.target.checked), setWarnings(null))} /> Swap with a topic that has this name
     </label>
-    ${warnings?.map((warning) => html`<p class="stale" role="status">Mind that ${visible(warning)}.</p>`)}
+    ${warnings?.map((warning) => html`<p class="stale" role="status">Note that ${visible(warning)}.</p>`)}
   <//>`;
 }
 

@@ -19,7 +19,7 @@ function Sync({ disk }) {
 function FullIn({ disk }) {
   if (disk.unknown) return "–";
   if (disk.free_bytes === 0) return html`<${Badge} tone="bad">full<//>`;
-  if (disk.fills === null) return html`<span class="muted" title="A broker needs ten minutes to tell.">not known yet</span>`;
+  if (disk.fills === null) return html`<span class="muted" title="A broker needs ten minutes of measurements.">not known yet</span>`;
   if (!disk.fills) return "not filling";
   const days = disk.days_until_full;
   if (days < FEW_DAYS) return html`<${Badge} tone="warn">${duration(days * 86400)}<//>`;
@@ -30,10 +30,10 @@ const COLUMNS = [
   { title: "Broker", by: (row) => row.node, of: (row) => html`<a href=${`#/brokers/${row.node}`}>${row.node}</a>` },
   { title: "Directory", kind: "wide", by: (row) => row.path ?? "", of: (row) => (row.path === null ? "–" : html`<${Name}>${row.path}<//>`) },
   { title: "Used", kind: "number wide", by: (row) => row.used_bytes, of: (row) => bytes(row.used_bytes) },
-  { title: "By its partitions", kind: "number wide", by: (row) => row.log_bytes, of: (row) => bytes(row.log_bytes) },
+  { title: "Logs", kind: "number wide", by: (row) => row.log_bytes, of: (row) => bytes(row.log_bytes) },
   { title: "Free", kind: "number", by: (row) => row.free_bytes, of: (row) => bytes(row.free_bytes) },
   { title: "Full in", kind: "number", by: (row) => row.days_until_full ?? Infinity, of: (row) => html`<${FullIn} disk=${row} />` },
-  { title: "Sync", kind: "number", by: (row) => row.sync_ms, of: (row) => html`<${Sync} disk=${row} />` },
+  { title: "Fsync", kind: "number", by: (row) => row.sync_ms, of: (row) => html`<${Sync} disk=${row} />` },
 ];
 
 /** `broker`: shows only this one, unless it has stepped aside and the others are worth a comparison. */
@@ -42,12 +42,12 @@ export function Disks({ broker }) {
   const all = live.data ?? [];
   const own = all.filter((disk) => disk.node === broker);
   const disks = broker === undefined || own.some((disk) => disk.stepped_aside) ? all : own;
-  return html`<${Panel} title="Disks" note="brokers on one machine may share a disk">
+  return html`<${Panel} title="Disks" note="brokers on one host may share a disk">
     <${Loaded} live=${live} what="the disks">
       ${() => html`<${Table} columns=${COLUMNS} rows=${disks} label="Disks" keyOf=${(row) => row.node} />
         ${disks
           .filter((disk) => disk.stepped_aside)
-          .map((disk) => html`<p class="below">Broker ${disk.node} has stepped aside, because its disk was far slower than the others. It returns once the disk has been well for a while.</p>`)}
+          .map((disk) => html`<p class="below">Broker ${disk.node} has released its partitions, because its disk was far slower than the others. It takes them back once the disk has recovered.</p>`)}
         ${disks.filter((disk) => disk.unknown).map((disk) => html`<p class="below muted">Broker ${disk.node} ${visible(disk.unknown)}.</p>`)}`}
     <//>
   <//>`;

@@ -127,11 +127,11 @@ export function Download({ topic, wanted, close }) {
     <span><b>${title}</b><small>${note}</small></span>
   </label>`;
   return html`<${FormDialog} title="Download messages" verb="Download" act=${load} close=${close}>
-    <p>All messages that the present search finds, in the same order, up to ${count(MOST)}.</p>
+    <p>All messages that match the current search, in the same order, up to ${count(MOST)}.</p>
     ${choice("jsonl", "JSON lines", "Exact. `sprawl-admin topic produce --format json` takes them.")}
     ${choice("csv", "CSV", "For spreadsheets, with a column for each field. `sprawl-admin topic produce --format csv` takes it back.")}
     ${found !== null && html`<${Progress} found=${found} stop=${() => (run.current.stopped = true)} verb="Stop and save these" />`}
     ${found?.unavailable.length > 0 &&
-    html`<p class="stale" role="status">Waiting for partition ${found.unavailable.slice(0, 10).join(", ")}, whose leader does not answer. If you stop now, the file lacks its messages.</p>`}
+    html`<p class="stale" role="status">Waiting for partition ${found.unavailable.slice(0, 10).join(", ")}, whose leader is not responding. If you stop now, the file lacks its messages.</p>`}
   <//>`;
 }

@@ -10,7 +10,6 @@ import { manualAt } from "./manual.mjs";
 export const TONES = { critical: "bad", warning: "warn", unknown: "warn", advice: "quiet", ok: "good" };
 const SLOW = ["damage", "disk"]; // checks that the quick ones leave out; they have the verdicts on groups
 const URGENT = ["critical", "warning"];
-const FAULTS = { "broker-down": "is down", "broker-silent": "does not answer" };
 
 const VIEWS = { brokers: "#/brokers", machines: "#/brokers", offline: "#/unhealthy", "under-replicated": "#/unhealthy" };
 
@@ -21,23 +20,34 @@ function placeOf({ check, subjects = [] }) {
   return only.type === "group" ? path`#/groups/${only.name}` : (VIEWS[check] ?? null);
 }
 
-/** Shows the next step, and its command with a button to copy it. */
-export function NextStep({ step, command }) {
-  const advice = step && command ? `${step}: ` : (step ?? "");
-  return html`<p><b>Next:</b> <${Sentence} text=${advice} />${command && html`<code class="command">${visible(command)}</code><${Copy} text=${command} />`}</p>`;
+/** Returns the evidence as a sentence, as `Diagnosis.evidence` does. A leading name keeps its spelling. */
+function evidenceOf(cause, subjects) {
+  const [word] = cause.split(" ");
+  const isName = !/^\p{L}+$/u.test(word) || subjects.some(({ name, part }) => word === name || word === part);
+  return `${isName ? cause : cause[0].toUpperCase() + cause.slice(1)}${cause.endsWith(".") ? "" : "."}`;
+}
+
+/** Shows a headline, the evidence, and one action. Brokers before 0.7.0 send no headline. `children` extend the evidence. */
+export function Diagnosis({ headline, cause, subjects = [], step, command, href, children }) {
+  const title = headline && (href ? html`<a href=${href}>${visible(headline)}</a>` : visible(headline));
+  const fix = step && command ? `${step}: ` : (step ?? "");
+  return html`${title && html`<strong class="told">${title}</strong>`}
+    ${cause && html`<p><${Sentence} text=${evidenceOf(cause, subjects)} /></p>`}
+    ${children}
+    ${(step || command) &&
+    html`<p><b>Fix:</b> <${Sentence} text=${fix} />${command && html`<code class="command">${visible(command)}</code><${Copy} text=${command} />`}</p>`}`;
 }
 
 function Incident({ incident, links }) {
   const [level, place, manual] = [incident.level, placeOf(incident), links && manualAt(incident.docs)];
-  const title = incident.kind in FAULTS ? `Broker ${incident.subject} ${FAULTS[incident.kind]}` : visible(incident.title);
+  const step = "step" in incident ? incident.step : incident.remedy;
   return html`<li class="finding ${TONES[level]}">
     <${Badge} tone=${TONES[level]}>${level}<//>
     <div>
-      <strong>${place ? html`<a href=${place}>${title}</a>` : title}</strong>
-      ${incident.since && html` <span class="muted" title=${time(incident.since)}>since ${time(incident.since)}, ${ago(incident.since)}</span>`}
-      <p><${Sentence} text=${incident.message} /></p>
-      ${incident.effects.length > 0 && html`<ul class="effects">${incident.effects.map((each) => html`<li>${visible(each)}</li>`)}</ul>`}
-      ${incident.remedy && html`<${NextStep} step=${"step" in incident ? incident.step : incident.remedy} command=${incident.command} />`}
+      <${Diagnosis} ...${incident} headline=${incident.headline || incident.title} cause=${incident.message} step=${step} href=${place}>
+        ${incident.since && html`<p class="muted">Since ${time(incident.since)}, ${ago(incident.since)}</p>`}
+        ${incident.effects.length > 0 && html`<ul class="effects">${incident.effects.map((effect) => html`<li>${visible(effect)}</li>`)}</ul>`}
+      <//>
       ${manual && html`<p><a href=${manual}>Explanation and steps</a></p>`}
     </div>
   </li>`;
@@ -64,8 +74,8 @@ export const urgent = (incidents) => (incidents ?? []).filter((each) => URGENT.i
 /** `quiet`: shows nothing while there is nothing to do. `links`: leads to the manual. */
 export function Findings({ live, quiet = false, links = true }) {
   if (quiet && !live.data?.length) return null;
-  return html`<${Panel} title="What to do" note="by the checks of the doctor">
-    <${Loaded} live=${live} what="findings">
+  return html`<${Panel} title="What to do" note="results of the doctor's checks">
+    <${Loaded} live=${live} what="check results">
       ${(found) =>
         found.length
           ? html`<ul class="findings">${found.map((each) => html`<${Incident} incident=${each} links=${links} />`)}</ul>`

@@ -22,13 +22,13 @@ export function GrantFields({ grant, change }) {
     <input value=${grant[name]} onInput=${(event) => change({ ...grant, [name]: event.target.value })} spellcheck="false" autocomplete="off" />
   <//>`;
   return html`<div class="fields">
-      ${field("read", "May read topics", "Names with commas; * stands for all")}
+      ${field("read", "May read topics", "Comma-separated names; * stands for all")}
       ${field("group", "As group", "The group.id of its consumers")}
     </div>
-    ${field("write", "May write topics", "Names with commas")}
+    ${field("write", "May write topics", "Comma-separated names")}
     <label>
       <input type="checkbox" checked=${grant.prefixed} onInput=${(event) => change({ ...grant, prefixed: event.target.checked })} /> Also
-      all topics and groups whose names begin so
+      all topics and groups with these prefixes
     </label>`;
 }
 

@@ -38,13 +38,13 @@ const COLUMNS = [
     kind: "lead",
     of: (row) => html`<a href=${path`#/groups/${row.id}`}><${Name}>${row.id}<//></a><${Under}>${row.type}, ${row.verdict?.kind.replaceAll("-", " ") ?? row.state.toLowerCase()}<//>`,
   },
-  { title: "Verdict", by: (row) => rankOf(row.verdict), kind: "wide", of: (row) => (row.verdict ? html`<${Kind} verdict=${row.verdict} />` : "–") },
+  { title: "Diagnosis", by: (row) => rankOf(row.verdict), kind: "wide", of: (row) => (row.verdict ? html`<${Kind} verdict=${row.verdict} />` : "–") },
   { title: "Members", by: (row) => row.members, kind: "number wide", of: (row) => count(row.members) },
   { title: "Topics", by: (row) => row.topics[0] ?? "", kind: "wide", of: (row) => html`<${Topics} names=${row.topics} />` },
   { title: "State", by: (row) => row.state, kind: "wide", of: (row) => html`<${State} state=${row.state} />` },
   { title: "Kind", by: (row) => row.type, kind: "wide", of: (row) => row.type },
   { title: "Lag", by: (row) => row.lag?.records, kind: "number", of: (row) => html`<${GroupLag} lag=${row.lag} />` },
-  { title: "Behind by", by: (row) => row.lag?.seconds, kind: "number", of: (row) => duration(row.lag?.seconds) },
+  { title: "Delay", by: (row) => row.lag?.seconds, kind: "number", of: (row) => duration(row.lag?.seconds) },
 ];
 
 export function Groups() {
@@ -61,8 +61,8 @@ export function Groups() {
   return html`<${Heading} title="Groups" />
     <div class="bar-of-tools">
       <${Search} label="Search groups" value=${search} onInput=${setSearch} />
-      <select aria-label="Kind of groups" value=${kind} onInput=${(event) => setKind(event.target.value)}>
-        <option value="">All kinds</option>
+      <select aria-label="Group type" value=${kind} onInput=${(event) => setKind(event.target.value)}>
+        <option value="">All types</option>
         ${KINDS.map((each) => html`<option value=${each}>${each}</option>`)}
       </select>
     </div>
@@ -74,9 +74,9 @@ export function Groups() {
           .filter((row) => [row.id, ...row.topics].some((name) => name.toLowerCase().includes(wanted)) && (!kind || row.type === kind))
           .sort((one, other) => byGravity(one.verdict, other.verdict));
         if (rows.length) return html`<${Panel}><${Table} columns=${COLUMNS} rows=${rows} label="Groups" keyOf=${(row) => row.id} /><//>`;
-        if (!groups.length && !may.seeAllGroups) return html`<${Empty} title="No groups that you may see">It takes the permission describe or read on a group.<//>`;
+        if (!groups.length && !may.seeAllGroups) return html`<${Empty} title="No visible groups">Requires the permission describe or read on a group.<//>`;
         return html`<${Empty} title=${groups.length ? "No such group" : "No groups yet"}>
-          ${groups.length ? "Search for another part of the name, or choose all kinds." : "A group appears once a consumer joins it."}
+          ${groups.length ? "Search for another part of the name, or choose all types." : "A group appears once a consumer joins it."}
         <//>`;
       }}
     <//>`;
@@ -125,13 +125,13 @@ function Lag({ group }) {
     { title: "Next record", by: (row) => row.committed_offset, kind: "number", of: (row) => html`<${NextRecord} row=${row} isShared=${isShared} />` },
     { title: "Log end", by: (row) => row.next_offset, kind: "number wide", of: (row) => count(row.next_offset) },
     { title: "Lag", by: (row) => row.lag, kind: "number", of: (row) => count(row.lag) },
-    { title: "Behind by", by: (row) => row.lag_seconds, kind: "number wide", of: (row) => duration(row.lag_seconds) },
+    { title: "Delay", by: (row) => row.lag_seconds, kind: "number wide", of: (row) => duration(row.lag_seconds) },
   ];
   const parts = [...(lag.data ?? [])];
   return html`<${Panel} title="Lag over time" note="unread records of all partitions">
       <${Loaded} live=${history} what="the lag">
         ${(points) => {
-          if (points.length < 2) return html`<${Empty} title="Not enough measurements yet">The first line appears after some ten seconds, once the group has committed offsets.<//>`;
+          if (points.length < 2) return html`<${Empty} title="Not enough measurements yet">The chart appears shortly after the group has committed offsets.<//>`;
           const series = [{ label: "Lag", colour: "--accent", values: points.map((each) => each.records), fill: true }];
           return html`<${Chart} label="Lag" times=${points.map((each) => each.time)} series=${series} events=${events} format=${(value) => count(value === null ? null : Math.round(value))} />`;
         }}
@@ -155,7 +155,7 @@ function Members({ group }) {
     { title: "Member", by: (row) => row.instance_id ?? row.id, kind: "wide", of: (row) => html`<${Name}>${row.instance_id ?? row.id}<//>` },
     { title: "Partitions", kind: "long", of: (row) => visible(partitionsOf(row)) || "–" },
   ];
-  if (!group.members.length) return html`<${Empty} title="No members">No consumer of this group runs at the moment.<//>`;
+  if (!group.members.length) return html`<${Empty} title="No members">The group has no active consumers.<//>`;
   return html`<${Panel}><${Table} columns=${columns} rows=${group.members} label="Members" keyOf=${(row) => row.id} /><//>`;
 }
 
@@ -174,7 +174,7 @@ function Rebalances({ id }) {
     ${(rows) =>
       rows.length
         ? html`<${Panel}><${Table} columns=${columns} rows=${[...rows].reverse()} label="Rebalances" /><//>`
-        : html`<${Empty} title="No rebalances">The coordinator remembers the last ones since it took over.<//>`}
+        : html`<${Empty} title="No rebalances">The history starts when the current coordinator took over.<//>`}
   <//>`;
 }
 
@@ -185,7 +185,7 @@ function DeadLetters({ id }) {
   const topic = configs.data?.find((each) => each.name === LETTERS)?.value;
   const locked = deliveries.data?.reduce((sum, each) => sum + each.locked, 0);
   return html`<${Facts}>
-    <${Fact} label="With members now">${count(locked)}<small> records</small><//>
+    <${Fact} label="Acquired">${count(locked)}<small> records</small><//>
     <${Fact} label="Dead letters" href=${topic ? path`#/topics/${topic}` : undefined}>
       ${topic ? html`<${Name}>${topic}<//>` : html`<small>No topic is set: ${LETTERS}</small>`}
     <//>
@@ -220,7 +220,7 @@ function Waiting({ id, members }) {
       rows.length
         ? html`<${Panel}><${Table} columns=${columns} rows=${rows} label="Waiting records" /><//>
             <p class="muted">At most the 100 oldest records of each partition.</p>`
-        : html`<${Empty} title="No record waits">Records wait for earlier ones of their key, or pause after a delivery that failed.<//>`}
+        : html`<${Empty} title="No waiting records">Records wait for earlier ones of their key, or pause after a delivery that failed.<//>`}
   <//>`;
 }
 
@@ -229,7 +229,7 @@ function consequence(rows) {
   const sum = (of) => rows.reduce((total, row) => total + Math.max(of(row), 0), 0);
   const again = sum((row) => (row.committed_offset ?? row.new_offset) - row.new_offset);
   const skipped = sum((row) => row.new_offset - (row.committed_offset ?? row.new_offset));
-  const told = [again && `reads ${plural(again, "record")} again`, skipped && `passes over ${plural(skipped, "unread record")}`];
+  const told = [again && `reads ${plural(again, "record")} again`, skipped && `skips ${plural(skipped, "unread record")}`];
   return `In ${plural(rows.length, "partition")}, the group ${told.filter(Boolean).join(" and ") || "stays where it is"}.`;
 }
 
@@ -267,7 +267,7 @@ function Seek({ group, close, changed }) {
   };
   return html`<${FormDialog} title="Reset offsets" verb="Reset" act=${act} close=${close} ready=${plan.rows !== null}>
     <div class="fields">
-      <${Field} label="Go on at">
+      <${Field} label="Reset to">
         <select value=${given.to} onInput=${set("to")}>
           <option value="earliest">the oldest record</option>
           <option value="latest">the end: only new records</option>
@@ -286,7 +286,7 @@ function Seek({ group, close, changed }) {
         </select>
       <//>
       ${given.topic &&
-      html`<${Field} label="Partitions" note="Numbers with commas. Empty: all">
+      html`<${Field} label="Partitions" note="Comma-separated numbers. Empty: all">
         <input value=${given.partitions} onInput=${set("partitions")} inputmode="numeric" autocomplete="off" />
       <//>`}
     </div>
@@ -309,7 +309,7 @@ function Pause({ group, close, changed }) {
       <//>
       <${Field} label="Reason"><input maxlength="500" value=${reason} onInput=${(event) => setReason(event.target.value)} /><//>
     </div>
-    <p>The group has ${plural(group.members.length, "member")}. Members commit, and give up their partitions as in any rebalance.</p>
+    <p>The group has ${plural(group.members.length, "member")}. Members commit and release their partitions as in any rebalance.</p>
   <//>`;
 }
 
@@ -370,11 +370,11 @@ export function Group({ at: [, id, tab = "lag"] }) {
     ${pausing === "pause" && html`<${Pause} group=${live.data} close=${() => setPausing(null)} changed=${status.refresh} />`}
     ${pausing === "resume" &&
     html`<${FormDialog} title="Resume the group" verb="Resume" act=${resume} close=${() => setPausing(null)}>
-      <p>The members get their partitions again, and go on at the group's offsets.</p>
+      <p>The members get their partitions again, and continue at the committed offsets.</p>
     <//>`}
     ${deleting &&
     html`<${DeleteDialog} what="group" name=${id} act=${remove} close=${() => setDeleting(false)}>
-      The committed offsets of <${Name}>${id}<//> will be deleted. Its consumers then begin anew, where auto.offset.reset says.
-      A group with members is not deleted.
+      The committed offsets of <${Name}>${id}<//> will be deleted. Its consumers then start according to auto.offset.reset.
+      A group with members cannot be deleted.
     <//>`}`;
 }

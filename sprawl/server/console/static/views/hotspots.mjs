@@ -1,12 +1,12 @@
-// Shows hotspots with their causes, a heat map of the busiest partitions, and what gossip has found.
+// Shows hotspots with their causes, and a heat map of the busiest partitions.
 
-import { silentOf } from "../api.mjs";
-import { Chart } from "../chart.mjs";
+import { Chart, firstMeasured } from "../chart.mjs";
 import { html, useState } from "../html.mjs";
 import { useLive } from "../live.mjs";
-import { Badge, Loaded, Name, Panel, Sentence, Silent } from "../parts.mjs";
+import { Badge, Loaded, Name, Panel, Sentence } from "../parts.mjs";
 import { Table } from "../table.mjs";
 import { clock, count, percent, rate, time, visible } from "../text.mjs";
+import { Diagnosis } from "./findings.mjs";
 
 const nameOf = (partition) => `${partition.topic}-${partition.partition}`;
 const batches = (number) => (number === null ? "–" : `${count(Math.round(number))} batches/s`);
@@ -23,23 +23,24 @@ function Course({ partition }) {
     { label: "Actual", colour: "--accent", values: whole(course.actual), fill: true },
     { label: "Forecast 15 minutes before", colour: "--muted", values: whole(course.said), dash: [2, 3] },
     { label: "Expected", colour: "--warn", values: whole(course.median, "median") },
-    { label: "At most (90%)", colour: "--warn", values: whole(course.upper, "upper"), dash: [6, 4], above: "Expected" },
+    { label: "Upper bound (p90)", colour: "--warn", values: whole(course.upper, "upper"), dash: [6, 4], above: "Expected" },
   ];
   return html`<${Chart} label=${`Traffic of ${nameOf(partition)}`} times=${whole(course.times, "at")} series=${series} format=${formatOf(course)} last="latest" />`;
 }
 
 function HeatMap({ heat, choose }) {
+  const first = firstMeasured(heat.map(({ course }) => [...past(course.actual), ...course.ahead]));
   const stepsOf = ({ course }) => [
     ...past(course.actual).map((value, step) => ({ at: course.times[step], value, kind: "measured" })),
     ...course.ahead.map((step) => ({ at: step.at, value: step.median, kind: "expected" })),
-  ];
+  ].slice(first);
   const most = Math.max(1, ...heat.flatMap(stepsOf).map((step) => step.value ?? 0));
   const cell = ({ at, value, kind }) => html`<i class=${value === null ? "" : kind} style=${{ opacity: 0.08 + 0.92 * Math.sqrt(value / most) }}
     title=${`${minute(at)}: ${value === null ? "not measured" : `${rate(value)} ${kind}`}`} />`;
   return html`<div class="heat" role="group" aria-label="Heat map of partitions">
     ${heat.map((row) => html`<button class="small" onClick=${() => choose(nameOf(row))}>${visible(nameOf(row))}</button><div>${stepsOf(row).map(cell)}</div>`)}
     <span />
-    <small><span>${minute(heat[0].course.times[0])}</span><span>full colour: ${rate(most)}</span><span>forecast from ${minute(heat[0].course.ahead[0].at)}</span></small>
+    <small><span>${minute(stepsOf(heat[0])[0].at)}</span><span>full color: ${rate(most)}</span><span>forecast from ${minute(heat[0].course.ahead[0].at)}</span></small>
   </div>`;
 }
 
@@ -60,7 +61,7 @@ const columnsOf = (choose) => [
   { title: "Peak", of: peakOf },
   { title: "Keys", of: ({ cause, no_cause: reason }) => (cause?.keys.length ? cause.keys.map(keyOf) : reason || "–") },
   { title: "Clients", of: ({ cause }) => (cause?.clients.length ? cause.clients.map(clientOf) : "–") },
-  { title: "Made by", of: ({ cause }) => cause?.made_by ?? "–" },
+  { title: "Caused by", of: ({ cause }) => cause?.made_by ?? "–" },
 ];
 
 export function Hotspots() {
@@ -73,33 +74,14 @@ export function Hotspots() {
     <${Loaded} live=${live} what="hotspots">
       ${({ summary, hotspots, heat, ended, unlisted, record, note }) => html`
         ${hotspots.length === 0 ? html`<p><${Sentence} text=${summary} /></p>` : html`<${Table} columns=${columnsOf(choose)} rows=${hotspots} label="Hotspots" cards />`}
-        ${unlisted > 0 && html`<p>At least ${count(unlisted)} less harmful hotspots are not listed.</p>`}
+        ${unlisted > 0 && html`<p>At least ${count(unlisted)} less severe hotspots are not listed.</p>`}
         ${heat.length > 0 && html`<${HeatMap} heat=${heat} choose=${choose} />`}
-        ${shown?.text && html`<p><${Sentence} text=${shown.text} /></p>`}
-        ${shown?.cause && html`<p><b>What helps:</b> ${shown.cause.advice}.</p>`}
+        ${shown?.text && html`<div class="inside"><${Diagnosis} ...${shown.diagnosis ?? { cause: shown.text, step: shown.cause?.advice }} /></div>`}
         ${shown?.course.times.length > 1 && html`<${Course} partition=${shown} />`}
         ${ended.map((row) => html`<p>The warning for <${Name}>${nameOf(row)}<//> at ${minute(row.due)} has ended: ${ENDINGS[row.why]}.</p>`)}
         ${record &&
-        html`<p>Since ${time(record.since)}: ${count(record.foreseen)} foreseen, ${count(record.missed)} missed, ${count(record.false)} false, ${count(record.open)} open.</p>`}
+        html`<p>Since ${time(record.since)}: ${count(record.foreseen)} predicted, ${count(record.missed)} missed, ${count(record.false)} false alarms, ${count(record.open)} open.</p>`}
         ${note && html`<p class="stale">${visible(note)}</p>`}`}
     <//>
-  <//>`;
-}
-
-const SHOWN_FINDINGS = 5;
-const TONES = { joined: "good", cleared: "good", suspected: "warn", died: "bad", conflict: "bad" };
-const FINDINGS = [
-  { title: "Time", of: (row) => time(row.time) },
-  { title: "Broker", of: (row) => row.node },
-  { title: "Finding", of: (row) => html`<${Badge} tone=${TONES[row.finding]}>${row.finding}<//>` },
-  { title: "Noticed by", of: (row) => row.seen_by.join(", ") },
-];
-
-export function Gossip() {
-  const { data } = useLive("/v1/gossip", 10);
-  if (!data?.length) return null;
-  return html`<${Panel} title="Gossip" note="the latest findings">
-    <${Table} columns=${FINDINGS} rows=${data.slice(-SHOWN_FINDINGS).reverse()} label="Findings of gossip" />
-    <${Silent} brokers=${silentOf(data)} />
   <//>`;
 }

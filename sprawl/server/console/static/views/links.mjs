@@ -57,14 +57,14 @@ const CHANGES = {
   pause: ["Pause", "Nothing more is copied until you resume. Clients can still read the copies.", ["POST", "/pause", {}]],
   resume: ["Resume", "The link continues where it stopped.", ["POST", "/resume", {}]],
   forward: [
-    "Pass writes on",
+    "Forward writes",
     "Producers may then write here, too. The link writes their records, and the offsets of groups, to the source.",
     ["PATCH", "", { settings: { writes: "forward" } }],
   ],
   promote: ["Promote", "This cluster becomes the home of these topics. Producers that write here need not stop."],
   return: ["Return", "The source becomes the home of these topics again. Producers that write here need not stop."],
-  refresh: ["Copy anew", "The copies of these topics are deleted, and copied anew if the source still has them."],
-  failover: ["Fail over", "For a source that is lost: this cluster becomes the home of all topics. There is no way back."],
+  refresh: ["Copy again", "The copies of these topics are deleted, and copied again if the source still has them."],
+  failover: ["Fail over", "For a source that is lost: this cluster becomes the home of all topics. This cannot be undone."],
 };
 const PLAN = [
   { title: "Topic", kind: "lead", by: (row) => row.topic, of: (row) => html`<${Name}>${row.topic}<//>` },
@@ -126,7 +126,7 @@ function Verify({ address, close }) {
   }, []);
   const left = result?.unread.reduce((sum, range) => sum + range.end - range.start, 0);
   const mattering = result?.findings.filter((row) => row.matters).length;
-  const verdict = mattering ? `Findings that matter: ${count(mattering)}.` : left ? "" : "No finding matters.";
+  const verdict = mattering ? `Blocking issues: ${count(mattering)}.` : left ? "" : "No blocking issues.";
   return html`<${Dialog} title="Verify" close=${close}>
     ${result
       ? html`<p role="status">
@@ -143,7 +143,7 @@ function Verify({ address, close }) {
 const SIDES = { source: "at the source", here: "here", both: "on both sides", none: "no members" };
 const WRITTEN_BACK = [
   { title: "Topic", kind: "lead", by: (row) => row.topic, of: (row) => html`<${Name}>${row.topic}<//>` },
-  { title: "Records to go", kind: "number", by: (row) => row.lag, of: (row) => count(row.lag) },
+  { title: "Remaining records", kind: "number", by: (row) => row.lag, of: (row) => count(row.lag) },
   { title: "Problem", kind: "long", of: (row) => html`<${Sentence} text=${[row.problem, ...row.next_steps].filter(Boolean).join("\n")} />` },
 ];
 const GROUPS = [
@@ -166,10 +166,10 @@ function NewLink({ close, done }) {
   };
   return html`<${FormDialog} title="Follow another cluster" verb="Follow" act=${create} close=${close} ready=${Boolean(fields.name && fields.source && fields.topics)}>
     <p class="muted">Its topics will be here at the same offsets, and stay current. Clients can read them, and write at the source. The source is not changed.</p>
-    <${Field} label="Brokers" note="host:port, with commas between several"><input value=${fields.source} onInput=${set("source")} spellcheck="false" autocomplete="off" /><//>
+    <${Field} label="Brokers" note="host:port, comma-separated"><input value=${fields.source} onInput=${set("source")} spellcheck="false" autocomplete="off" /><//>
     <${Field} label="Topics" note="a regular expression"><input value=${fields.topics} onInput=${set("topics")} spellcheck="false" autocomplete="off" /><//>
     <${Field} label="Name of the link"><input value=${fields.name} onInput=${set("name")} spellcheck="false" autocomplete="off" /><//>
-    <p class="muted">For TLS and logins, use <code>sprawl-admin link create --from client.properties</code>.</p>
+    <p class="muted">For TLS and authentication, use <code>sprawl-admin link create --from client.properties</code>.</p>
   <//>`;
 }
 
@@ -219,7 +219,7 @@ export function Link({ at }) {
           ${link.next_step.action && html`<p>${button(link.next_step.action, link.next_step.topics, "primary")}</p>`}
         <//>
         ${link.findings?.length > 0 &&
-        html`<${Panel} title="Findings"><${Table} columns=${FINDINGS} rows=${link.findings} label="Findings of the link" /><//>`}
+        html`<${Panel} title="Findings"><${Table} columns=${FINDINGS} rows=${link.findings} label="Link issues" /><//>`}
         ${link.topics.length > 0 &&
         html`<${Panel} title="Topics">
           <${Table} cards columns=${[...TOPICS, ...problemColumn(link.topics), actions((row) => (row.stopped || row.stale ? "refresh" : "promote"))]} rows=${link.topics} label="Topics of the link" />

@@ -12,7 +12,7 @@ const NEARLY_FULL = 0.85;
 const isOverloaded = (load) => (load.full === null ? load.busy >= 0.9 : load.full >= 1);
 
 const whole = (number) => count(number === null ? null : Math.round(number));
-const nameOf = (client) => (client.client_id === null ? "(all further clients)" : client.client_id || "(no client id)");
+const nameOf = (client) => (client.client_id === null ? "(all other clients)" : client.client_id || "(no client ID)");
 const brokerLink = (row) => html`<a href=${`#/brokers/${row.node}`}>${row.node}</a>`;
 
 function Full({ load }) {
@@ -21,8 +21,8 @@ function Full({ load }) {
     return html`<span title=${reason}><${Badge} tone="warn">unknown<//></span>`;
   }
   const tone = isOverloaded(load) ? "bad" : load.full >= NEARLY_FULL ? "warn" : "good";
-  const highest = load.highest_records_per_second === null ? "" : `: about ${count(load.highest_records_per_second)} records a second`;
-  const title = `Part of the traffic that it serves within ${milliseconds(load.within_ms)}${highest}`;
+  const highest = load.highest_records_per_second === null ? "" : `: about ${count(load.highest_records_per_second)} records/s`;
+  const title = `Traffic as a share of what the broker can serve within ${milliseconds(load.within_ms)}${highest}`;
   return html`<span title=${title}><${Badge} tone=${tone}>${percent(load.full)}<//></span>`;
 }
 
@@ -48,9 +48,9 @@ const NODES = [
   figure("Produced", "bytes_per_second", rate, "number wide"),
   figure("Wait", "wait_ms", milliseconds, "number wide"),
   figure("Paced", "paced_producers", whole, "number wide"),
-  latency("Produce, median", "produce_p50_ms", "number wide"),
-  latency("Produce, 99%", "produce_p99_ms"),
-  latency("Commit, 99%", "commit_p99_ms", "number wide"),
+  latency("Produce p50", "produce_p50_ms", "number wide"),
+  latency("Produce p99", "produce_p99_ms"),
+  latency("Commit p99", "commit_p99_ms", "number wide"),
 ];
 
 const CLIENTS = [
@@ -75,11 +75,11 @@ export function Load({ broker, clients = false }) {
   const live = useLive("/v1/load");
   const loads = (live.data ?? []).filter((load) => broker === undefined || load.node === broker);
   const producers = costliest(loads);
-  return html`<${Panel} title="Load" note="the last ten seconds; times count from when the broker has read a request">
+  return html`<${Panel} title="Load" note="last 10 seconds; latencies start when the broker has read a request">
       <${Loaded} live=${live} what="the load">
         ${() => html`<${Table} columns=${NODES} rows=${loads} label="Load" keyOf=${(row) => row.node} />
           ${loads.filter(isOverloaded).map((load) => html`<p class="below">
-            Broker ${load.node} is overloaded. Its clients wait longer than these times, because their requests wait before the broker reads them.
+            Broker ${load.node} is overloaded. Clients see higher latencies than these, because requests queue before the broker reads them.
           </p>`)}
           ${loads.filter((load) => load.unknown).map((load) => html`<p class="below muted">Broker ${load.node} ${visible(load.unknown)}.</p>`)}
           <${NotCompiled} nodes=${loads.filter((load) => load.compiled === false).map((load) => load.node)} />`}
@@ -87,9 +87,9 @@ export function Load({ broker, clients = false }) {
     <//>
     ${clients &&
     loads.some((load) => !load.unknown) &&
-    html`<${Panel} title="Costliest producers" note="small batches cost most: linger.ms makes them larger">
+    html`<${Panel} title="Most expensive producers" note="small batches cost the most; raise linger.ms to enlarge them">
       ${producers.length
-        ? html`<${Table} columns=${CLIENTS} rows=${producers} label="Costliest producers" />`
+        ? html`<${Table} columns=${CLIENTS} rows=${producers} label="Most expensive producers" />`
         : html`<${Empty} title="No producers">No producer has written in the last ten seconds.<//>`}
     <//>`}`;
 }

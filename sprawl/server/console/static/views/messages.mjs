@@ -346,8 +346,8 @@ function Begin({ query, change, total, begin, setBegin }) {
   return html`<select aria-label="Order" value=${begin} onInput=${choose}>
       <option value="newest">Newest first</option>
       <option value="oldest">Oldest first</option>
-      <option value="time">From a time on</option>
-      <option value="offset">From an offset on</option>
+      <option value="time">From a time</option>
+      <option value="offset">From an offset</option>
     </select>
     ${begin === "time" && html`<input type="datetime-local" aria-label="Time" step="1" value=${localTime(query.time)} onInput=${atTime} />`}
     ${total > 1 && number("partition", total > PARTITIONS ? `Partitions 0–${PARTITIONS - 1}` : "All partitions", total - 1)}
@@ -419,7 +419,7 @@ export function Messages({ topic, may }) {
     ${found.unavailable?.length > 0 &&
     html`<p class="stale" role="status">
       Incomplete: without the messages of ${found.unavailable.length === 1 ? "partition" : "partitions"}${" "}
-      ${found.unavailable.slice(0, 10).join(", ")}${found.unavailable.length > 10 && "…"}, whose leader does not answer. The${" "}
+      ${found.unavailable.slice(0, 10).join(", ")}${found.unavailable.length > 10 && "…"}, whose leader is not responding. The${" "}
       <a href="#/">overview</a> says what to do. <button class="small" onClick=${found.again}>Search again</button>
     </p>`}
     ${found.unread?.length > 0 &&
@@ -428,7 +428,7 @@ export function Messages({ topic, may }) {
       ${count(found.unread[0].offset)}: ${visible(found.unread[0].problem)}.
     </p>`}
     ${found.heldBack?.length > 0 &&
-    html`<p class="muted" role="status">Messages behind an open transaction appear once it ends.</p>`}
+    html`<p class="muted" role="status">Messages after an open transaction appear once it ends.</p>`}
     ${found.skipped > 0 &&
     html`<p class="muted" role="status">Messages arrive faster than this page reads them. ${plural(found.skipped, "message")} left out.</p>`}
     ${gone && html`<p class="stale">Offset ${count(Number(offset))} of partition ${query.partition} has no message any more. The next ones are shown.</p>`}
@@ -447,9 +447,9 @@ export function Messages({ topic, may }) {
     <//>`}
     ${!searching && found.busy && html`<p class="state loading" role="status">Loading messages…</p>`}
     ${!found.busy && !problem && !wrong && found.rows.length === 0 && !found.unavailable?.length &&
-    html`<${Empty} title=${!searching ? (begins ? "No message from there on" : "No messages") : wanted.filter ? "No message fits this filter" : "No message contains this text"}>
+    html`<${Empty} title=${!searching ? (begins ? "No messages from this position" : "No messages") : wanted.filter ? "No message matches this filter" : "No message contains this text"}>
       ${searching
-        ? html`${plural(found.scanned, "message")} searched.${!found.finished && html` <button class="small" onClick=${found.more}>Go on</button>`}`
+        ? html`${plural(found.scanned, "message")} searched.${!found.finished && html` <button class="small" onClick=${found.more}>Continue</button>`}`
         : begins
           ? "Choose “Newest first” to see older ones."
           : "Send one here, or start a producer. New messages appear at once while “Live” is on."}

@@ -4,39 +4,40 @@ import { Chart } from "../chart.mjs";
 import { html } from "../html.mjs";
 import { useLive } from "../live.mjs";
 import { Empty, Fact, Facts, Heading, Loaded, Panel, Silent } from "../parts.mjs";
-import { count, duration, plural, rate } from "../text.mjs";
-import { FIRING, audible, toldOf } from "./alerts.mjs";
+import { count, duration, plural, rate, visible } from "../text.mjs";
+import { FIRING, audible, merged } from "./alerts.mjs";
 import { BrokerTable } from "./brokers.mjs";
 import { Findings, urgent, useIncidents } from "./findings.mjs";
-import { Gossip, Hotspots } from "./hotspots.mjs";
+import { Hotspots } from "./hotspots.mjs";
 import { Load } from "./load.mjs";
+import { Gossip } from "./peers.mjs";
 
 /** Returns [tone, headline, advice], the worst first. `brokers` and `alerts` are undefined until the node has answered. */
 export function verdict(cluster, brokers, alerts) {
   const lost = (brokers ?? []).filter((each) => each.state === "fenced").map((each) => each.id);
   const named = `${lost.length === 1 ? "broker" : "brokers"} ${lost.join(", ")}`;
   if (cluster.leaderless_partitions) {
-    const headline = `${plural(cluster.leaderless_partitions, "partition has", "partitions have")} no leader`;
-    const remedy = lost.length ? `Start ${named}.` : "Read the logs of the brokers that store them.";
-    return ["bad", headline, `Clients cannot write or read there. ${remedy}`];
+    const headline = `${plural(cluster.leaderless_partitions, "partition is", "partitions are")} offline`;
+    const remedy = lost.length ? `Start ${named}.` : "Check the logs of the brokers that store them.";
+    return ["bad", headline, `Clients cannot produce to them or consume from them. ${remedy}`];
   }
-  if (lost.length > 1) return ["bad", `B${named.slice(1)} are down`, "Start them again, or remove them from the cluster."];
+  if (lost.length > 1) return ["bad", `B${named.slice(1)} are offline`, "Restart them, or remove them from the cluster."];
   if (lost.length) {
-    return ["bad", `Broker ${lost[0]} is down`, "Other brokers have taken over its partitions. Start it again, or remove it from the cluster. If its process hangs, end it first."];
+    return ["bad", `Broker ${lost[0]} is offline`, "Other brokers have taken over its partitions. Restart it, or remove it from the cluster."];
   }
   const silent = (brokers ?? []).filter((each) => each.state === "silent").map((each) => each.id);
   if (silent.length) {
-    const headline = silent.length === 1 ? `Broker ${silent[0]} does not answer` : `Brokers ${silent.join(", ")} do not answer`;
-    return ["bad", headline, "Clients wait for its partitions. If this lasts, other brokers lead them, as long as a majority of the voters runs. See whether its process hangs, or its network is cut."];
+    const headline = silent.length === 1 ? `Broker ${silent[0]} is not responding` : `Brokers ${silent.join(", ")} are not responding`;
+    return ["bad", headline, "Its partitions are unavailable until they fail over, which needs a majority of the voters. Check whether the process hangs or the network is partitioned."];
   }
-  if (alerts?.length) return [alerts[0].severity === "critical" ? "bad" : "warn", toldOf(alerts[0]), ""];
+  if (alerts?.length) return [alerts[0].severity === "critical" ? "bad" : "warn", visible(merged(alerts)[0].headline), ""];
   if (cluster.under_replicated_partitions) {
-    return ["warn", `${plural(cluster.under_replicated_partitions, "partition lacks", "partitions lack")} in-sync replicas`, "Copying is under way. If the number does not fall, look at the brokers."];
+    return ["warn", `${plural(cluster.under_replicated_partitions, "partition is", "partitions are")} under-replicated`, "Replicas are catching up. If the number does not fall, check the brokers."];
   }
   if (!brokers || !alerts) {
-    return ["", "Partitions are well", `All have a leader and their replicas. ${brokers ? "Alerts" : "Brokers"} are not known yet.`];
+    return ["", "Partitions are healthy", `All replicas are in sync. ${brokers ? "Alerts" : "Brokers"} have not loaded yet.`];
   }
-  return ["good", "The cluster is well", "All brokers run, and all partitions have their replicas."];
+  return ["good", "Healthy", "All brokers are online, and all replicas are in sync."];
 }
 
 export function TrafficChart({ topic = "" }) {
@@ -46,7 +47,7 @@ export function TrafficChart({ topic = "" }) {
       ${(traffic) => {
         const of = (name) => traffic.points.map((point) => point[name]);
         if (of("bytes_in").every((each) => each === null)) {
-          return html`<${Empty} title="Not enough measurements yet">The first ones appear within two minutes of a start.<//>`;
+          return html`<${Empty} title="Not enough measurements yet">The chart appears within two minutes of a broker's startup.<//>`;
         }
         const series = [
           { label: "Produced", colour: "--accent", values: of("bytes_in"), fill: true },
@@ -74,10 +75,10 @@ export function backupAge(backup) {
   return [backup.overdue ? "bad" : "", age, `A restore from the bucket would lose the last ${age} at most (${backup.oldest}).${trial}${without}`];
 }
 
-function Backup() {
+export function Backup() {
   const { data, error } = useLive("/v1/backup", 15);
   if (!data?.enabled) return null;
-  const [tone, figure, explanation] = backupAge(error ? { ...data, age_seconds: null, unknown: "the node does not answer" } : data);
+  const [tone, figure, explanation] = backupAge(error ? { ...data, age_seconds: null, unknown: "the broker is not responding" } : data);
   return html`<${Panel} title="Backup">
     <${Facts}><${Fact} label="Age" tone=${tone}>${figure}<//><//>
     <p>${explanation}</p>
@@ -105,7 +106,7 @@ export function Overview() {
             <//>
             <${Fact} label="Topics" href="#/topics">${count(of.topics - of.internal_topics)}${internal(of.internal_topics)}<//>
             <${Fact} label="Partitions">${count(of.partitions - of.internal_partitions)}${internal(of.internal_partitions)}<//>
-            <${Fact} label="Without leader" tone=${of.leaderless_partitions ? "bad" : ""} href="#/unhealthy">
+            <${Fact} label="Offline partitions" tone=${of.leaderless_partitions ? "bad" : ""} href="#/unhealthy">
               ${ofAll(of.leaderless_partitions)}
             <//>
             <${Fact} label="Under-replicated" tone=${of.under_replicated_partitions ? "warn" : ""} href="#/unhealthy">

@@ -27,6 +27,6 @@ export function Query({ topic }) {
     <//>
     ${asked &&
     html`<${FormDialog} title="Make it a table" verb="Begin" act=${begin} close=${() => setAsked(false)}>
-      <p>A node writes all records of the topic into a table, and later ones within a minute.</p>
+      <p>A broker writes all records of the topic into a table, and later ones within a minute.</p>
     <//>`}`;
 }

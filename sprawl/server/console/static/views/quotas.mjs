@@ -15,8 +15,8 @@ import { GrantFields, grantOf, NO_GRANT } from "./grants.mjs";
 const LIMITS = {
   producer_byte_rate: ["Produced bytes", rate],
   consumer_byte_rate: ["Consumed bytes", rate],
-  request_percentage: ["Time of requests", (value) => `${count(Math.round(value))}% of a core`],
-  controller_mutation_rate: ["Changed partitions", (value) => `${count(value)}/s`],
+  request_percentage: ["Request time", (value) => `${count(Math.round(value))}% of a core`],
+  controller_mutation_rate: ["Partition mutations", (value) => `${count(value)}/s`],
   connection_creation_rate: ["New connections", (value) => `${count(value)}/s`],
 };
 
@@ -76,8 +76,8 @@ function Change({ quota, close, changed }) {
   <//>`;
   const names = Object.keys(LIMITS).filter((name) => (name === "connection_creation_rate") === Boolean(entity.ip));
   return html`<${FormDialog} title=${quota ? "Change a quota" : "Set a quota"} verb="Save" act=${save} close=${close} ready=${Object.values(entity).some(Boolean)}>
-    <p class="muted">Holds for each node at once. * stands for all that have no quota of their own.</p>
-    <div class="fields">${field("user", "User")}${field("client-id", "Client id")}${field("ip", "Or an address")}</div>
+    <p class="muted">Applies per broker, immediately. * stands for all that have no quota of their own.</p>
+    <div class="fields">${field("user", "User")}${field("client-id", "Client ID")}${field("ip", "Or an address")}</div>
     <div class="fields">
       ${names.map(
         (name) => html`<${Field} label=${LIMITS[name][0]} note=${limits[name] === "" ? "no limit" : LIMITS[name][1](Number(limits[name]))}>
@@ -101,14 +101,14 @@ export function Quotas() {
   const throttled = (uses.data ?? []).filter((each) => each.throttled_for).length;
   return html`<${Heading} title="Quotas"><button class="primary" ...${allowed} onClick=${() => setChanging({})}>Set a quota</button><//>
     <${AccessTabs} active="quotas" />
-    <${Panel} title="Use now" note=${throttled ? `${plural(throttled, "client is", "clients are")} throttled` : ""}>
-      <${Loaded} live=${uses} what="the use of quotas">
-        ${(rows) => (rows.length ? html`<${Table} columns=${USES} rows=${rows} label="Use of quotas" />` : html`<${Empty} title="No client has used a quota">Clients without a quota are not measured.<//>`)}
+    <${Panel} title="Current usage" note=${throttled ? `${plural(throttled, "client is", "clients are")} throttled` : ""}>
+      <${Loaded} live=${uses} what="quota usage">
+        ${(rows) => (rows.length ? html`<${Table} columns=${USES} rows=${rows} label="Quota usage" />` : html`<${Empty} title="No client has used a quota">Clients without a quota are not measured.<//>`)}
       <//>
     <//>
     <${Panel} title="All quotas">
       <${Loaded} live=${live} what="quotas">
-        ${(rows) => (rows.length ? html`<${Table} columns=${columns} rows=${rows} label="Quotas" />` : html`<${Empty} title="No quotas">Every client may use as much as it wants.<//>`)}
+        ${(rows) => (rows.length ? html`<${Table} columns=${columns} rows=${rows} label="Quotas" />` : html`<${Empty} title="No quotas">Clients are not throttled.<//>`)}
       <//>
     <//>
     ${changing && html`<${Change} quota=${changing.quota} close=${() => setChanging(null)} changed=${live.refresh} />`}`;

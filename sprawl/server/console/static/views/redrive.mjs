@@ -20,7 +20,7 @@ export function useOriginal(record, letter) {
     ask("POST", path`/v1/topics/${letter.topic}/search`, { order: "oldest", positions: [position], limit: 1 }, control.signal).then(
       ({ records: [first], unavailable }) => {
         if (first?.offset === position.offset) setOriginal({ record: first, note: "Key, value and headers are read from there." });
-        else missing(unavailable.length ? "cannot be read now: its leader does not answer." : "is not there any more.");
+        else missing(unavailable.length ? "cannot be read now: its leader is not responding." : "no longer exists.");
       },
       (error) => control.signal.aborted || missing(`cannot be read: ${visible(error.message)}`),
     );

@@ -156,7 +156,7 @@ function Add({ newest, close, changed }) {
       <//>
     </div>`}
     <${Field} label="Schema"><textarea rows="14" value=${schema} onInput=${(event) => setSchema(event.target.value)} spellcheck="false"></textarea><//>
-    <${Field} label="References" note="Other schemas that this one uses, one a line: name subject version">
+    <${Field} label="References" note="Other schemas that this one uses, one per line: name subject version">
       <textarea class="short" rows="2" value=${references} onInput=${(event) => setReferences(event.target.value)} spellcheck="false"></textarea>
     <//>
     <div role="status">
@@ -181,7 +181,7 @@ export function Schemas() {
         const known = new Map([...all, ...(others.data ?? [])].map((each) => [each.subject, each]));
         const rows = [...known.values()].filter((each) => each.subject.toLowerCase().includes(wanted));
         if (!rows.length && all.length) return html`<${Empty} title="No such schema">Search for another part of the subject.<//>`;
-        if (!rows.length && !may.seeAllTopics) return html`<${Empty} title="No schemas that you may see">A subject belongs to the topic in its name. It takes the permission describe, read or write on that topic.<//>`;
+        if (!rows.length && !may.seeAllTopics) return html`<${Empty} title="No visible schemas">A subject belongs to the topic in its name. Requires the permission describe, read or write on that topic.<//>`;
         if (!rows.length) return html`<${Empty} title="No schemas">Producers with a schema add theirs here: set schema.registry.url to the address of this page's server.<//>`;
         return html`<${Panel} title=${plural(rows.length, "subject")} note=${isPart ? "there are more: search for the beginning of a name" : ""}><${Table} columns=${COLUMNS} rows=${rows} label="Subjects" keyOf=${(row) => row.subject} /><//>`;
       }}

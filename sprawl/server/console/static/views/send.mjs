@@ -120,7 +120,7 @@ function Part({ title, part, change, known, rows, autofocus, note }) {
       ${Object.entries(FORMATS).map(([id, text]) => html`<option value=${id}>${text}</option>`)}
     </select>
     ${part.format === "schema" &&
-    html`<input class="schema" aria-label=${`Schema of the ${name}`} placeholder="Id or subject" value=${part.schema} onInput=${set("schema")} required spellcheck="false" />`}
+    html`<input class="schema" aria-label=${`Schema of the ${name}`} placeholder="ID or subject" value=${part.schema} onInput=${set("schema")} required spellcheck="false" />`}
     ${isObject && html`<button type="button" class="small" onClick=${() => setWanted(!wanted)}>${form ? "Edit as JSON" : "Edit fields"}</button>`}
     ${isKnown && known.messages.length > 1 && html`<${MessageType} known=${known} part=${part} name=${message} change=${change} />`}
     ${form
@@ -156,7 +156,7 @@ export function Send({ topic, from, close, sent }) {
     <${Part} key=${`key ${schemas.length}`} title="Key" part=${state.key} change=${change("key")} known=${known("key")} rows="1" note=${from ? "" : "Empty: no key"} />
     <${Part} key=${`value ${schemas.length}`} title="Value" part=${state.value} change=${change("value")} known=${known("value")} rows="9" autofocus note=${none} />
     <div class="fields">
-      <${Field} label="Headers" note="One a line, as name: value">
+      <${Field} label="Headers" note="One per line, as name: value">
         <textarea class="short" rows="2" value=${state.headers} onInput=${(event) => change("headers")(event.target.value)} spellcheck="false"></textarea>
       <//>
       <${Field} label="Partition" note="Empty: by the key">

@@ -16,7 +16,7 @@ const rankOf = (row) => (OWN.includes(row.source) ? OWN.indexOf(row.source) : OW
 export function inWords(name, value) {
   const number = value === null || value === "" ? NaN : Number(value);
   if (!(number >= 1000)) return "";
-  if (/\bms$/.test(name)) return number >= 2 ** 63 ? "for ever" : duration(number / 1000);
+  if (/\bms$/.test(name)) return number >= 2 ** 63 ? "forever" : duration(number / 1000);
   if (/\bbytes\b/.test(name)) return number >= 2 ** 63 ? "no limit" : bytes(number);
   return "";
 }
@@ -47,13 +47,13 @@ function Edit({ setting, topic, path, what, close, changed }) {
     changed();
   };
   return html`<${FormDialog} title=${`Change ${setting.name}`} verb="Save" act=${() => send(value)} close=${close}>
-    <p class="muted">Holds for ${what} at once.</p>
+    <p class="muted">Applies to ${what} at once.</p>
     <${Field} label="Value" note=${inWords(setting.name, value)}>
       <input value=${value} onInput=${(event) => setValue(event.target.value)} autocomplete="off" spellcheck="false" />
     <//>
     ${topic && html`<${Unread} topic=${topic} setting=${`${setting.name}=${value}`} />`}
     ${OWN.includes(setting.source) &&
-    html`<button type="button" onClick=${() => send(null).then(close, () => setValue(value))}>Back to the default</button>`}
+    html`<button type="button" onClick=${() => send(null).then(close, () => setValue(value))}>Reset to default</button>`}
   <//>`;
 }
 

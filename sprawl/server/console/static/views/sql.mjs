@@ -158,7 +158,7 @@ function Queries({ first }) {
         </select>`}
         ${address.query && html`<${Copy} text=${location.href} label="Copy link" />`}
       </div>
-      ${result.busy && html`<p class="state loading" role="status">The query runs…</p>`}
+      ${result.busy && html`<p class="state loading" role="status">Running the query…</p>`}
       ${result.stopped && html`<p class="state" role="status">The query was stopped.</p>`}
       ${result.error && html`<pre class="error" role="alert">${visible(result.error.message)}</pre>`}
       ${result.answer &&

@@ -141,7 +141,7 @@ export function Result({ answer, asChart, setChart, all }) {
     </div>
     ${failure && html`<p class="error" role="alert">${visible(failure)}</p>`}
     ${answer.rows.length === 0
-      ? html`<${Empty} title="No rows">The query has run, and found nothing.<//>`
+      ? html`<${Empty} title="No rows">The query returned no rows.<//>`
       : html`<${Panel}>
           ${chart && asChart
             ? html`<div class="inside">${chart.time >= 0 ? html`<${Lines} answer=${answer} chart=${chart} />` : html`<${Bars} answer=${answer} chart=${chart} />`}</div>`

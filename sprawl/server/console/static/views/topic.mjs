@@ -12,9 +12,11 @@ import { Messages } from "./messages.mjs";
 import { TrafficChart } from "./overview.mjs";
 import { Settings, Unread } from "./settings.mjs";
 import { Sql } from "./sql.mjs";
+import { TierBar } from "./storage.mjs";
 import { Health, Marks } from "./topics.mjs";
 
 const PAGE = 100;
+const RANKS_SHOWN = 6;
 
 const COLUMNS = [
   { title: "Partition", by: (row) => row.id, of: (row) => row.id },
@@ -23,7 +25,7 @@ const COLUMNS = [
     title: "Replicas", by: (row) => row.replicas.length - row.in_sync.length,
     of: (row) =>
       row.replicas.map((id) =>
-        row.in_sync.includes(id) ? html`<${Badge}>${id}<//>` : html`<${Badge} tone="warn">${id} behind<//>`,
+        row.in_sync.includes(id) ? html`<${Badge}>${id}<//>` : html`<${Badge} tone="warn">${id} out of sync<//>`,
       ),
   },
   { title: "First offset", by: (row) => row.oldest_offset, kind: "number wide", of: (row) => count(row.oldest_offset) },
@@ -44,8 +46,8 @@ const IN_JOURNAL = {
 function StoreUse() {
   const use = useLive("/v1/node/store", 10).data;
   return use && html`<p class="muted">
-    Records are in the object store only. On this node, ${bytes(use.unstored_bytes)} wait for it
-    ${use.waiting_ms > 1000 && html`, for ${duration(use.waiting_ms / 1000)} now`}. At the present rate, it sends
+    Records are in the object store only. On this broker, ${bytes(use.unstored_bytes)} are waiting for upload
+    ${use.waiting_ms > 1000 && html`, for ${duration(use.waiting_ms / 1000)} now`}. At the current rate, it sends
     ${" "}${count(use.writes_per_month)} writes and ${count(use.reads_per_month)} reads a month.
   </p>`;
 }
@@ -80,11 +82,13 @@ function Partitions({ topic }) {
   }, [topic.name, topic.partitions]);
   useEffect(() => () => (pages.closed = true), [pages]);
   const isDiskless = pages.rows.some((row) => row.in_segments_to !== undefined);
-  const columns = isDiskless ? [...COLUMNS, IN_JOURNAL] : COLUMNS;
+  const rankings = useLive(path`/v1/topics/${topic.name}/ranking`, 60).data;
+  const ranking = { title: "DHT ranking", kind: "wide", of: (row) => rankings?.[row.id]?.brokers.slice(0, RANKS_SHOWN).join(" › ") ?? "–" };
+  const columns = [...COLUMNS.slice(0, 3), ranking, ...COLUMNS.slice(3), ...(isDiskless ? [IN_JOURNAL] : [])];
   return html`<${TrafficChart} topic=${topic.name} />
     ${isDiskless && html`<${StoreUse} />`}
     ${pages.error &&
-    html`<p class="stale" role="status">Not all partitions are here: ${visible(pages.error.message)} The page keeps trying.</p>`}
+    html`<p class="stale" role="status">Some partitions are missing: ${visible(pages.error.message)} Retrying.</p>`}
     <${Panel}><${Table} columns=${columns} rows=${pages.rows} total=${topic.partitions} label="Partitions" need=${pages.need} /><//>`;
 }
 
@@ -96,8 +100,8 @@ const WRITERS = [
 ];
 const READERS = [
   { title: "Group", kind: "lead", by: (row) => row.id, of: (row) => html`<a href=${path`#/groups/${row.id}`}><${Name}>${row.id}<//></a>` },
-  { title: "Lag of the group", kind: "number", by: (row) => row.records, of: (row) => count(row.records) },
-  { title: "Behind by", kind: "number", by: (row) => row.seconds, of: (row) => duration(row.seconds) },
+  { title: "Group lag", kind: "number", by: (row) => row.records, of: (row) => count(row.records) },
+  { title: "Delay", kind: "number", by: (row) => row.seconds, of: (row) => duration(row.seconds) },
 ];
 
 const REFUSALS = [
@@ -111,13 +115,13 @@ const REFUSALS = [
 /** Tells whose records broke the topic's schema rules. */
 function Refusals({ topic }) {
   const live = useLive(path`/v1/topics/${topic.name}/refusals`, 10);
-  return html`<${Loaded} live=${live} what="refused records">
+  return html`<${Loaded} live=${live} what="rejected records">
     ${({ validates, refusals }) =>
       (validates || refusals.length > 0) &&
-      html`<${Panel} title="Refused for their schema" note="latest reasons since the nodes started">
+      html`<${Panel} title="Rejected by schema validation" note="latest reasons since the brokers started">
         ${refusals.length
-          ? html`<${Table} columns=${REFUSALS} rows=${refusals} label="Refused records" />`
-          : html`<${Empty} title="No record was refused">Producers appear here with the reason.<//>`}
+          ? html`<${Table} columns=${REFUSALS} rows=${refusals} label="Rejected records" />`
+          : html`<${Empty} title="No records were rejected">Producers appear here with the reason.<//>`}
       <//>`}
   <//>`;
 }
@@ -134,7 +138,7 @@ function Clients({ topic }) {
             ? html`<${Table} columns=${READERS} rows=${rows} label="Groups of the topic" />`
             : html`<${Empty} title="No group">Groups appear here once they have committed an offset.<//>`}
         <//>
-        <${Panel} title="Written by" note="since the nodes started">
+        <${Panel} title="Written by" note="since the brokers started">
           ${writers.length
             ? html`<${Table} columns=${WRITERS} rows=${writers} label="Writers of the topic" />`
             : html`<${Empty} title="No producer">Producers appear here with their first record.<//>`}
@@ -164,12 +168,12 @@ function Due({ topic, may }) {
       ${problems.length > 3 && html`<p class="stale">${plural(problems.length - 3, "more partition has", "more partitions have")} problems.</p>`}
       ${records > 0 &&
       html`<p>
-          ${plural(records, "record waits", "records wait")}${later > 0 && `, ${count(later)} of them beyond these hours`}.
+          ${plural(records, "record is waiting", "records are waiting")}${later > 0 && `, ${count(later)} of them beyond these hours`}.
           ${" "}${late >= 1 && html`<${Badge} tone="warn">${duration(late)} late<//>`}
           ${" "}<button ...${may("topic", "alter")} onClick=${() => setAsking(true)}>Deliver now</button>
         </p>
         <${Panel}><${Table} columns=${HOURS} rows=${hours} label="Records by hour" /><//>`}
-      ${!records && !problems.length && html`<${Empty} title="No record waits">Send records with the header deliverAt or deliverAfter.<//>`}
+      ${!records && !problems.length && html`<${Empty} title="No waiting records">Send records with the header deliverAt or deliverAfter.<//>`}
       ${asking &&
       html`<${FormDialog} title="Deliver all records now" verb="Deliver" act=${deliver} close=${() => setAsking(false)} ready=${true}>
         <p><${Name}>${topic.delivers_to}<//> gets ${plural(records, "record")} at once. This cannot be undone.</p>
@@ -202,9 +206,9 @@ function Replicas({ topic, close, changed }) {
     changed();
   };
   const ready = wanted >= 1 && Number(wanted) !== topic.replicas;
-  return html`<${FormDialog} title="Change the number of replicas" verb="Change" act=${change} close=${close} ready=${ready}>
-    <p>Each replica is on another broker. New replicas are copied in the background, and clients notice nothing.</p>
-    <${Field} label="Replicas of each partition">
+  return html`<${FormDialog} title="Change the replication factor" verb="Change" act=${change} close=${close} ready=${ready}>
+    <p>Each replica is on another broker. New replicas are copied in the background, without interrupting clients.</p>
+    <${Field} label="Replication factor">
       <input type="number" min="1" value=${wanted} onInput=${(event) => setWanted(event.target.value)} />
     <//>
   <//>`;
@@ -214,7 +218,7 @@ const FORMATS = { AVRO: "Avro", JSON: "JSON Schema", PROTOBUF: "Protobuf" };
 
 export function retentionOf({ retention_ms: ms, retention_bytes: size, marks }) {
   const limits = [ms >= 0 && ms < 2 ** 63 && duration(ms / 1000), size >= 0 && size < 2 ** 63 && `${bytes(size)} per partition`].filter(Boolean);
-  return limits.join(" or ") || (marks.includes("compacted") ? "newest record of each key" : "for ever");
+  return limits.join(" or ") || (marks.includes("compacted") ? "newest record of each key" : "forever");
 }
 
 /** Shows the kinds, the size, the retention and the schemas of a topic. */
@@ -228,6 +232,7 @@ function Summary({ topic }) {
     <dl>
       ${item("Partitions", count(topic.partitions))}${item("Replicas", count(topic.replicas))}
       ${item("Records", count(activity?.records))}${item("Size on disk", bytes(activity?.bytes))}
+      ${item("Tiers", html`<${TierBar} topic=${activity} />`)}
       ${topic.marks && item("Retention", link(path`#/topics/${topic.name}/settings`, retentionOf(topic)))}
       ${schemas.map(({ part, subject, format }) => item(part === "key" ? "Key schema" : "Schema", link(path`#/schemas/${subject}`, FORMATS[format])))}
       ${topic.delivers_to && item("Delivers to", link(path`#/topics/${topic.delivers_to}`, topic.delivers_to))}
@@ -275,7 +280,7 @@ export function Topic({ at: [, name, tab = "messages"] }) {
     ${dialog === "delete" &&
     html`<${DeleteDialog} what="topic" name=${name} act=${remove} close=${close}>
       All ${plural(topic.partitions, "partition")} of <${Name}>${name}<//> and all their records will be deleted. As long as
-      the topic is listed under Deleted topics, it can be brought back.
+      the topic is listed under Deleted topics, it can be restored.
       <${Unread} topic=${name} />
     <//>`}`;
 }

@@ -13,8 +13,8 @@ const FRESH_MS = 15_000;
 
 export function Health({ topic }) {
   const { leaderless_partitions: leaderless, under_replicated_partitions: lacking } = topic;
-  if (leaderless) return html`<${Badge} tone="bad">${count(leaderless)} without leader<//>`;
-  if (topic.records === null) return html`<${Badge} tone="warn">a leader is silent<//>`;
+  if (leaderless) return html`<${Badge} tone="bad">${count(leaderless)} offline<//>`;
+  if (topic.records === null) return html`<${Badge} tone="warn">leader not responding<//>`;
   if (lacking) return html`<${Badge} tone="warn">${count(lacking)} under-replicated<//>`;
   return html`<${Badge} tone="good">healthy<//>`;
 }
@@ -23,7 +23,7 @@ const MARKS = {
   internal: "The cluster keeps its own state here.",
   compacted: "Keeps only the newest record of each key.",
   protected: "Cannot be deleted while sprawl.delete.protection is set.",
-  validated: "Refuses records without a schema of its subject.",
+  validated: "Rejects records without a schema of its subject.",
   delayed: "Delivers its records to another topic when they are due.",
   diskless: "Its records are in the object store only.",
   tiered: "Old records are in the cloud tier.",
@@ -101,7 +101,7 @@ const UNITS_MS = { minutes: 60_000, hours: 3_600_000, days: 86_400_000 };
 export function cleanupSettings({ policy, age, unit, gigabytes }) {
   const settings = policy ? { "cleanup.policy": policy } : {};
   if (policy === "compact") return settings;
-  if (unit === "for ever") settings["retention.ms"] = "-1";
+  if (unit === "forever") settings["retention.ms"] = "-1";
   else if (age) settings["retention.ms"] = String(Math.round(age * UNITS_MS[unit]));
   if (gigabytes) settings["retention.bytes"] = String(Math.round(gigabytes * 1e9));
   return settings;
@@ -123,9 +123,9 @@ function Cleanup({ cleanup, setCleanup }) {
     html`<div class="fields">
       <${Field} label="Keep records for">
         <div class="amount">
-          ${number("age", cleanup.unit === "for ever")}
+          ${number("age", cleanup.unit === "forever")}
           <select aria-label="Unit" value=${cleanup.unit} onInput=${set("unit")}>
-            ${[...Object.keys(UNITS_MS), "for ever"].map((unit) => html`<option value=${unit}>${unit}</option>`)}
+            ${[...Object.keys(UNITS_MS), "forever"].map((unit) => html`<option value=${unit}>${unit}</option>`)}
           </select>
         </div>
       <//>
@@ -174,7 +174,7 @@ export function Topics({ at: [kind] }) {
     <//>
     <div class="bar-of-tools">
       <${Search} label="Search topics" value=${search} onInput=${setSearch} />
-      <select aria-label="Kind of topics" value=${only} onInput=${(event) => setOnly(event.target.value)}>
+      <select aria-label="Topic type" value=${only} onInput=${(event) => setOnly(event.target.value)}>
         <option value="own">Without internal topics</option>
         <option value="all">All topics</option>
         <option value="unhealthy">Only unhealthy topics</option>
@@ -190,9 +190,9 @@ export function Topics({ at: [kind] }) {
     <//>`}
     ${rows?.length === 0 &&
     (search || only === "unhealthy"
-      ? html`<${Empty} title="No such topic">${only === "unhealthy" ? "All partitions have a leader and their replicas." : "Search for another part of the name."}<//>`
+      ? html`<${Empty} title="No such topic">${only === "unhealthy" ? "All partitions have a leader, and all replicas are in sync." : "Search for another part of the name."}<//>`
       : may.seeAllTopics
         ? html`<${Empty} title="No topics yet">Create one here, or let a producer send to a new topic.<//>`
-        : html`<${Empty} title="No topics that you may see">It takes the permission describe, read or write on a topic.<//>`)}
+        : html`<${Empty} title="No visible topics">Requires the permission describe, read or write on a topic.<//>`)}
     ${creating && html`<${Create} close=${() => setCreating(false)} />`}`;
 }

@@ -8,15 +8,16 @@ import { Badge, Name, Panel, Sentence } from "../parts.mjs";
 import { useRights } from "../rights.mjs";
 import { Table } from "../table.mjs";
 import { ago, count, plural, time, visible } from "../text.mjs";
-import { NextStep, TONES } from "./findings.mjs";
+import { Diagnosis, TONES } from "./findings.mjs";
 
 const LEVELS = ["critical", "warning", "unknown", "advice", "ok"];
 const CURES = {
   keep: "Keep its unread records",
   resume: "Resume at the oldest record",
   rewind: "Read the skipped records",
-  rejoin: "Make the member join anew",
+  rejoin: "Make the member rejoin",
 };
+const LABELS = { well: "keeping up", unknown: "cause unknown", "commits-refused": "commits rejected" };
 const DEPARTURES = { left: "closed cleanly", "timed-out": "stopped sending heartbeats", "stopped-polling": "stopped polling" };
 
 export const rankOf = (verdict) => (verdict ? LEVELS.indexOf(verdict.level) : LEVELS.length);
@@ -26,7 +27,7 @@ export const byGravity = (one, other) => rankOf(one) - rankOf(other) || delayOf(
 const delayOf = (verdict) => (verdict && !["well", "idle"].includes(verdict.kind) ? verdict.behind_seconds : 0);
 
 export const Kind = ({ verdict, kind = verdict.kind }) =>
-  html`<${Badge} tone=${["idle", "unknown"].includes(kind) && verdict.level === "ok" ? "quiet" : TONES[verdict.level]}>${kind.replaceAll("-", " ")}<//>`;
+  html`<${Badge} tone=${kind !== "well" && verdict.level === "ok" ? "quiet" : TONES[verdict.level]}>${LABELS[kind] ?? kind.replaceAll("-", " ")}<//>`;
 
 export const recordAt = (topic, partition, offset) => `${path`#/topics/${topic}`}?${new URLSearchParams({ partition, offset })}`;
 
@@ -45,7 +46,7 @@ function Progress({ id, partitions }) {
   });
   if (lag.error) return html`<p class="error">The group's progress is unknown: ${visible(lag.error.message)}</p>`;
   return html`<p role="status">
-    ${standing.length ? `The group has not moved yet in ${plural(standing.length, "partition")}. Start its consumers if they are stopped.` : "The group moves again."}
+    ${standing.length ? `The group has not moved yet in ${plural(standing.length, "partition")}. Start its consumers if they are stopped.` : "The group is making progress again."}
   </p>`;
 }
 
@@ -72,13 +73,13 @@ function CureDialog({ id, cure, close }) {
     <//>`;
   }
   const act = async () => setDone(await send(cure));
-  return html`<${FormDialog} title=${CURES[cure.kind]} verb="Carry out the plan" act=${act} close=${close} ready=${Boolean(plan) && !plan.obstacle} stays>
+  return html`<${FormDialog} title=${CURES[cure.kind]} verb="Apply the plan" act=${act} close=${close} ready=${Boolean(plan) && !plan.obstacle} stays>
     ${plan
       ? html`<p><b>Plan:</b> ${visible(plan.action)}</p>
           ${effectsOf(plan)}
           ${plan.partitions.some((row) => row.target !== row.committed) && html`<${Table} columns=${PLAN_COLUMNS} rows=${plan.partitions} label="Planned offsets" cards />`}
           ${plan.obstacle && html`<p class="error">${visible(plan.obstacle)}</p>`}`
-      : html`<p role="status" class=${error ? "error" : ""}>${error ? visible(error.message) : "Making the plan…"}</p>`}
+      : html`<p role="status" class=${error ? "error" : ""}>${error ? visible(error.message) : "Computing the plan…"}</p>`}
   <//>`;
 }
 
@@ -92,7 +93,7 @@ function Cures({ verdict, choose }) {
 
 const Departure = ({ change }) => html`<p class="muted">
   The last member${change.client && `, ${visible(change.client)} on ${visible(change.host)},`}
-  ${` ${DEPARTURES[change.kind] ?? "was found missing"} at ${time(change.at)}, ${ago(change.at)}.`}
+  ${` ${DEPARTURES[change.kind] ?? "disappeared"} at ${time(change.at)}, ${ago(change.at)}.`}
 </p>`;
 
 function Verdict({ verdict, choose }) {
@@ -103,9 +104,9 @@ function Verdict({ verdict, choose }) {
       <strong><${Name}>${verdict.topic}<//></strong>
       ${[...kinds].map((kind) => html`<${Kind} verdict=${verdict} kind=${kind} />`)}
     </header>
-    <p><${Sentence} text=${verdict.message} /></p>
-    ${verdict.last_departure && html`<${Departure} change=${verdict.last_departure} />`}
-    ${verdict.remedy && html`<${NextStep} step=${verdict.remedy} command=${verdict.command} />`}
+    <${Diagnosis} ...${verdict} cause=${verdict.message} step=${verdict.remedy}>
+      ${verdict.last_departure && html`<${Departure} change=${verdict.last_departure} />`}
+    <//>
     ${verdict.cures?.length > 0 && html`<${Cures} verdict=${verdict} choose=${choose} />`}
   </li>`;
 }
@@ -116,10 +117,10 @@ export function Verdicts({ id }) {
   const [cure, setCure] = useState(null);
   if (!live.data && !live.error) return null;
   return html`${live.data?.length
-      ? html`<${Panel} title="Verdict">
+      ? html`<${Panel} title="Diagnosis">
           <ul class="findings">${live.data.toSorted(byGravity).map((verdict) => html`<${Verdict} key=${verdict.topic} verdict=${verdict} choose=${setCure} />`)}</ul>
-          <p class="below"><a href="#/help/verdicts">What the verdicts mean</a></p>
+          <p class="below"><a href="#/help/verdicts">About lag diagnoses</a></p>
         <//>`
-      : html`<p class="muted">No verdict: ${visible(live.error?.message ?? "the coordinator has not seen the group read a topic that you may describe.")}</p>`}
+      : html`<p class="muted">No diagnosis: ${visible(live.error?.message ?? "the coordinator has not seen the group read a topic that you may describe.")}</p>`}
     ${cure && html`<${CureDialog} id=${id} cure=${cure} close=${() => setCure(null)} />`}`;
 }
