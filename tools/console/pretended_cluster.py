@@ -588,6 +588,7 @@ class PretendedCluster:
         for hotspot in (sale, keyed):
             hotspot.traffic = hotspot.rise.usual
             hotspot.text = f"{hotspot_texts.hotspot_line(hotspot, self.now)}; {hotspot.proposal}"
+            hotspot.diagnosis = hotspot_texts.diagnosis_of(hotspot, self.now)
         heat = [CourseOfPartition(row.topic, row.partition, row.course) for row in (sale, keyed)]
         heat += [CourseOfPartition("clicks.placed", index, _course(at, 8e5, [8e5] * 6)) for index in range(3)]
         record = HotspotRecord(at - 86_400_000, 7, 5, 4, 1)

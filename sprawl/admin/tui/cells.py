@@ -178,7 +178,7 @@ class TierBar:
         return self.bucket + self.disk + self.memory
 
 
-class JsonText(str):
+class HighlightedText(str):
     """Text that is highlighted if it looks like JSON."""
 
     __slots__ = ()

@@ -13,7 +13,7 @@ from textual.scroll_view import ScrollView
 from textual.strip import Strip
 
 from sprawl.admin.output import visible
-from sprawl.admin.tui.cells import JsonText, Styled, Tone, highlighted
+from sprawl.admin.tui.cells import HighlightedText, Styled, Tone, highlighted
 from sprawl.admin.tui.palette import Palette, fitted
 from sprawl.admin.tui.view import Note
 
@@ -47,7 +47,7 @@ class NotesText(ScrollView, can_focus=True):
             self.lines.append([Styled("─" * room, Tone.TRACK)])
         for line in body:
             self.lines += _folded(
-                highlighted(visible(line)) if isinstance(line, JsonText) else [Styled(visible(line))], room
+                highlighted(visible(line)) if isinstance(line, HighlightedText) else [Styled(visible(line))], room
             )
         self.virtual_size = Size(room, len(self.lines))
         self.refresh()

@@ -12,7 +12,7 @@ from textual.message import Message
 from textual.scroll_view import ScrollView
 from textual.strip import Strip
 
-from sprawl.admin.tui.cells import Cell, Graphic, JsonText, Styled, Tone, highlighted, text_of
+from sprawl.admin.tui.cells import Cell, Graphic, HighlightedText, Styled, Tone, highlighted, text_of
 from sprawl.admin.tui.listing import GAP, Listing
 from sprawl.admin.tui.palette import Palette, fitted
 
@@ -138,7 +138,7 @@ class Table(ScrollView, can_focus=True):
 def _drawn(cell: Cell, width: int, row_tone: Tone) -> list[Styled]:
     if isinstance(cell, Graphic):
         return cell.draw(width)
-    if isinstance(cell, JsonText) and cell.startswith(("{", "[")):
+    if isinstance(cell, HighlightedText) and cell.startswith(("{", "[")):
         return list(highlighted(text_of(cell)))
     if isinstance(cell, Styled) and cell.tone is not Tone.PLAIN:
         return [Styled(text_of(cell), cell.tone)]

@@ -91,7 +91,7 @@ class BrokersView(View):
     )
 
     def companions(self) -> Sequence[View]:
-        return GossipView(), DhtView()
+        return GossipStatesView(), DhtView()
 
     async def fetch(self, access: ClusterAccess) -> ViewContent:
         brokers, rows = await _brokers(access), []
@@ -136,7 +136,7 @@ class BrokersPanel(View):
         return PartitionsView(broker=int(row.key))
 
 
-class GossipView(View):
+class GossipStatesView(View):
     """Lists, for each broker, which of its peers report it as alive, suspect or dead."""
 
     name = "gossip"

@@ -19,7 +19,7 @@ from sprawl.admin.operations.records.record_writing import Writer
 from sprawl.admin.times import moment, typed_ms
 from sprawl.admin.tui.cells import (
     UNKNOWN,
-    JsonText,
+    HighlightedText,
     Styled,
     Tone,
 )
@@ -55,7 +55,7 @@ def line_of(data: Buffer | None, shape: Shape, limit: int = 300) -> str | None:
     text = _text(raw, whole=len(raw) == len(data))
     if shape is Shape.HEX or text is None:
         return raw[:limit].hex(" ")
-    return JsonText(" ".join(text.split())[:limit])
+    return HighlightedText(" ".join(text.split())[:limit])
 
 
 def lines_of(data: Buffer | None, shape: Shape) -> Iterator[str]:
@@ -69,7 +69,7 @@ def lines_of(data: Buffer | None, shape: Shape) -> Iterator[str]:
         yield from _dumped(raw)
     else:
         indented = _indented(text) if shape is Shape.JSON else None
-        yield from (text.splitlines() or [""]) if indented is None else map(JsonText, indented.splitlines())
+        yield from (text.splitlines() or [""]) if indented is None else map(HighlightedText, indented.splitlines())
     if len(data) > _MAX_SHOWN_BYTES:
         yield f"… {len(data) - _MAX_SHOWN_BYTES:,} more bytes"
 
