@@ -38,7 +38,7 @@ VIEWS = {
     "": "Throughput",
     "topics": "orders.placed",
     "topics/orders.placed": "981442",
-    "topics/orders.placed/partitions": "1 › 2 › 3",
+    "topics/orders.placed/partitions": "Leader",
     "topics/orders.placed/sql?query=FROM+orders": "all 981,442 records",
     "sql?query=FROM+orders.placed": "all 981,442 records",
     "topics/orders.placed/clients": "shop-7",
@@ -98,6 +98,12 @@ def test_narrow_window_shows_record_keys(page: Browser, pretended: tuple[str, Pr
         assert page.find(".record .key", "customer-").is_displayed()
     finally:
         page.resize(1280, 860)
+
+
+def test_topic_shows_its_tiers_and_the_dht_ranking(page: Browser, pretended: tuple[str, PretendedCluster]) -> None:
+    page.open(f"{pretended[0]}/console/#/topics/orders.placed/partitions")
+    page.shows("1 › 2 › 3 › 4 › 5")
+    page.find(".tiers[aria-label$='360,000 in memory'] .memory")
 
 
 def test_a_long_topic_name_pushes_no_column_out_of_view(page: Browser) -> None:
@@ -339,7 +345,7 @@ def test_the_worst_group_comes_first_and_is_cured_by_a_plan(page: Browser) -> No
         page.click("dialog .primary:enabled")
         page.shows("has not moved yet in 1 partition")
         lags[1]["committed_offset"] += 1
-        page.shows("The group moves again")
+        page.shows("The group is making progress again")
         assert [body.get("plan") for body in bodies] == [True, True, None]
         assert page.problems() == []
 
@@ -563,7 +569,7 @@ def test_console_reports_healthy_cluster_only_after_all_requests_finished(page: 
     cluster.answers["/v1/alerts"] = late
     with served(cluster) as url:
         page.open(f"{url}/console/")
-        page.shows("Alerts are not known yet", "kafka-1.example.com")
+        page.shows("Alerts have not loaded yet", "kafka-1.example.com")
         assert "Healthy" not in page.text()
         known.set()
         page.shows("Healthy")

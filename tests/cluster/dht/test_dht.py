@@ -11,7 +11,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from sprawl.cluster.dht.dht import Candidate, Load, ReplicaMove, TooFewNodes, propose, rebalance
+from sprawl.cluster.dht.dht import Candidate, Load, ReplicaMove, TooFewNodes, fair_shares, propose, ranking, rebalance
 from sprawl.cluster.dht.placements import bounds, portion
 from sprawl.cluster.dht.ring import SLOTS, first_slot, ring_of
 from tools.placement import load_of
@@ -303,3 +303,17 @@ def test_a_rack_that_is_getting_its_share_in_steps_has_a_replica_of_each_new_par
     old = [Candidate(one, 1.0, f"host-{one}", f"rack-{one % 2}") for one in range(8)]
     new = [Candidate(one, 0.25, f"host-{one}", "new", ramp=0.25) for one in range(8, 12)]
     assert all(max(replicas) >= 8 for replicas in propose(TOPIC, range(60), 3, [*old, *new], Load()))
+
+
+def test_ranking_starts_with_the_leader_that_an_empty_cluster_would_choose() -> None:
+    for number in range(20):
+        topic = UUID(int=number)
+        assert ranking(topic, 3, nodes(5))[0] == propose(topic, range(3, 4), 1, nodes(5), Load())[0][0]
+
+
+def test_fair_shares_follow_weights_and_omit_drained_nodes() -> None:
+    candidates = [
+        replace(node, id=index, weight=weight)
+        for index, (node, weight) in enumerate(zip(nodes(3), (1, 3, 0), strict=True))
+    ]
+    assert fair_shares({1: 40}, candidates) == {0: pytest.approx((10, 10)), 1: pytest.approx((30, 30))}
