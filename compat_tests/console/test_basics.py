@@ -110,4 +110,4 @@ def test_the_overview_says_what_its_figures_cover(page: Browser, cluster: Preten
     cluster.answers["/v1/cluster"] = lambda: health
     cluster.answers["/v1/load"] = lambda: [{**load, "full": 1.2, "produce_p99_ms": 96.0}]
     page.open(f"{console}/")
-    page.shows("3 + 5 internal", "5 of 8", "≥ 96 ms", "Its clients wait longer")
+    page.shows("3 + 5 internal", "5 of 8", "≥ 96 ms", "Clients see higher latencies")

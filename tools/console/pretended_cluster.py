@@ -41,7 +41,7 @@ from sprawl.base.contract.hotspots import (
 )
 from sprawl.base.contract.link_calls import FollowedPartition, GroupSides, KnownLink, LinkProgress
 from sprawl.base.contract.link_findings import FindingKind, LinkFinding
-from sprawl.base.contract.loads import NodeLoad
+from sprawl.base.contract.loads import ClusterBackup, NodeLoad
 from sprawl.base.contract.topics import TopicSummary
 from sprawl.base.contract.verdicts import Verdict, VerdictKind
 from sprawl.base.reporting.http import HttpPage, HttpRequest, StatusServer, serve_to_all
@@ -640,19 +640,18 @@ def _config(name: str, value: str | None, source: str = "default", *, sensitive:
     return {"name": name, "value": value, "source": source, "read_only": False, "sensitive": sensitive}
 
 
-BACKUP: Final = {
-    "enabled": True,
-    "age_seconds": 412.0,
-    "unknown": None,
-    "oldest": "orders.placed-3",
-    "target_seconds": 900.0,
-    "overdue": False,
-    "topics_without_backup": ["clicks"],
-    "rehearsed_seconds": 1260.0,
-    "problems": [],
-    "trash_bytes": {"orders.placed": 48_000_000},
-    "cache_bytes": {"orders.placed": 12_000_000},
-}
+BACKUP: Final = to_builtins(
+    ClusterBackup(
+        enabled=True,
+        age_seconds=412.0,
+        oldest="orders.placed-3",
+        target_seconds=900.0,
+        topics_without_backup=("clicks",),
+        rehearsed_seconds=1260.0,
+        trash_bytes={"orders.placed": 48_000_000},
+        cache_bytes={"orders.placed": 12_000_000},
+    )
+)
 CONFIGS: Final = [
     _config("cleanup.policy", "delete"),
     _config("compression.type", "producer"),

@@ -15,6 +15,8 @@ _ALWAYS_DETAIL: Final = 27
 """From this height on, even a long list shares the window with a detail pane."""
 _MIN_EXPANDED: Final = 5
 _LEFT_COLUMN: Final = 3
+_MIN_BANNER: Final = 12
+"""Spare lines from which the first pane of a dashboard spans both columns."""
 
 
 class PaneNeeds(NamedTuple):
@@ -35,8 +37,12 @@ def dashboard(panes: Mapping[int, PaneNeeds], window: Size) -> Placement:
     if width >= TWO_COLUMNS:
         left = {index: needs for index, needs in panes.items() if index < _LEFT_COLUMN}
         right = {index: needs for index, needs in panes.items() if index >= _LEFT_COLUMN}
-        middle = width // 2
-        return _stacked(left, Region(0, 0, middle, height)) | _stacked(right, Region(middle, 0, width - middle, height))
+        others = {index: needs for index, needs in left.items() if index}
+        spare = height - max(sum(needs.height for needs in column.values()) for column in (others, right))
+        if spare < _MIN_BANNER or any(needs.stretches for needs in right.values()):
+            return _columns(left, right, window.region)
+        banner, below = window.region.split_horizontal(spare)  # the right column would be mostly blank
+        return {0: banner} | _columns(others, right, below)
     by_urgency = sorted(panes, key=lambda index: -panes[index].urgency)
     collapsed = by_urgency[max((height - len(panes)) // _MIN_EXPANDED, 1) :]
     return _stacked(
@@ -62,6 +68,11 @@ def list_page(panes: Mapping[int, PaneNeeds], window: Size, detail: int | None, 
     if paired:
         placement[paired[0]], placement[paired[1]] = placement[paired[0]].split_vertical(width // 2)
     return placement
+
+
+def _columns(left: Mapping[int, PaneNeeds], right: Mapping[int, PaneNeeds], area: Region) -> Placement:
+    left_half, right_half = area.split_vertical(area.width // 2 if left else 0)
+    return _stacked(left, left_half) | _stacked(right, right_half)
 
 
 def _stacked(panes: Mapping[int, PaneNeeds], area: Region) -> Placement:

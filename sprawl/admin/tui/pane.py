@@ -114,9 +114,8 @@ class Pane(Vertical):
         self.set_class(region.height == 1, "collapsed")
         self.set_class(live.is_stale, "stale")
         content, listing = live.content or ViewContent(), live.listing
-        problem = [Note("", marked(Level.CRITICAL, live.problem).text, Tone.BAD)] if live.problem else []
-        if live.exit_code in (DENIED, USAGE):
-            problem = [Note("", live.problem, Tone.FAINT)]
+        is_error = live.problem and (live.content is not None or live.exit_code not in (DENIED, USAGE))
+        problem = [Note("", marked(Level.CRITICAL, live.problem).text, Tone.BAD)] if is_error else []
         self.notes.show((*problem, *content.notes), content.body, region.width - _BORDER)
 
         room = max(region.height - _BORDER, 0)
@@ -151,6 +150,8 @@ class Pane(Vertical):
 def _placeholder_text(live: LiveView) -> str:
     if not live.is_loaded:
         return "Loading…"
+    if live.content is None and live.exit_code in (DENIED, USAGE):
+        return visible(live.problem[:1].upper() + live.problem[1:])
     if live.problem or not live.view.columns:
         return ""
     return "No rows match the filter. Esc clears it." if len(live.listing) else visible(live.view.empty)

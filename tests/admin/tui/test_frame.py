@@ -74,7 +74,7 @@ async def test_tabs_and_every_screen_keep_the_frame(cluster: Cluster) -> None:
             hands.app.frame.go_to(view_of(name))
             await hands.until(lambda: hands.screen.is_loaded, f"{name} is loaded")
             await hands.pilot.pause()
-            assert not hands.screen.problem or name in ("acls", "security"), name  # they need an authorizer
+            assert not hands.screen.problem, name
             assert_intact(hands)
 
 

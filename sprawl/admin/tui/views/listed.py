@@ -29,6 +29,7 @@ from sprawl.base.contract.diagnosis import Level
 from sprawl.base.contract.quotas import QUOTA_LIMITS
 from sprawl.base.security.access import Resource, word
 from sprawl.base.security.acl import ANY_HOST, Permission
+from sprawl_protocol.errors import ErrorCode
 
 
 class ListedView(View):
@@ -92,9 +93,15 @@ class AclsView(ListedView):
     columns = header("PRINCIPAL", "PERMISSION", "OPERATION", "RESOURCE", "NAME", "PATTERN", "HOST")
 
     async def cells(self, session: Session) -> Iterable[Sequence[object]]:
+        try:
+            acls = await list_acls(session, [Rule(EVERYTHING)])
+        except ClusterRefusedError as problem:
+            if problem.code is not ErrorCode.SECURITY_DISABLED:
+                raise
+            self.empty, acls = "Authorization is disabled, so every client has full access.", []
         return [
             (acl.principal, acl.permission, acl.operation, acl.resource, acl.name, acl.pattern, acl.host)
-            for acl in await list_acls(session, [Rule(EVERYTHING)])
+            for acl in acls
         ]
 
     def open(self, row: Row) -> View | None:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from collections import deque
 from collections.abc import Sequence
 from datetime import datetime
 from typing import Final
@@ -13,7 +14,7 @@ from sprawl.admin.operations.errors import USAGE
 from sprawl.admin.tui.cells import Cell, Styled, Tone, marked, seconds_cell
 from sprawl.admin.tui.health import fetch_health
 from sprawl.admin.tui.listing import Row, header
-from sprawl.admin.tui.view import ClusterAccess, Note, TextView, View, ViewContent
+from sprawl.admin.tui.view import ClusterAccess, Note, Plot, TextView, View, ViewContent
 from sprawl.admin.tui.views.alerts import DoctorView, alert_view
 from sprawl.admin.tui.views.brokers import BrokersPanel
 from sprawl.admin.tui.views.groups import GroupOffsetsView, lag_plots, verdict_cell, worst_verdicts
@@ -25,6 +26,7 @@ from sprawl.base.contract.diagnosis import Level, brokers_named, counted
 from sprawl.base.contract.events import ListedEvent
 from sprawl.base.contract.gossip import GossipFinding
 
+_LAG_SAMPLES: Final = 120
 _ALERT_EVENTS: Final = ("alert", "alert-over")
 
 
@@ -68,6 +70,10 @@ class LagPanel(View):
     urgency = 3
     empty = "No consumer group has committed offsets."
 
+    def __init__(self) -> None:
+        self._totals: deque[int] = deque(maxlen=_LAG_SAMPLES)
+        """The lag of all groups at each fetch, for clusters that keep no history."""
+
     async def fetch(self, access: ClusterAccess) -> ViewContent:
         """Uses the lag that coordinators measure anyway. Without the HTTP API, computes it from offsets."""
         survey, session = access.survey, access.session
@@ -94,7 +100,10 @@ class LagPanel(View):
             summary = Styled(
                 f"{counted(len(lags), 'group')}, {f'{group} lags by {records:,}' if records else 'no lag'}"
             )
-        return ViewContent(tuple(rows), plots=await lag_plots(access, group), summary=summary)
+        self._totals.append(sum(lag[1] for lag in lags))
+        own_history = (Plot("total lag in records", tuple(self._totals), self.interval, tone=Tone.ACCENT),)
+        plots = own_history if measured is None else await lag_plots(access, group)
+        return ViewContent(tuple(rows), plots=plots, summary=summary)
 
     def open(self, row: Row) -> View:
         return GroupOffsetsView(row.key)

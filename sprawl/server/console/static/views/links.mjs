@@ -97,7 +97,7 @@ function Change({ address, action, topics, close, done }) {
 const FINDINGS = [
   { title: "Subject", kind: "lead", by: (row) => row.subject, of: (row) => html`<${Name}>${row.subject}<//>` },
   { title: "Weight", by: (row) => row.matters, of: (row) => html`<${Badge} tone=${row.matters ? "warn" : "quiet"}>${row.matters ? "matters" : "note"}<//>` },
-  { title: "Finding", kind: "long", of: (row) => html`<${Sentence} text=${row.text} /><small class="told muted"><${Sentence} text=${row.remedy} /></small>` },
+  { title: "Issue", kind: "long", of: (row) => html`<${Sentence} text=${row.text} /><small class="told muted"><${Sentence} text=${row.remedy} /></small>` },
 ];
 const RANGES_AT_ONCE = 500;
 
@@ -133,7 +133,7 @@ function Verify({ address, close }) {
             Compared ${plural(result.topics, "topic")}, ${plural(result.groups, "group")} and ${plural(result.equal_records, "equal record")}.
             ${left ? ` ${count(left)} offsets are not compared yet. ` : " "}${verdict}
           </p>
-          ${result.findings.length > 0 && html`<${Table} columns=${FINDINGS} rows=${result.findings} label="Findings" />`}`
+          ${result.findings.length > 0 && html`<${Table} columns=${FINDINGS} rows=${result.findings} label="Issues" />`}`
       : !error && html`<p class="muted">Checking…</p>`}
     ${error && html`<p class="error" role="alert">${visible(error.message)}</p>`}
     <footer><button type="button" onClick=${close}>Close</button></footer>
@@ -219,7 +219,7 @@ export function Link({ at }) {
           ${link.next_step.action && html`<p>${button(link.next_step.action, link.next_step.topics, "primary")}</p>`}
         <//>
         ${link.findings?.length > 0 &&
-        html`<${Panel} title="Findings"><${Table} columns=${FINDINGS} rows=${link.findings} label="Link issues" /><//>`}
+        html`<${Panel} title="Issues"><${Table} columns=${FINDINGS} rows=${link.findings} label="Link issues" /><//>`}
         ${link.topics.length > 0 &&
         html`<${Panel} title="Topics">
           <${Table} cards columns=${[...TOPICS, ...problemColumn(link.topics), actions((row) => (row.stopped || row.stale ? "refresh" : "promote"))]} rows=${link.topics} label="Topics of the link" />
