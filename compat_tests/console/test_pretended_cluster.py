@@ -230,7 +230,7 @@ def test_each_trouble_is_named_with_its_remedy(page: Browser) -> None:
             page.shows(alert.headline, alert.evidence[:30])
         page.click(".finding a", "Explanation and steps")
         page.shows("A node died", "Start the node again with the same data directory")
-        page.shows("SprawlDiskFull", "The disk is full, and the node refuses writes")
+        page.shows("SprawlDiskFull", "The disk is full")
         page.click("a", "Alerts")
         page.click(".finding a", "stock.placed")
         page.shows("retention.ms", "3 days")

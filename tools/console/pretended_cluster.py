@@ -640,16 +640,18 @@ def _config(name: str, value: str | None, source: str = "default", *, sensitive:
     return {"name": name, "value": value, "source": source, "read_only": False, "sensitive": sensitive}
 
 
-BACKUP: Final = to_builtins(
-    ClusterBackup(
-        enabled=True,
-        age_seconds=412.0,
-        oldest="orders.placed-3",
-        target_seconds=900.0,
-        topics_without_backup=("clicks",),
-        rehearsed_seconds=1260.0,
-        trash_bytes={"orders.placed": 48_000_000},
-        cache_bytes={"orders.placed": 12_000_000},
+BACKUP: Final = json.loads(
+    msgspec.json.encode(
+        ClusterBackup(
+            enabled=True,
+            age_seconds=412.0,
+            oldest="orders.placed-3",
+            target_seconds=900.0,
+            topics_without_backup=("clicks",),
+            rehearsed_seconds=1260.0,
+            trash_bytes={"orders.placed": 48_000_000},
+            cache_bytes={"orders.placed": 12_000_000},
+        )
     )
 )
 CONFIGS: Final = [
