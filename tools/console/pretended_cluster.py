@@ -592,7 +592,7 @@ class PretendedCluster:
         heat = [CourseOfPartition(row.topic, row.partition, row.course) for row in (sale, keyed)]
         heat += [CourseOfPartition("clicks.placed", index, _course(at, 8e5, [8e5] * 6)) for index in range(3)]
         record = HotspotRecord(at - 86_400_000, 7, 5, 4, 1)
-        return to_builtins(ClusterHotspots(sale.text, at, [sale, keyed], None, record, heat=heat))
+        return json.loads(msgspec.json.encode(ClusterHotspots(sale.text, at, [sale, keyed], None, record, heat=heat)))
 
     def _forecast(self, limit: str = "20") -> Any:
         return {
