@@ -1,1 +1,1 @@
-"""The Kafka wire protocol, sans-I/O: messages, record batches, framing. Knows nothing of Sprawl."""
+"""The Kafka wire protocol without I/O: messages, record batches and framing. It does not depend on Sprawl."""

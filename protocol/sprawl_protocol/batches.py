@@ -1,8 +1,8 @@
-"""Record batches, version 2, from outside: headers, checksums, stamps.
+"""Reads and updates the header of a record batch (message format v2).
 
-A batch stays opaque bytes on its way through a broker. Its header is read (`read_header`), its checksum compared
-(`check_crc`), and at its place in the log it is stamped: base offset and leader epoch lie outside of what the
-checksum covers, so that stamping costs nothing. The records inside are the business of `records.py`.
+A broker treats a batch as opaque bytes. It reads the header (`read_header`), verifies the checksum (`check_crc`), and
+assigns the base offset and leader epoch on append. The checksum does not cover those two fields, so assigning them
+needs no new CRC. `records.py` handles the records inside.
 
     offset  size  field
     0       8     base offset
@@ -20,7 +20,7 @@ checksum covers, so that stamping costs nothing. The records inside are the busi
     57      4     record count
     61            records, compressed as a whole
 
-Format: Kafka's documentation, "Message Format"; KIP-98.
+The format is specified in Kafka's documentation ("Message Format") and in KIP-98.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
-"""Decides when the bytes of batches are copied, and when they are shared.
+"""Decides when the bytes of a batch are copied, and when they are shared.
 
-A small batch is `bytes`. Compiled code reads and copies these in plain C, which takes less time than to make a view.
-A large batch is a view of the memory that it arrived in, and is never copied.
+A small batch is `bytes`, because compiled code copies it faster than it can create a view. A large batch is a view of
+the receive buffer, and is never copied.
 """
 
 from __future__ import annotations

@@ -1,11 +1,11 @@
-"""Parse and build functions for the hot path: straight-line Python emitted from walking a `Layout`.
+"""Generates straight-line Python functions that parse and build a message, from its `Layout`.
 
-What makes them fast: adjacent fields of fixed width, and the plain lengths between them, are read with one
-`struct.Struct`; a varint of one byte costs one comparison; nested structs are inlined, not called; bytes fields are
-slices of the input, save for small records, and large ones are handed on uncopied when built.
+They are fast because adjacent fixed-width fields and lengths are read with one `struct.Struct`, a one-byte varint costs
+one comparison, and nested structs are inlined. Bytes fields are slices of the input, except for small records, and
+large ones are not copied when a message is built.
 
-What keeps them honest: they are emitted from the same tree that `layout.interpret` walks, and the tests hold both to
-the same bytes, objects and refusals. Nothing from outside ever enters the emitted text.
+The functions are generated from the same tree that `layout.interpret` walks, and tests require both to produce the same
+bytes, objects and errors. External input never becomes part of the generated source.
 """
 
 from __future__ import annotations

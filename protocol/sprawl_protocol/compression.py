@@ -1,15 +1,15 @@
-"""The codecs of record batches: gzip, snappy, lz4 (frame format), zstd.
+"""Compresses and decompresses record batches with gzip, snappy, lz4 (frame format) and zstd.
 
-In: bytes and a limit. Out: at most that many bytes, or a `ProtocolError`. Data that become much larger than they are
-are measured first (`decompressed_size.py`), so that a decompression bomb takes no memory. What is written is what
-Apache Kafka's own reader takes, which is less than the formats allow:
+Decompression returns at most a given number of bytes, or raises `ProtocolError`. Highly compressed data is measured
+first (`decompressed_size.py`), so that a decompression bomb takes no memory. Compression only produces what Apache
+Kafka's reader accepts, which is less than the formats allow:
 
-- snappy comes in two dresses, the raw block that librdkafka writes and the framed blocks of Java's
-  `SnappyOutputStream` (magic 0x82 "SNAPPY" 0). Both are read, the second is written.
-- lz4 frames may let a block refer to the one before it. Java refuses those ("Dependent block stream is
-  unsupported"), so that independent blocks are written. Any frame is read.
+- Snappy is read as librdkafka's raw block or as the framed blocks of Java's `SnappyOutputStream` (magic 0x82 "SNAPPY"
+  0), and written in the framed form.
+- An lz4 block may refer to the previous one, which Java rejects ("Dependent block stream is unsupported"). Any frame is
+  read, but only independent blocks are written.
 
-Decompresses all that it has compressed, and compares: records were lost to a compressor's mistake before.
+All compressed output is decompressed again and compared, so that a bug in a compressor cannot lose records.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
-"""`read_contents` for batches of many records: one field of all records at a time, as arrays.
+"""Implements `read_contents` for batches with many records, by reading each field of all records as one array.
 
-Only the places where records begin are found one after the other. Imported when it is first needed, for numpy takes
+Only the start positions of the records are found sequentially. The module is imported on first use, because NumPy takes
 20 MB and half a second.
 """
 

@@ -1,7 +1,7 @@
-"""Counts the bytes that compressed data become, a MiB at a time, so that a decompression bomb takes no memory.
+"""Measures the decompressed size of data one MiB at a time, so that a decompression bomb takes no memory.
 
-cramjam, which decompresses otherwise, has no decoders that stop and go on. A GiB of zeros in 32 KB of zstd is found to
-be too large within 20 ms.
+cramjam, which does all other decompression, has no streaming decoders. A GiB of zeros in 32 KB of zstd is rejected
+within 20 ms.
 """
 
 from __future__ import annotations

@@ -1,8 +1,7 @@
-"""Kafka's error codes, and the exceptions that carry what went wrong.
+"""Kafka's error codes, and the exceptions of the protocol.
 
-`ApiError` is a refusal with a code, to be sent to a client. `ProtocolError` is what a decoder raises, and the only
-thing it raises, for bytes that are not what they claim to be. Numbers and names are Kafka 4.4's
-(`org.apache.kafka.common.protocol.Errors`).
+`ApiError` is an error with a code, which is sent to the client. `ProtocolError` is the only exception that a decoder
+raises for malformed input. Numbers and names follow `org.apache.kafka.common.protocol.Errors` in Kafka 4.4.
 """
 
 from __future__ import annotations

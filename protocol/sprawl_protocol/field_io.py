@@ -1,6 +1,6 @@
-"""Reads and writes single fields for the generated `rows/codec.py`, with functions that mypyc turns into plain C.
+"""Reads and writes single fields for the generated `rows/codec.py`, with functions that mypyc compiles to plain C.
 
-The limits and refusals of parsing live here too, because `compiler.py` must have the same.
+The limits and errors of parsing are defined here too, because `compiler.py` must use the same ones.
 """
 
 from __future__ import annotations

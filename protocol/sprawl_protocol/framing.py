@@ -1,19 +1,19 @@
-"""Reads frames from a byte stream and writes framed messages, without I/O.
+"""Reads length-prefixed frames from a byte stream and writes framed messages, without I/O.
 
-A frame is four bytes of length and then as many bytes. `FrameReader` provides the buffers of an
-`asyncio.BufferedProtocol`. Data arrive in a scratch buffer, from which whole frames are copied. An incomplete frame
-gets memory of its own, into which the socket then writes directly. So all but the beginning of a large produce
-request goes from the socket to the log without a copy.
+`FrameReader` provides the buffers of an `asyncio.BufferedProtocol`. Data arrives in a scratch buffer, from which
+complete frames are copied. An incomplete frame gets its own buffer, which the socket then fills directly, so all but
+the start of a large Produce request reaches the log without a copy.
 
-A length is checked before any allocation, and a frame takes memory only as its bytes arrive. Python fills a new
-`bytearray` with zeros. Allocating the announced size at once would take 100 MiB of real memory for four bytes from a
-client that may never send more. The first 16 KiB of a frame take as much memory as has arrived, so that thousands of
-slow clients cost little. Then it gets room for 16 times these bytes, and grows 16-fold whenever it is full. At most a
-sixteenth of it is copied again. A usual request of 1 MB, whose first read brings 64 KiB, is never copied. Nor is one
-that is no larger than an earlier one of the same connection, up to 2 MiB: it gets all its memory at once. (Anonymous
-`mmap` is backed lazily, but its page faults made filling 1 MiB take 454 us instead of 23.) Each step calls `may_hold`
-first. If it returns False, the caller must stop reading from the socket until the frame may have the memory. The memory
-itself comes from `allocate`, which may reuse that of earlier frames (`ReusedMemory`).
+The length is checked before any allocation, and a frame takes memory only as its bytes arrive. Python zero-fills a new
+`bytearray`, so allocating the announced size would commit 100 MiB for a client that sends only four bytes. Up to 16
+KiB, a frame takes only what has arrived, so that thousands of slow clients cost little. Its buffer then grows 16-fold
+whenever it is full, so at most a sixteenth is copied again. A typical 1 MB request, whose first read brings 64 KiB, is
+never copied. Neither is a request of up to 2 MiB that is no larger than an earlier one on the same connection, because
+it is allocated in full. (Anonymous `mmap` commits memory lazily, but its page faults made filling 1 MiB take 454 us
+instead of 23.)
+
+Each growth step calls `may_hold` first. If that returns False, the caller must stop reading from the socket until the
+memory is granted. The memory comes from `allocate`, which may reuse the buffers of earlier frames (`ReusedMemory`).
 """
 
 from __future__ import annotations

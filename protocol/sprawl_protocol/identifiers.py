@@ -1,4 +1,4 @@
-"""128-bit ids of clusters, directories and topics, as 22 characters like Kafka's, and new ones."""
+"""Creates and formats the 128-bit IDs of clusters, directories and topics, as 22 characters like Kafka's."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Names the field that keeps a message from being encoded. The compiled builders fail without that information."""
+"""Finds the field that prevents a message from being encoded, because the compiled builders do not report it."""
 
 from __future__ import annotations
 

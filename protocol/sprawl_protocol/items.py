@@ -1,12 +1,12 @@
-"""Pairs the items that a request lists with their answers in the response.
+"""Pairs the items of a request with their results in the response.
 
-Many requests are about several things at once (partitions, groups, resources), and their responses have an error code
-for each. `Items` says once, beside the message, which list answers which. From it come the response that refuses a
-whole request, and the splitting of a request by the nodes that must answer its parts.
+Many requests cover several partitions, groups or resources, and their responses have an error code for each. `Items`
+declares which list of the response corresponds to which list of the request. It is used to build an error response for
+a whole request, and to split a request by the brokers that must handle its parts.
 
     class DeleteRecordsRequest(Request, ..., items=[Items("topics", "topics", Items("partitions", "partitions"))]):
 
-What names an item (a topic's name, a partition's index) is copied to its answer.
+The fields that identify an item, such as a topic name or a partition index, are copied to its result.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
-"""Finds a batch's records and their keys, for compaction, without making an object of each.
+"""Locates the records of a batch and their keys for compaction, without creating an object for each.
 
-In: a batch's decompressed content, and the number of records that its header names. Out: some thousand records at a
-time. Raises `ProtocolError` where the content is no such records. What lies behind a record's value is not looked at.
+Takes the decompressed content and the header's record count, and yields a few thousand records at a time. Raises
+`ProtocolError` if the content is malformed. The headers that follow a record's value are not checked.
 """
 
 from __future__ import annotations

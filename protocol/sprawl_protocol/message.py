@@ -1,8 +1,8 @@
-"""Messages, declared once.
+"""Declares Kafka messages.
 
-A message is a class: its annotations are what a programmer sees, its `field()`s say what goes over the wire and in
-which versions. From the one declaration come the class itself (a `msgspec.Struct` with Kafka's defaults), the
-Construct struct of each version (`construct_of`), and the compiled parse and build functions (`compiler.py`).
+A message is a class whose `field()`s specify the wire type and the versions of each attribute. This one declaration
+yields the class itself (a `msgspec.Struct` with Kafka's defaults), the Construct struct of each version
+(`construct_of`), and the generated parse and build functions (`compiler.py`).
 
     class HeartbeatResponse(Response, api_key=ApiKey.HEARTBEAT, versions="0-4", flexible="4+"):
         error_code: int = field(int16, default=0)
@@ -12,8 +12,8 @@ Construct struct of each version (`construct_of`), and the compiled parse and bu
         generation_id: int = field(int32, default=0)
         group_instance_id: str | None = field(string, "3+", nullable="3+", default=None)
 
-Version ranges are Kafka's notation: "3", "3-5", "3+", "none". A field that a version does not have takes its default
-when parsed; set to anything else it is refused when built, unless it is `ignorable`.
+Version ranges use Kafka's notation: "3", "3-5", "3+" or "none". A field that a version lacks is parsed as its default.
+Building a message with another value in such a field fails, unless the field is `ignorable`.
 """
 
 from __future__ import annotations

@@ -1,7 +1,8 @@
-"""The protocol's primitive types as Construct constructs: what each looks like on the wire.
+"""The wire format of the protocol's primitive types, as Construct constructs.
 
-These are the truth that `compiler.py` walks. Lengths are checked against the bytes that are left before anything is
-allocated; whatever is wrong is raised as `ProtocolError`. Formats: Kafka's protocol guide; KIP-482 for compact ones.
+`compiler.py` generates its code from these definitions. Lengths are checked against the remaining bytes before any
+allocation, and malformed input raises `ProtocolError`. The formats are specified in Kafka's protocol guide, and the
+compact ones in KIP-482.
 """
 
 from __future__ import annotations

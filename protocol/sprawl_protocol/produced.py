@@ -1,13 +1,13 @@
-"""Checks the records field of a Produce request.
+"""Validates the records of a Produce request.
 
-`read_produced` reads the header and verifies the checksum. Errors have Kafka's codes
-(`ProduceRequest.validateRecords`, `LogValidator`).
+`read_produced` reads the header and verifies the checksum. Errors have Kafka's codes (`ProduceRequest.validateRecords`,
+`LogValidator`).
 
-`check_records` decompresses the records, and reads them in one pass. It checks that they are well-formed, match the
-header's count and obey the topic's settings, and finds their largest timestamp. Then it corrects the header. It
-compresses the records again if the topic's `compression.type` requires that, or if some clients could not read them.
+`check_records` decompresses the records and reads them in one pass. It checks that they are well-formed, match the
+header's count and satisfy the topic's settings, and finds their largest timestamp. It then corrects the header, and
+recompresses the records if the topic's `compression.type` requires it or if some clients could not read them.
 
-docs/differences.md lists the batches that Kafka judges in another way.
+docs/differences.md lists the batches that Kafka treats differently.
 """
 
 from __future__ import annotations

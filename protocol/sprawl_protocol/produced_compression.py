@@ -1,9 +1,9 @@
-"""Decompresses a producer's batch as Java's consumer does, and finds data that other consumers would fail on.
+"""Decompresses a produced batch as the Java consumer does, and detects data that other consumers cannot read.
 
-Java's consumer refuses more than the library of lz4: blocks that depend on each other, and a second frame. It also
-accepts more than other clients: bytes behind gzip, lz4 or snappy data, any version of snappy's header, and several gzip
-members or snappy streams in a row. Other clients fail on these, or read only a part. So the broker compresses such
-records again.
+The Java consumer is stricter than the lz4 library: it rejects dependent blocks and a second frame. It is also more
+lenient than other clients: it accepts trailing bytes after gzip, lz4 or snappy data, any version in snappy's header,
+and concatenated gzip members or snappy streams. Other clients fail on these or read only a part, so the broker
+recompresses such records.
 """
 
 from __future__ import annotations

@@ -1,10 +1,10 @@
-"""The records inside a batch: read one by one (`records_of`), written into a batch (`build_batch`).
+"""Reads the records of a batch one by one (`records_of`), and builds batches (`build_batch`).
 
-What a batch is from outside (header, checksum, stamps) is in `batches.py`, and can be had from here too.
+`batches.py` handles the batch header, and this module re-exports its names.
 
-A record: its length, attributes (a byte, unused), timestamp less the batch's base timestamp, offset less the base
-offset, key, value, number of headers, headers of name and value. All numbers are zigzag varints; a length of -1 is
-null. Timestamps are 64 bits wide and wrap around, as in Java.
+A record consists of its length, an unused attributes byte, the timestamp delta, the offset delta, the key, the value,
+the header count, and the headers. All numbers are zigzag varints, and a length of -1 means null. Timestamps are 64 bits
+wide and wrap around, as in Java.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""The settings of a topic that `produced.py` holds its records to."""
+"""The topic settings against which `produced.py` validates records."""
 
 from __future__ import annotations
 

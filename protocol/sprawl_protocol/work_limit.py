@@ -1,7 +1,7 @@
-"""Limits the work that the check of one batch does on the event loop.
+"""Limits the time that validating one batch takes on the event loop.
 
 The work is estimated from counts, in nanoseconds of CPU time. No clock is read, so the same batch always takes the same
-way.
+code path.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
-"""Reads the settings of Kafka's clients: `bootstrap.servers`, `security.protocol`, `sasl.*`, `ssl.*`.
+"""Reads Kafka client settings: `bootstrap.servers`, `security.protocol`, `sasl.*` and `ssl.*`.
 
-Returns `ClientSettings`, or raises `BadSettings` with the unsupported setting and its replacement. Settings that do
-not concern the connection are ignored, as Java clients do. `Profiles` are named settings of clusters.
+An unsupported setting raises `BadSettings`, which suggests a replacement. Settings that do not concern the connection
+are ignored, as in Java clients. `Profiles` stores the settings of clusters by name.
 """
 
 from __future__ import annotations

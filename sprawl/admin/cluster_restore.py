@@ -1,8 +1,8 @@
-"""Rebuilds a cluster from its bucket for `sprawl-admin cluster restore`.
+"""Rebuilds a cluster from its bucket, for `sprawl-admin cluster restore`.
 
-The plan tells, to the offset, which records would be there and which would be missing. Carried out, it fills a data
-directory that becomes the first node of the new cluster. The bucket passes to the new cluster in the last step but
-one. Before that step the bucket shows no change; after it only local files are renamed.
+The plan lists the exact offsets that would be restored and those that would be missing. Executing it fills a data
+directory for the first broker of the new cluster. The bucket's ownership is transferred in the second to last step:
+until then the bucket is unchanged, and afterwards only local files are renamed.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
-"""Names for the shell to complete, from the cluster that the command would ask.
+"""Fetches names for shell completion from the cluster that the command would use.
 
-Quick and silent: a cluster that does not answer within a second completes to nothing.
+If the cluster does not respond within a second, there are no candidates and no error.
 """
 
 from __future__ import annotations

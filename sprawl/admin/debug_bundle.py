@@ -1,6 +1,7 @@
-"""The archive that `sprawl-admin debug bundle` writes: files without secrets, and a list of what is missing.
+"""Writes the archive of `sprawl-admin debug bundle`: files without secrets, and a list of what is missing.
 
-`BundleContents` reads the files from the cluster. `DebugBundle` cuts a file that exceeds its limit, and so the archive.
+`BundleContents` reads the files from the cluster. `DebugBundle` truncates any file that exceeds its limit, which bounds
+the size of the archive.
 """
 
 from __future__ import annotations

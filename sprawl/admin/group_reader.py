@@ -1,7 +1,7 @@
-"""A member of a consumer group: it joins, reads the partitions it is given, commits how far it came, and leaves.
+"""A consumer group member that joins, consumes its assigned partitions, commits offsets, and leaves.
 
-Uses the classic protocol with the range assignor, which all clients support. So it can share topics with other clients.
-Commits happen with each heartbeat, whenever partitions change hands, and at the end.
+It uses the classic protocol with the range assignor, which all clients support, so it can share a group with them. It
+commits with each heartbeat, before each rebalance, and when it leaves.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
-"""A command's way to a cluster's HTTP API: where it is, one request, its answer or an exit code.
+"""The HTTP client of `sprawl-admin`: finds the API's address, sends a request, and maps errors to exit codes.
 
-Any node answers for the cluster. Which of them serves HTTP, and where, the brokers tell by their settings
-(`sprawl.http.listener`); `--http` names one instead.
+Any broker responds for the whole cluster. The address comes from `--http`, or from the brokers' `sprawl.http.listener`
+setting.
 """
 
 from __future__ import annotations

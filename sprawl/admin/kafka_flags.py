@@ -1,8 +1,8 @@
-"""Flags of Kafka's command-line tools, of rpk and of kcat, on the commands of `sprawl-admin`.
+"""Translates the flags of Kafka's command-line tools, rpk and kcat to those of `sprawl-admin`.
 
-`topic create --topic orders --replication-factor 3` means `topic create orders --replicas 3`. The tables below hold all
-there is to know. A command's own options come first: the tables count only for flags that the command does not have.
-A flag that another command serves is refused with the command to type.
+For example, `topic create --topic orders --replication-factor 3` means `topic create orders --replicas 3`. A command's
+own options take precedence, so the tables below apply only to flags that it lacks. If a flag belongs to another
+command, the error shows that command.
 """
 
 from __future__ import annotations

@@ -1,17 +1,16 @@
-"""A partition's log as Apache Kafka left it on the disk, read batch by batch, and made fit for another cluster.
+"""Reads a partition's log from Apache Kafka's segment files, and converts its batches for another cluster.
 
-In: segment files. Out: batches that follow on each other without a gap, from where the log begins to where it ends:
-records with their offsets, keys, values, headers, times and compression as they were. Three things are different, all
-in the batches' headers, outside of the records:
+The resulting batches cover the log's offsets without gaps. Records keep their offsets, keys, values, headers,
+timestamps and compression. Only the batch headers change:
 
-- Producer ids, epochs, sequences and the mark of a transaction are gone: a producer of the new cluster may be given the
-  same id. Records of transactions that were aborted, or that were still open, are left out, and so are the markers.
-- Where offsets are missing (compaction, markers, what was left out), the batch before covers them with its last
-  offset. Where there is none before, a batch without records does, as Kafka's own cleaner leaves them.
-- The checksum is that of the new header. The old one was compared before.
+- Producer IDs, epochs, sequences and the transactional flag are removed, because a producer in the new cluster may get
+  the same ID. Transaction markers, and the records of aborted or open transactions, are dropped.
+- Where offsets are missing because of compaction or dropped records, the previous batch covers them with its last
+  offset. If there is none, an empty batch covers them, as Kafka's log cleaner does.
+- The checksum is recomputed, after the original one has been verified.
 
-Two passes: `examine` reads everything, compares checksums and learns how each transaction ended; only then does
-`batches` give anything out. Reports damage with file and position.
+There are two passes. `examine` reads everything, verifies the checksums, and determines how each transaction ended;
+only then does `batches` yield anything. Corruption is reported with its file and position.
 """
 
 from __future__ import annotations

@@ -1,6 +1,7 @@
-"""Prints the structs that a command has found, in the format that `--output` names.
+"""Prints a command's result in the format that `--output` selects.
 
-Programs get all fields. For tables, a command may choose columns: `columns=lambda topic: {"name": topic.name}`.
+Machine-readable formats contain all fields. For tables, a command may select columns: `columns=lambda topic: {"name":
+topic.name}`.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Asks the schema registry of a command: the cluster's, through the HTTP API of its nodes, or another one."""
+"""The schema registry client of `sprawl-admin`, for the cluster's built-in registry or an external one."""
 
 from __future__ import annotations
 

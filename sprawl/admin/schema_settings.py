@@ -1,8 +1,8 @@
-"""Selects the schema registry of a command: `--schema-registry`, the environment, or the profile.
+"""Selects a command's schema registry from `--schema-registry`, the environment, or the profile, in that order.
 
-This is their order of precedence, but a profile that an option names counts for more than the environment. All have the
-names of Confluent's clients. In the environment `schema.registry.url` is `SCHEMA_REGISTRY_URL`, and
-`basic.auth.user.info` is `SCHEMA_REGISTRY_BASIC_AUTH_USER_INFO`.
+A profile that is selected by an option takes precedence over the environment. The settings have the names that
+Confluent's clients use. In the environment, `schema.registry.url` is `SCHEMA_REGISTRY_URL`, and `basic.auth.user.info`
+is `SCHEMA_REGISTRY_BASIC_AUTH_USER_INFO`.
 """
 
 from __future__ import annotations

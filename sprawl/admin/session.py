@@ -1,8 +1,8 @@
-"""Connects a command to the cluster, asks its brokers, and turns failures into exit codes.
+"""Connects a command to the cluster, sends its requests, and maps failures to exit codes.
 
-A question for one broker goes to the address that the cluster names for it. If that address fails or leads to another
-node, the question goes through a tunnel (`sprawl/broker/any_node/tunnels.py`). Requests that fail during an election
-are repeated until the timeout.
+A request for a specific broker goes to its advertised address. If that address is unreachable or leads to another
+broker, the request is tunneled (`sprawl/broker/any_node/tunnels.py`). Requests that fail during an election are retried
+until the timeout.
 """
 
 from __future__ import annotations

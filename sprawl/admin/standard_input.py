@@ -1,7 +1,7 @@
-"""Standard input as lines of UTF-8, each handed on as soon as it is there.
+"""Reads standard input as lines of UTF-8, and yields them as soon as they arrive.
 
-In: a pipe, a terminal or a file, in any encoding that `sprawl.base.config.text_files` knows. Out: what one read found,
-as whole lines without their ends. No thread waits in it, so that Ctrl-C ends a command at once.
+The input may be a pipe, a terminal or a file, in any encoding that `sprawl.base.config.text_files` supports. No thread
+blocks on it, so Ctrl-C ends a command immediately.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""The cluster that a command asks, and the variables and files that name it."""
+"""The cluster that a command connects to, and the environment variables and files that select it."""
 
 from __future__ import annotations
 

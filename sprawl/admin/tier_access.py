@@ -1,4 +1,4 @@
-"""A command's way to a bucket, past any cluster: open the store, do the work, and turn failures into exit codes."""
+"""Gives a command direct access to a bucket: opens the store, runs the work, and maps failures to exit codes."""
 
 from __future__ import annotations
 

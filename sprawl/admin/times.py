@@ -1,4 +1,4 @@
-"""Times and changes of groups as people read and type them: in UTC in tables, local on screens and in options."""
+"""Formats and parses times and offset changes. Tables use UTC, while the TUI and options use local time."""
 
 from __future__ import annotations
 

@@ -1,9 +1,8 @@
-"""`sprawl-admin topic import`: logs of a stopped Apache Kafka broker into topics of a cluster, offset by offset.
+"""Imports the logs of a stopped Apache Kafka broker into a cluster's topics, preserving their offsets.
 
-In: the partitions found in a directory (`kafka_logs.py`), and a cluster. Out: what each partition holds and what
-became of it. Everything is read and checked before the first record is sent. The leader takes a batch only where its
-log ends, so that nothing is in there twice and nothing between: an interrupted import continues where it stopped, after
-the last imported batch has been compared.
+All partitions (`kafka_logs.py`) are read and validated before the first record is sent. The leader accepts a batch only
+at its log end offset, so there are no duplicates or gaps. An interrupted import compares the last imported batch, and
+resumes after it.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Prints the groups that a change of a topic harms, before the change."""
+"""Warns about the groups that would lose unread records, before a topic is changed."""
 
 from __future__ import annotations
 

@@ -1,8 +1,7 @@
-"""Selects the cluster of a command: by options, then by the environment, then by the default profile.
+"""Selects a command's cluster from its options, the environment, or the default profile, in that order.
 
-Among the options, `--bootstrap-server` counts most, then `--command-config`, then `--profile`. The last two may also
-contain credentials. They belong to `sprawl-admin` itself and may stand anywhere on the command line. So may
-`--bootstrap-server`, an option of the commands.
+Among the options, `--bootstrap-server` takes precedence over `--command-config`, and that over `--profile`. The last
+two may also supply credentials. All three may appear anywhere on the command line.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Shows and controls the balancer over HTTP, with the forecasts that it uses. The active controller answers."""
+"""HTTP routes that show and control the balancer and its forecasts. The active controller responds."""
 
 from __future__ import annotations
 

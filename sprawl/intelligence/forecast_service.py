@@ -1,8 +1,8 @@
-"""Runs the forecaster process on the active controller: feeds it, requests forecasts, and stores what it learns.
+"""Runs the forecaster process on the active controller: feeds it, requests forecasts, and stores its model.
 
-Reads the files of a single node and the load topic from their beginning, and provides a new `Expectation` every five
-minutes. The forecaster learns every six hours, once half a day is known. If its process ends, it is restarted with
-growing delays. Meanwhile the last forecast stays valid for 15 minutes.
+It reads a single broker's load files and the load topic from the beginning, and provides a new `Expectation` every five
+minutes. The forecaster retrains every six hours, once it has 12 hours of history. If the process exits, it is restarted
+with backoff, and the last forecast stays valid for 15 minutes.
 """
 
 from __future__ import annotations

@@ -1,6 +1,7 @@
-"""Lists hotspots over HTTP: the controller names them, and their leaders sample keys and clients.
+"""HTTP routes that list hotspots. The controller identifies them, and their leaders sample keys and clients.
 
-Keys are users' data. They appear only in `HotKey.key`, and only as the caller could read them in the topic.
+Keys are user data. They appear only in `HotKey.key`, and only in the form in which the caller could read them from the
+topic.
 """
 
 from __future__ import annotations

@@ -1,10 +1,10 @@
-"""Reports the load of this node, and collects the load of all nodes on the active controller.
+"""Reports this broker's load and, on the active controller, collects the load of all brokers.
 
-Every node writes one report per minute to the topic `__sprawl_load`, which keeps them for a week. Only the active
-controller provides an `Outlook`. A single node creates no topic. It stores its reports in files (`load/diary.py`), and
-writes them to the topic once there are other nodes. The forecaster starts once there is lasting traffic.
+Every broker writes one report per minute to `__sprawl_load`, which retains them for a week. Only the active controller
+provides an `Outlook`. A single broker does not create the topic; it stores its reports in files (`load/diary.py`) until
+other brokers join. The forecaster starts once there is sustained traffic.
 
-A failure here costs measurements, but never stops the node.
+A failure here loses measurements, but never stops the broker.
 """
 
 from __future__ import annotations

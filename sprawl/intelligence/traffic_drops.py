@@ -1,6 +1,6 @@
-"""Reads the log ends of all topics once a minute, and reports the topics whose traffic has dropped.
+"""Samples the log end offsets of all topics once a minute, and reports topics whose traffic has dropped.
 
-Each voter measures and keeps a file of its own, so a new controller knows the last week. Only the controller reports.
+Every voter keeps its own file of samples, so that a new controller has the last week. Only the controller reports.
 """
 
 from __future__ import annotations

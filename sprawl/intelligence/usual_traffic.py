@@ -1,8 +1,8 @@
-"""Learns the usual traffic of one topic from its log ends, and notices a drop. No I/O, no clock.
+"""Learns one topic's normal traffic from its log end offsets, and detects a drop. It has no I/O and no clock.
 
-The records of the last ten minutes are compared with the median of the same time in the last seven days. The limit
-follows from the lowest such ratio of each day, so a noisy topic gets a low one. A topic without a limit is only checked
-for a full stop. `python -m tools.forecast.drops` measures both rules on real traces.
+The last ten minutes are compared with the median of the same time on the last seven days. The threshold is derived from
+each day's lowest such ratio, so a noisy topic gets a low one. A topic without a threshold is only checked for a
+complete stop. `python -m tools.forecast.drops` evaluates both rules on real traces.
 """
 
 from __future__ import annotations

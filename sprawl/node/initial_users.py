@@ -1,8 +1,8 @@
-"""The first users of a new cluster, from the file `sprawl.initial.users.file`.
+"""Reads a new cluster's initial users from `sprawl.initial.users.file`.
 
-Each line is NAME:PASSWORD. Blanks around both do not count. The node that founds the cluster reads the file once, and
-writes SCRAM credentials into the first batch of the metadata log. The file can be deleted then. Later changes are made
-with `sprawl-admin user`.
+Each line is NAME:PASSWORD, and surrounding whitespace is ignored. The broker that bootstraps the cluster reads the file
+once, and writes SCRAM credentials into the first batch of the metadata log, after which the file can be deleted. Use
+`sprawl-admin user` for later changes.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
-"""The listeners of a node: opens its ports, and gives the addresses for clients and other nodes.
+"""Opens a broker's listeners, and provides their addresses for clients and other brokers.
 
-The dispatcher decides which requests are answered; it refuses clients until the node has started.
+The dispatcher decides which requests are served, and rejects clients until startup is complete.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
-"""Measures the load of this node for its gossip digest.
+"""Measures a broker's load for its gossip digest.
 
-Computes rates from the difference between two measurements. A rate is unknown at the first measurement, and whenever
-the system does not report its counter. The class reads nothing itself.
+Rates are the difference between two samples, so a rate is unknown at the first sample, and whenever the system does not
+report its counter. The class does no I/O.
 """
 
 from __future__ import annotations

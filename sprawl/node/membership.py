@@ -1,17 +1,17 @@
-"""Connects gossip with the metadata quorum: starts gossip, and tells the active controller which processes have died.
+"""Connects gossip to the metadata quorum: starts gossip, and reports dead processes to the active controller.
 
-Gossip only gives hints. If this node is the controller, it asks each node that gossip suspects over TCP:
+Gossip only provides hints. The controller probes each suspected broker over TCP:
 
-- The node answers: it is alive.
-- It refuses the connection: its process is gone.
-- It is silent: it may be busy, paused or cut off. It keeps its partitions until its session expires, even if it has
-  closed connections or announced its leave.
+- If the broker responds, it is alive.
+- If the connection is refused, its process has exited.
+- If it is silent, it may be busy, paused or partitioned. It keeps its partitions until its session expires, even if it
+  has closed connections or announced that it is leaving.
 
-The controller fences a dead process once its heartbeats are missing too (cluster/controller/cluster_control.py).
+The controller fences a dead process once it has also missed its heartbeats (cluster/controller/cluster_control.py).
 
-A node without seeds begins to gossip when the metadata image names another node. Until then it has no UDP socket and no
-timer, and has not imported the gossip modules. If the UDP port is not available, the node runs without gossip, logs the
-consequences, and tries again.
+A broker without seeds starts gossip when the metadata image lists another broker. Until then it has no UDP socket or
+timer, and does not import the gossip modules. If the UDP port is unavailable, the broker runs without gossip, logs the
+consequences, and retries.
 """
 
 from __future__ import annotations

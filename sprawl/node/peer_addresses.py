@@ -1,6 +1,6 @@
-"""Finds the addresses of the other nodes: in the metadata, among the addresses saved earlier, and at the seeds.
+"""Resolves other brokers' addresses from the metadata, from previously saved addresses, and from the seeds.
 
-Current metadata has the right addresses. A node without it tries all that it knows, and tells its own new address.
+Current metadata is authoritative. A broker without it tries every known address, and announces its own new address.
 """
 
 from __future__ import annotations

@@ -1,12 +1,13 @@
-"""Stops a node for good that does not belong to the recovered cluster which it meets (`base/wire/given_up.py`).
+"""Permanently stops a broker that meets a recovered cluster to which it does not belong (`base/wire/given_up.py`).
 
-    the other node                         this node
-    has a recovery that this one lacks     joins if that recovery kept it, and knew all its records; or else stops
-    is of another recovery                 stops if only the other serves clients; if both or none do, the earlier stops
+- If the peer has a recovery that this broker lacks, this broker joins only if that recovery kept it and covered all its
+  records. Otherwise it stops.
+- If the peer belongs to a different recovery, this broker stops if only the peer serves clients. If both or neither do,
+  the one with the earlier recovery stops.
 
-The handshake also carries the stamps of the directories. An old copy stops, and other nodes do not connect to it.
+The handshake also carries the data directories' stamps. A stale copy stops, and other brokers do not connect to it.
 
-A node that stops changes nothing on its disk. A recovered node looks for other recoveries before it serves clients.
+A broker that stops leaves its disk unchanged. A recovered broker checks for other recoveries before it serves clients.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
-"""Runs one node of several for `sprawl.server.supervisor`: `python -m sprawl.server.child`.
+"""The entry point of a broker that runs under `sprawl.server.supervisor`: `python -m sprawl.server.child`.
 
-The first line of standard input holds the node's settings (`sprawl.base.config.members`). The supervisor keeps the pipe
-open as long as it lives. The node stops when the pipe closes.
+The first line of standard input holds the broker's settings (`sprawl.base.config.members`). The supervisor keeps the
+pipe open while it runs, and the broker stops when it closes.
 """
 
 from __future__ import annotations

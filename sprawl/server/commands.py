@@ -1,7 +1,8 @@
-"""The commands of `sprawl`: start a node, prepare its data directory, inspect settings, check its status.
+"""The `sprawl` commands: start a broker, format its data directory, inspect settings, and check its status.
 
-Exit codes: 0 done, 1 failed, 2 wrong usage or settings; `sprawl status`: 0 ready, 5 unreachable, 7 not ready. The
-commands that need a node import it themselves, because containers run `sprawl status` every few seconds.
+Exit codes are 0 for success, 1 for failure, and 2 for invalid usage or settings. `sprawl status` exits with 0 if ready,
+5 if unreachable, and 7 if not ready. Commands import the broker lazily, because containers run `sprawl status` every
+few seconds.
 """
 
 from __future__ import annotations

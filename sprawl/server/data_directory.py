@@ -1,6 +1,6 @@
-"""Prepares a data directory before its node runs: the node's identity and the cluster's secret.
+"""Prepares a data directory before startup: the broker's identity and the cluster secret.
 
-Raises a `ConfigError` if something is missing or does not match. Only `accept_losses` changes files. A node with seeds
+It raises `ConfigError` if anything is missing or inconsistent. Only `accept_losses` modifies files. A broker with seeds
 joins an existing cluster, so nothing is created for it (`joining.py`).
 """
 

@@ -1,7 +1,7 @@
-"""Makes a single node the first of `--nodes N`: moves its files from the data directory to `node-ID` below it.
+"""Converts a single broker to the first of `--nodes N`, by moving its files into the subdirectory `node-ID`.
 
-The files go to `node-ID.moving` one by one, and a last rename completes the move. No node starts while that directory
-exists, and the next `--nodes` continues the move. So a node never sees only a part of its files.
+Files are moved to `node-ID.moving` one at a time, and a final rename completes the move. No broker starts while that
+directory exists, and the next `--nodes` resumes the move, so a broker never sees only some of its files.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
-"""Asks a node by HTTP or HTTPS whether it is ready (`sprawl status`), or may stop (`sprawl prepare-stop`).
+"""Checks over HTTP or HTTPS whether a broker is ready (`sprawl status`) or can stop (`sprawl prepare-stop`).
 
-Health checks have no certificates at hand, and the question and its answer hold nothing secret. The certificate of the
-node is therefore not verified.
+The broker's certificate is not verified, because health checks have no trust store, and neither the request nor the
+response is confidential.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""The operations of a node's HTTP API, connected with its services."""
+"""Binds the operations of the HTTP API to a broker's services."""
 
 from __future__ import annotations
 

@@ -1,6 +1,6 @@
-"""Connects the HTTP API and the monitoring of a node with its services.
+"""Connects the HTTP API and monitoring to a broker's services.
 
-A node without an HTTP address is monitored, too, because other nodes list its alerts and its load.
+A broker without an HTTP listener is also monitored, because other brokers list its alerts and load.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
-"""Prepares the empty data directory of a machine that joins a cluster. Needs only a seed and the cluster's secret.
+"""Prepares the empty data directory of a host that joins a cluster, given only a seed and the cluster secret.
 
-The seed proves that it has the secret too, and tells the cluster's id. Unless `node.id` is set, the controller reserves
-ids for the machine's nodes.
+The seed proves that it also has the secret, and returns the cluster ID. Unless `node.id` is set, the controller
+reserves IDs for the host's brokers.
 """
 
 from __future__ import annotations

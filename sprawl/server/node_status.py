@@ -1,4 +1,5 @@
-"""A pipe through which a node tells its supervisor what a single node tells systemd: that it is ready, and alive."""
+"""A pipe through which a broker reports readiness and liveness to its supervisor, as a single broker does to systemd.
+"""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
-"""Passes requests on to the schema registry that `sprawl.schema.registry.url` names, for the console and for commands.
+"""Proxies console and CLI requests to the external schema registry at `sprawl.schema.registry.url`.
 
-The node logs in there. So it checks by the cluster's own access control lists what the caller may do with a subject, as
-for its own registry.
+The broker authenticates with its own credentials, so it first checks the caller's subject permissions against the
+cluster's ACLs, as it does for the built-in registry.
 """
 
 from __future__ import annotations

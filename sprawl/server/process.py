@@ -1,9 +1,10 @@
-"""Runs one node as one process: signals, readiness, status pages, exit code.
+"""Runs one broker as a process: signals, readiness, status pages and the exit code.
 
-The exit code is 0 after a clean stop, 1 after a failure, and 78 if the cluster has given up the node. The first SIGTERM
-or SIGINT lets the node finish requests in progress, and the second ends the process immediately. A node under a
-supervisor has a lifeline, a file descriptor that closes when the supervisor ends. The node then stops cleanly. Such a
-node ignores a second signal, because the supervisor decides when to kill it.
+The exit code is 0 after a clean shutdown, 1 after a failure, and 78 if the cluster has permanently excluded the broker.
+The first SIGTERM or SIGINT lets in-flight requests finish, and the second exits immediately.
+
+A supervised broker has a lifeline, a file descriptor that closes when the supervisor exits and triggers a clean
+shutdown. It ignores a second signal, because the supervisor decides when to kill it.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
-"""Serves the schema registry over HTTP: beside the node's own API, and alone on a port of its own.
+"""Serves the schema registry over HTTP, both alongside the broker's API and on a dedicated port.
 
-Clients get errors as Confluent's registry sends them: `{"error_code": 40401, "message": "..."}`.
+Errors have the format of Confluent's registry: `{"error_code": 40401, "message": "..."}`.
 """
 
 from __future__ import annotations

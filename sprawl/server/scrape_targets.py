@@ -1,4 +1,4 @@
-"""Lists the nodes for Prometheus' HTTP service discovery. A node that is down stays listed until it is unregistered."""
+"""Lists the brokers for Prometheus HTTP service discovery. An offline broker stays listed until it is unregistered."""
 
 from __future__ import annotations
 

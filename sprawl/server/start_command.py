@@ -1,7 +1,7 @@
-"""Tells the command that starts a node again, which the doctor and the console show while the node is down.
+"""Builds the command that restarts a broker, which the doctor and the console show while the broker is offline.
 
-It is the command line of this process with its directory and its variables. Each secret is replaced by a
-variable of the shell. If that variable is not set, the shell names it, and starts nothing.
+It is this process's command line, with its working directory and environment variables. Each secret is replaced by a
+shell variable. If that variable is unset, the shell reports it and does not start the broker.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
-"""Finds the settings that a start would refuse only when it opens what they name, for `sprawl config check`.
+"""Finds, for `sprawl config check`, the invalid settings that startup would detect only when it uses them.
 
-Reads files, but opens no port, asks no other server and changes nothing.
+It reads files, but does not open ports, contact servers or change anything.
 """
 
 from __future__ import annotations

@@ -1,13 +1,13 @@
-"""Runs several nodes on one machine, each as a process, and starts, watches and stops them.
+"""Runs and supervises several broker processes on one host.
 
-The exit code is 0 if every node ended cleanly, 78 if the cluster has given up all, else 1. The supervisor prepares the
-directories and checks that the ports are free. It then relays the output of the nodes, each line with the node's name.
-It reports how a node ended, and restarts it if configured. It speaks to systemd for all nodes, and kills a node that
-hangs. A node with exit code 0 was stopped on purpose and stays stopped, as does one that was given up.
+It prepares the directories, checks that the ports are free, and relays the brokers' output with each line prefixed by
+the broker's name. It reports how a broker exited, and restarts it if configured to, unless the broker exited with code
+0 or was permanently excluded from the cluster. It notifies systemd on behalf of all brokers, and kills one that hangs.
+Its own exit code is 0 if all brokers exited cleanly, 78 if all were excluded, and 1 otherwise.
 
-Each node reads a pipe from the supervisor as its standard input. The pipe carries the settings, and its end means that
-the supervisor is gone, so no node outlives it for long. Nodes have process groups of their own. Ctrl-C therefore
-reaches only the supervisor, which stops the nodes in order.
+Each broker's standard input is a pipe from the supervisor. The pipe carries the settings, and closes when the
+supervisor exits, so no broker outlives it for long. Brokers have their own process groups, so Ctrl-C reaches only the
+supervisor, which stops them in order.
 """
 
 from __future__ import annotations

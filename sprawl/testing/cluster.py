@@ -1,7 +1,7 @@
-"""A cluster inside the test's own process: real nodes on loopback ports, each with its own thread and directory.
+"""A cluster in the test's own process: real brokers on loopback ports, each with its own thread and directory.
 
-At the end of its block, the cluster leaves no thread, port or file behind. A cluster that is never stopped ends with
-the process.
+On leaving its `with` block, the cluster releases all threads, ports and files. A cluster that is never stopped exits
+with the process.
 """
 
 from __future__ import annotations

@@ -1,5 +1,4 @@
-"""Sends the requests of a `Cluster` to one of its nodes, in Kafka's protocol. Raises `RefusedError`; retries
-nothing."""
+"""Sends a `Cluster`'s Kafka requests to one of its brokers. It raises `RefusedError`, and never retries."""
 
 from __future__ import annotations
 

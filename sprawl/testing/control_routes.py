@@ -1,7 +1,7 @@
-"""Offers the faults of a `Cluster` over HTTP, for tests in other languages. Only a temporary cluster has these routes.
+"""Exposes a temporary `Cluster`'s fault injection over HTTP, for tests in other languages.
 
-All paths begin with a random token, which only the reader of the cluster's standard output knows. Requests of browsers
-are refused, even with the token. `docs/testing.md` lists the routes.
+All paths start with a random token that is printed only to the cluster's standard output. Browser requests are
+rejected, even with the token. `docs/testing.md` lists the routes.
 """
 
 from __future__ import annotations

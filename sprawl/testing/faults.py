@@ -1,8 +1,8 @@
-"""Fault injection: answers clients with errors, late or not at all.
+"""Fault injection, which makes brokers respond with errors, late or not at all.
 
-A fault can be limited to an API, topic, client, node or number of requests. Each node's dispatcher has an interceptor
-that applies the faults. Faults affect only clients, not requests between nodes, nor requests of the `Cluster` itself.
-The threads of the nodes and of the test share this object.
+A fault can be limited to an API, topic, client, broker or number of requests. An interceptor in each broker's
+dispatcher applies the faults to client requests, but not to inter-broker requests or to the `Cluster`'s own. The
+brokers' threads and the test's thread share this object.
 """
 
 from __future__ import annotations

@@ -1,7 +1,8 @@
-"""A runtime whose node can be killed: after `die`, nothing that the node does reaches disk, network or log.
+"""A runtime that can be killed: after `die`, nothing that the broker does reaches the disk, the network or the log.
 
-Data written before stays, synced or not, as after kill -9, because the machine keeps running. Later operations of the
-node fail with `OSError`. `release` closes what the node left open. Use all of it on the node's event loop.
+As after kill -9, earlier writes persist whether or not they were fsynced, because the host keeps running. Later
+operations fail with `OSError`. `release` closes whatever the broker left open. Call all methods on the broker's event
+loop.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
-"""A node of a cluster under test. Each run of the node has its own thread and event loop.
+"""One broker of a test cluster. Each run of the broker has its own thread and event loop.
 
-Clients and other nodes reach it only by TCP, as if it were a separate process. All methods may be called from any
-thread, and return once the action is complete.
+Clients and other brokers reach it only over TCP, as if it were a separate process. All methods are thread-safe, and
+return once the action is complete.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Writes and reads the records of a cluster under test, so that a test needs no client of its own for that."""
+"""Produces to and consumes from a test cluster, so that a test does not need its own client."""
 
 from __future__ import annotations
 

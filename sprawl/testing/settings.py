@@ -1,6 +1,6 @@
-"""Builds the settings of the nodes of a cluster under test.
+"""Builds the broker settings of a test cluster.
 
-Tests pass settings by Kafka's names, or with underscores for dots. Other settings have values that make tests fast;
+Tests pass settings by their Kafka names, with dots or underscores. The defaults are tuned for fast tests, and
 `docs/inside/test-clusters.md` lists them.
 """
 

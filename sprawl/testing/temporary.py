@@ -1,9 +1,9 @@
 """The process of `sprawl start --temporary`: a `Cluster` for tests in any language, with HTTP routes for its faults.
 
-Arguments: the id of the parent process, the number of nodes, a settings file or an empty text, and `KEY=VALUE` pairs.
-Standard output gets one line of JSON when the cluster is ready; the log goes to standard error. The process ends with
-its parent, or after SIGTERM, SIGINT or SIGHUP. It ignores settings in the environment, because those of a test are
-meant for the application under test.
+Its arguments are the parent's process ID, the number of brokers, a settings file or an empty string, and `KEY=VALUE`
+pairs. It prints one line of JSON to standard output when the cluster is ready, and logs to standard error. It exits
+with its parent, or on SIGTERM, SIGINT or SIGHUP. It ignores settings in the environment, because those are meant for
+the application under test.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
-"""Every message of Kafka 4.4's protocol, and its parts, by their schema names.
+"""All messages of Kafka 4.4's protocol and their parts, by their schema names.
 
-The names come from `catalog.py`, which imports all messages when the first of them is asked for. A client that needs
-only a few imports their modules instead, such as `sprawl_protocol.messages.metadata`, in a tenth of the time.
+The first access imports `catalog.py`, and with it all messages. A client that needs only a few can import their
+modules, such as `sprawl_protocol.messages.metadata`, in a tenth of the time.
 """
 
 from __future__ import annotations

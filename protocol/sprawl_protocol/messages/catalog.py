@@ -1,7 +1,7 @@
-"""Every message of Kafka 4.4's protocol, and its parts, by their schema names.
+"""Imports all messages of Kafka 4.4's protocol, and registers the generated codec in a compiled build.
 
-The schemas declare which field there is in which version; field names are theirs in snake case. Where two messages
-name different parts alike, the second carries its message's name in front. Equal parts are declared once.
+Fields have the names of Kafka's schemas in snake case. If two messages use one name for different parts, the second is
+prefixed with its message's name. Identical parts are declared once.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Structs that are no requests: headers, control records, and what clients put into bytes fields of other messages."""
+"""Structs that are not requests: headers, control records, and what clients embed in the bytes fields of messages."""
 
 from __future__ import annotations
 

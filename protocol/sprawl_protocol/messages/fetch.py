@@ -1,4 +1,4 @@
-"""Records out, to consumers and to followers."""
+"""The Fetch API, which consumers and followers use."""
 
 from __future__ import annotations
 

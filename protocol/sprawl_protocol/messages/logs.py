@@ -1,4 +1,4 @@
-"""Start, end and positions of logs, and their places on disks."""
+"""APIs for the offsets of logs, and for their log directories."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Records in."""
+"""The Produce API."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Making, removing and moving topics and partitions."""
+"""APIs that create, delete and reassign topics and partitions."""
 
 from __future__ import annotations
 

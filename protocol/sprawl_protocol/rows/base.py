@@ -1,4 +1,4 @@
-"""Gives the generated rows the behaviour that other parts of messages get from msgspec."""
+"""Gives the generated rows the behavior that other message parts inherit from msgspec."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""`sprawl-admin cluster ...`: the cluster as a whole, whether it is well, and its way back from a bucket."""
+"""`sprawl-admin cluster ...`: describes the cluster, checks its health, and restores it from a bucket."""
 
 from __future__ import annotations
 

@@ -1,6 +1,6 @@
-"""`sprawl-admin group ...` and `sprawl-admin share ...`: groups, their lag, and where they read on.
+"""`sprawl-admin group ...` and `sprawl-admin share ...`: shows groups and their lag, and resets their offsets.
 
-Consumer groups and share groups take the same commands.
+Consumer groups and share groups have the same commands.
 """
 
 from __future__ import annotations

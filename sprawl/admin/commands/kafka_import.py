@@ -1,4 +1,4 @@
-"""`sprawl-admin topic import`."""
+"""`sprawl-admin topic import`: imports topics from the log directories of a stopped Apache Kafka broker."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""`sprawl-admin profile ...`: clusters by name, so that their addresses need not be said each time."""
+"""`sprawl-admin profile ...`: saves the addresses and credentials of clusters under a name."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""`sprawl-admin quota ...`: how much users, clients and addresses may use."""
+"""`sprawl-admin quota ...`: manages the quotas of users, clients and IP addresses."""
 
 from __future__ import annotations
 

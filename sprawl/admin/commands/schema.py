@@ -1,4 +1,4 @@
-"""`sprawl-admin schema ...`: subjects of the schema registry, and files that become their versions."""
+"""`sprawl-admin schema ...`: lists the subjects of the schema registry, and registers schemas from files."""
 
 from __future__ import annotations
 

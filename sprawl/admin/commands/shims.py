@@ -1,4 +1,4 @@
-"""`sprawl-admin shims install`: Kafka's command names, where the user wants them and nowhere else."""
+"""`sprawl-admin shims install`: installs Kafka's command names in a directory that the user chooses."""
 
 from __future__ import annotations
 

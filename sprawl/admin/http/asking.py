@@ -1,7 +1,7 @@
-"""Sends Kafka requests of the HTTP API to the node's own handlers, or to the node that can answer them.
+"""Sends the HTTP API's Kafka requests to the broker's own handlers, or to the broker that is responsible.
 
-If another node leads or coordinates, the request is forwarded to it with the caller's principal. The handlers check
-access. Any node can therefore answer for the whole cluster.
+If another broker is the leader or coordinator, the request is forwarded with the caller's principal, and the handlers
+there check access. Any broker can therefore respond for the whole cluster.
 """
 
 from __future__ import annotations

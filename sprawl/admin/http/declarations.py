@@ -1,11 +1,11 @@
-"""Declares the operations of the API, each beside the method that does the work.
+"""Declares the operations of the HTTP API, each on the method that implements it.
 
     class TopicRoutes(HttpRoutes):
         @route("POST", "/v1/topics/{topic}/partitions", problems=(404,))
         async def add_partitions(self, call: ApiCall, topic: str, body: PartitionCount) -> TopicDetails: ...
 
-The method's arguments are the parameters of the path, the `body`, and the parameters of the query. `service.py` reads
-requests by their annotations, and `document.py` converts the annotations to OpenAPI.
+The method's arguments are the path parameters, the `body`, and the query parameters. `server/api/service.py` parses
+requests by their annotations, and `server/api/document.py` converts the annotations to OpenAPI.
 """
 
 from __future__ import annotations

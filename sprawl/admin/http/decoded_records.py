@@ -1,4 +1,4 @@
-"""Makes the `RecordReader` of a request, with the masks and quotas of its caller, and shows records as JSON."""
+"""Creates the `RecordReader` of a request with its caller's masks and quotas, and converts records to JSON."""
 
 from __future__ import annotations
 

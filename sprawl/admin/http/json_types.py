@@ -1,9 +1,9 @@
-"""Derives the JSON type of a value from its annotation, and validates and reads requests by that type.
+"""Derives the JSON type of a value from its annotation, and validates and parses requests by that type.
 
-The broker that receives a request validates it here, so the response does not depend on where it would be carried out.
+The broker that receives a request validates it, so the response does not depend on which broker would execute it.
 
-msgspec could read them too. But its errors name neither the allowed values nor the available fields, and it has no
-unions of untagged objects, which the keys and values of records are.
+msgspec could parse requests too, but its errors list neither the allowed values nor the available fields. It also lacks
+unions of untagged objects, which record keys and values need.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Errors of the API as RFC 9457 problem details: an HTTP status, and Kafka's name of the error if it has one."""
+"""Represents API errors as RFC 9457 problem details: an HTTP status, and Kafka's error name if there is one."""
 
 from __future__ import annotations
 

@@ -1,6 +1,6 @@
-"""Finds the topics that a caller may see, with their numbers of partitions in trouble, in the metadata image.
+"""Lists the topics that a caller may see, with their counts of offline and under-replicated partitions.
 
-The numbers of a topic are kept until its partitions change, so that a console can ask every few seconds.
+A topic's counts are cached until its partitions change, so that a console can poll every few seconds.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
-"""Operations on a cluster, each written once for commands, screens, the HTTP API and the console.
+"""Operations on a cluster, implemented once for the commands, the TUI, the HTTP API and the console.
 
-An operation is a function. It takes a `ClusterQueries` and plain values, returns plain values, and raises
-`ClusterRefusedError`. Docstrings name this error only with a special reason. Read `cluster_queries.py` and
-`configs.py` first.
+An operation is a function that takes a `ClusterQueries` and plain values, and returns plain values. Any operation may
+raise `ClusterRefusedError`, so docstrings mention it only for a special reason. Start with `cluster_queries.py` and
+`configs.py`.
 """

@@ -1,7 +1,7 @@
 """The interface between operations and a cluster.
 
-`sprawl-admin` implements it with connections of a client, and the HTTP API with the handlers of its own node and the
-rights of the caller.
+`sprawl-admin` implements it with client connections. The HTTP API implements it with its own broker's handlers and the
+caller's permissions.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
-"""The error of all operations: a message, Kafka's error code, and a kind that `sprawl-admin` uses as its exit code.
+"""The error that all operations raise: a message, Kafka's error code, and the exit code for `sprawl-admin`.
 
-Kinds: 0 done, 1 the cluster refused, 2 wrong usage, 3 not found, 4 denied, 5 no broker could be reached, 6 in
-conflict with the present state, 7 unhealthy, 8 done in part.
+Exit codes: 0 success, 1 rejected, 2 invalid usage, 3 not found, 4 denied, 5 no broker reachable, 6 conflict with the
+current state, 7 unhealthy, 8 partly done.
 """
 
 from __future__ import annotations

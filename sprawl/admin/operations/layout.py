@@ -1,7 +1,7 @@
-"""Reads the placement of partitions with DescribeTopicPartitions, page by page.
+"""Reads the assignment of partitions with DescribeTopicPartitions, page by page.
 
-Unlike Metadata, this names the true leaders even with `sprawl.routing=any`. Metadata serves for brokers
-without that request, such as Redpanda and Kafka before 3.8.
+Unlike Metadata, this API reports the real leaders even with `sprawl.routing=any`. Metadata is the fallback for brokers
+that lack it, such as Redpanda and Kafka before 3.8.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Lists topics, groups and brokers: the most frequent requests of people, scripts and the shell's completion."""
+"""Lists topics, groups and brokers, for users, scripts and shell completion."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Finds the machine of each broker, and the brokers of a machine."""
+"""Maps brokers to their hosts, and hosts to their brokers."""
 
 from __future__ import annotations
 

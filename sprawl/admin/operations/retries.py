@@ -1,4 +1,4 @@
-"""Repeats what fails for a moment only, as Kafka's clients do."""
+"""Retries operations that fail with retriable errors, as Kafka clients do."""
 
 from __future__ import annotations
 

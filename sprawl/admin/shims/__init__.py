@@ -1,2 +1,4 @@
-"""Kafka's own command names, flags and output, over what `sprawl-admin` does: for scripts that grep. Nothing is
-installed under these names unless `sprawl-admin shims install DIR` is asked to."""
+"""Emulates Kafka's command-line tools, with their flags and output, for existing scripts.
+
+Their names are only installed by `sprawl-admin shims install DIR`.
+"""

@@ -1,4 +1,4 @@
-"""`kafka-broker-api-versions`: what each broker offers. Compose files ask it whether a broker is up."""
+"""`kafka-broker-api-versions`: lists the APIs of each broker. Compose files use it as a health check."""
 
 from __future__ import annotations
 

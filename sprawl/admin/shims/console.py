@@ -1,4 +1,4 @@
-"""`kafka-console-producer` and `kafka-console-consumer`: lines in, lines out."""
+"""`kafka-console-producer` and `kafka-console-consumer`: produce and consume records as lines of text."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
-"""A client of one topic: finds the leaders of its partitions and offsets in their logs, reads and writes whole batches.
+"""A minimal Kafka client for one topic: finds leaders and offsets, and fetches and produces whole batches.
 
-It asks through `ClusterRequests`: the connections of a command, of a link to another cluster, or between nodes.
-Batches stay as they are; `sprawl_protocol.records` reads and builds them.
+It sends its requests through `ClusterRequests`, which is backed by the connections of a command, of a link, or between
+brokers. Batches are passed unchanged; `sprawl_protocol.records` reads and builds them.
 """
 
 from __future__ import annotations

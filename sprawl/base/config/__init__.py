@@ -1,4 +1,1 @@
-"""Settings of brokers, topics and groups: names, permitted values and sources.
-
-Begin with `broker.py`.
-"""
+"""The settings of brokers, topics and groups: their names, valid values and sources. Start with `broker.py`."""

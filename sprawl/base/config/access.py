@@ -1,6 +1,6 @@
-"""Settings of access: logins of clients by SASL, and the authorizer.
+"""Settings for SASL authentication and for the authorizer.
 
-`ListenerLogins` is what holds on one listener, worked out and checked at start.
+`ListenerLogins` holds the effective settings of one listener, which are validated at startup.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""The settings of a topic that each batch needs. This module is compiled, so that to read one is no look-up."""
+"""The topic settings that every append reads. The module is compiled, so that reading one needs no lookup."""
 
 from __future__ import annotations
 

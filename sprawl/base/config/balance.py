@@ -1,4 +1,4 @@
-"""A broker's settings for load forecasts, for the balancer, and for advice on the size of the cluster."""
+"""Broker settings for load forecasts, the balancer, and scaling advice."""
 
 from __future__ import annotations
 

@@ -1,8 +1,7 @@
-"""A broker's settings: every key that acts, by Kafka's names, and Sprawl's own under `sprawl.`.
+"""The broker settings that have an effect, with Kafka's names or the prefix `sprawl.`, including topic defaults.
 
-In: keys and values as text (`sprawl.base.config.loading` gathers them from files, variables and the command line).
-Out: a `BrokerConfig` with typed values, or a `ConfigError` naming the key. Kafka's keys that have no meaning here are
-in `sprawl.base.config.ignored_settings`; this module holds those that act, and those that give topics their defaults.
+`BrokerConfig` parses the text that `sprawl.base.config.loading` collects, and raises a `ConfigError` with the key of an
+invalid value. Kafka's settings that have no effect are in `sprawl.base.config.ignored_settings`.
 """
 
 from __future__ import annotations

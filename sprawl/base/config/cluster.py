@@ -1,4 +1,4 @@
-"""A broker's settings of its part in the cluster: heartbeats, voters, weights, replication."""
+"""Broker settings for cluster membership: heartbeats, voters, weights and replication."""
 
 from __future__ import annotations
 

@@ -1,8 +1,8 @@
-"""Defines settings: name, type, default, allowed values, and whether they have an effect.
+"""Defines a setting: its name, type, default, valid values, and whether it has an effect.
 
-A definition turns text from a file, variable or request into a typed value. `InvalidValueError` says what was wrong
-and what is allowed. Each setting is declared once, as a field of a frozen dataclass made by `setting()`. Its key is
-the field's name with dots for underscores. Definitions do not know the source of a value.
+A definition parses text from any source into a typed value, or raises `InvalidValueError` with the problem and the
+valid values. Each setting is declared once with `setting()`, as a field of a frozen dataclass. Its key is the field's
+name, with dots instead of underscores.
 """
 
 from __future__ import annotations

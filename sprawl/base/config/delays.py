@@ -1,4 +1,4 @@
-"""Names and limits of delay topics, whose records get to another topic when they are due."""
+"""Setting names and limits of delay topics, which deliver their records to another topic when they are due."""
 
 from __future__ import annotations
 

@@ -1,8 +1,7 @@
 """Settings of consumer, share and streams groups.
 
-DescribeConfigs shows them for GROUP resources, and IncrementalAlterConfigs checks them.
-In: a key and its text. Out: nothing, or an `ApiError` with INVALID_CONFIG. Settings without an effect are described,
-but refused if one is to be set.
+DescribeConfigs lists them for GROUP resources, and IncrementalAlterConfigs validates them, raising `ApiError` with
+INVALID_CONFIG. Settings without an effect are described, but cannot be set.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""A broker's settings of what it serves by HTTP: metrics, alerts, the console and the schema registry."""
+"""Broker settings for the HTTP listeners: metrics, alerts, the console and the schema registry."""
 
 from __future__ import annotations
 

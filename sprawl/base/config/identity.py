@@ -1,7 +1,7 @@
-"""The identity of a node: its number, its cluster, and the id of its data directory; and the files that keep it.
+"""A broker's identity (node ID, cluster ID and directory ID), and the files that store it.
 
-The first start or `sprawl format` creates the identity in the data directory, and nothing changes it afterwards. A new
-disk has a new directory id, and so becomes a new voter.
+The first start or `sprawl format` creates the identity in the data directory, and it never changes. A new disk has a
+new directory ID, and therefore counts as a new voter.
 """
 
 from __future__ import annotations

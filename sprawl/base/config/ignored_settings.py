@@ -1,11 +1,11 @@
-"""Kafka's broker settings without an effect in Sprawl, with the reasons.
+"""Kafka's broker settings that have no effect in Sprawl, with the reasons.
 
-They are accepted so that a configuration made for Kafka works unchanged. One warning at start names them, and
-DescribeConfigs returns their value. The list is read only on demand.
+They are accepted so that a Kafka configuration works unchanged. One warning at startup lists them, and DescribeConfigs
+returns their values. The list is loaded on demand.
 
-Settings that Kafka can change while brokers run can be changed here too, because operators' scripts stop at an
-error. Settings of TLS, SASL and principals are the exception: a script must not believe that it secured anything.
-Timings of SASL logins secure nothing, so they can be changed.
+Settings that are dynamic in Kafka can be changed here too, because operators' scripts stop at an error. Settings for
+TLS, SASL and principals are the exception, so that a script cannot appear to have secured something. SASL timeouts are
+not security settings, and can be changed.
 """
 
 from __future__ import annotations

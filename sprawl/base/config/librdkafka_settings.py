@@ -1,7 +1,7 @@
-"""Translates settings of librdkafka, the C client behind the clients of Python, Go, .NET and kcat, to those of Java.
+"""Translates the settings of librdkafka, which the Python, Go and .NET clients and kcat use, to Java's names.
 
-Their users have files with `sasl.mechanisms` and `ssl.ca.location`. `sasl.username` and `sasl.password` have no
-counterpart in Java, where they are parts of `sasl.jaas.config`: `client_settings` reads them itself.
+Examples are `sasl.mechanisms` and `ssl.ca.location`. `sasl.username` and `sasl.password` have no Java equivalent
+outside `sasl.jaas.config`, so `client_settings` reads them directly.
 """
 
 from __future__ import annotations

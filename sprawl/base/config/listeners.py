@@ -1,8 +1,7 @@
-"""Listeners: which addresses a node opens, which it tells clients, and which it refuses to open.
+"""Parses `listeners`, `advertised.listeners` and `listener.security.protocol.map` into `ListenerEndpoint`s.
 
-In: `listeners`, `advertised.listeners` and `listener.security.protocol.map` as text. Out: one `ListenerEndpoint` per
-listener, or a `ConfigError`. Other machines may reach a listener only if it encrypts and knows its clients, unless
-`sprawl.insecure` is set. Nothing here opens a socket.
+A listener that other hosts can reach must use encryption and authentication, unless `sprawl.insecure` is set.
+Violations raise `ConfigError`. This module opens no sockets.
 """
 
 from __future__ import annotations

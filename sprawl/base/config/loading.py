@@ -1,7 +1,7 @@
-"""Combines the settings of a broker from the command line, variables, a file and defaults, in this order.
+"""Combines a broker's settings from the command line, environment variables, a file and defaults, in that order.
 
-Returns a `BrokerConfig`, and a notice with the reason for each setting without effect. `ConfigError` names the key,
-the value, the allowed values and the source.
+Returns a `BrokerConfig`, and a notice for each setting that has no effect. A `ConfigError` contains the key, the value,
+the valid values and the source.
 """
 
 from __future__ import annotations

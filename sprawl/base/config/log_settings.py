@@ -1,4 +1,4 @@
-"""A broker's settings of logs: compaction, and the check of closed segments."""
+"""Broker settings for compaction, and for scrubbing closed segments."""
 
 from __future__ import annotations
 

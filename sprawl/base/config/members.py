@@ -1,9 +1,8 @@
-"""The settings of several nodes on one machine, made from those of one.
+"""Derives the settings of several brokers on one host from a single configuration.
 
-In: the settings that were given, and the number of nodes. Out: one `BrokerConfig` per node, or a `ConfigError`. Node k,
-counted from 0, has every port k higher, its own number and its own directory below the one that was given; all share a
-host label, and each has the others as seeds. `handover` passes the settings to a node, and `taken_over` reads them
-there. This module starts no nodes.
+Broker k, counted from 0, gets every port increased by k, its own node ID, and its own subdirectory of the data
+directory. All share a host label, and use each other as seeds. `handover` serializes the settings for a broker's
+process, and `taken_over` reads them there.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Finds valid settings that will not do what their author expects. A start and `config check` warn of them."""
+"""Detects valid settings that are unlikely to do what was intended. Startup and `config check` warn about them."""
 
 from __future__ import annotations
 

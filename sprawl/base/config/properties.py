@@ -1,7 +1,7 @@
-"""Java's properties files, which is what Kafka's `server.properties` is.
+"""Parses Java properties files, such as Kafka's `server.properties`, into entries with their line numbers.
 
-In: the file's text. Out: its entries in order, with the line each starts on. Follows `java.util.Properties.load`:
-comments by `#` and `!`, a separator of `=`, `:` or blanks, lines continued by a backslash, and escapes.
+It follows `java.util.Properties.load`: comments start with `#` or `!`, the separator is `=`, `:` or whitespace, a
+backslash continues a line, and escapes are decoded.
 """
 
 from __future__ import annotations

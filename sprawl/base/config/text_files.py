@@ -1,7 +1,7 @@
-"""Decodes text as people save it: UTF-8, UTF-16 or UTF-32, with a byte-order mark or without.
+"""Decodes users' text files: UTF-8, UTF-16 or UTF-32, with or without a byte-order mark.
 
-In: the bytes of a file, or of a stream piece by piece. Out: the text without the mark, or an `EncodingError` that names
-the line and what to do. Everything that reads users' text files decodes it here.
+It takes a whole file or a stream in chunks. An `EncodingError` gives the line and the fix. All code that reads such
+files uses this module.
 """
 
 from __future__ import annotations

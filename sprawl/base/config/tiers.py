@@ -1,4 +1,4 @@
-"""A broker's settings of the object store: the cloud tier and diskless topics, by the names of Kafka and its KIPs."""
+"""Broker settings for the object store, the cloud tier and diskless topics, with the names of Kafka and its KIPs."""
 
 from __future__ import annotations
 

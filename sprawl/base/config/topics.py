@@ -1,8 +1,8 @@
-"""A topic's settings: Kafka's keys with Kafka's meaning, and `sprawl.durability`.
+"""Topic settings: Kafka's keys with Kafka's meaning, and those with the prefix `sprawl.`.
 
-In: a topic's own values as text, and the broker's settings, which give the defaults. Out: a `TopicConfig` with typed
-values, or an `ApiError` with INVALID_CONFIG. Each key is declared once, below: from there come parsing, checks, the
-answers of DescribeConfigs and the documentation. Keys that do not act (yet) are accepted, checked, and say why.
+`TopicConfig` combines a topic's overrides with the broker's defaults, and raises `ApiError` with INVALID_CONFIG for
+invalid values. Parsing, validation, DescribeConfigs and the documentation are all derived from one declaration per key.
+Keys without an effect are accepted and validated, and their description gives the reason.
 """
 
 from __future__ import annotations

@@ -1,5 +1,5 @@
-"""The types that nodes, HTTP routes, commands and screens exchange, with one module for each subject.
+"""The types that brokers, HTTP routes, commands and the TUI exchange, with one module per subject.
 
-The names of fields are released. A field's default stands for an older node, which does not send the field.
-This package imports nothing else of Sprawl.
+Field names are part of the public interface. A field's default represents an older broker that does not send it. This
+package imports nothing else from Sprawl.
 """

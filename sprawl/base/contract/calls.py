@@ -1,8 +1,8 @@
-"""Declares calls between nodes: a name, the type of the query and the type of the answer.
+"""Declares a call between brokers: its name, and the types of its query and its answer.
 
     WAITING = NodeCall[WaitingQuery, list[WaitingRecord]]("waiting")
 
-`sprawl.cluster.calls` sends and answers them.
+`sprawl.cluster.calls` sends and serves the calls.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Facts about consumers that the coordinator of their group gets from all nodes: refusals and fetch positions."""
+"""What a group's coordinator collects from all brokers about its consumers: errors and fetch positions."""
 
 from __future__ import annotations
 

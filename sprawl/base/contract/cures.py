@@ -1,4 +1,4 @@
-"""Cures that verdicts offer, their plans, and warnings before a change deletes unread records."""
+"""The fixes that lag diagnoses offer, their plans, and warnings before a change deletes unread records."""
 
 from __future__ import annotations
 

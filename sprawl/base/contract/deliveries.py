@@ -1,4 +1,4 @@
-"""Records on their way to consumers: deliveries of share groups, dead letters, and records of delay topics."""
+"""Records that await delivery: in share groups, as dead letters, and in delay topics."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Events: the automatic actions of a cluster and the acts of its clients, with their reasons."""
+"""Cluster events: automatic actions with their reasons, and audited actions of clients."""
 
 from __future__ import annotations
 

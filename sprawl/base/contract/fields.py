@@ -1,8 +1,8 @@
-"""Annotations for fields of structs, and for parameters of HTTP routes.
+"""Annotations for struct fields, and for the parameters of HTTP routes.
 
     count: Annotated[int, "New total number of partitions.", Spec(1, INT32)]
 
-The string is the description in the OpenAPI document. The HTTP API refuses requests that break the `Spec`.
+The string is the description in the OpenAPI document. The HTTP API rejects requests that violate the `Spec`.
 """
 
 from __future__ import annotations

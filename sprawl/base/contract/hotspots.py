@@ -1,4 +1,4 @@
-"""Partitions that are hot or expected to get hot, with the record of earlier warnings."""
+"""Partitions that are hot or predicted to become hot, and the accuracy of earlier predictions."""
 
 from __future__ import annotations
 

@@ -1,6 +1,6 @@
-"""The calls between nodes about links: orders to the controller, and the controller's questions to leaders.
+"""The calls between brokers about links: commands to the controller, and its queries to partition leaders.
 
-Nodes of version 0.1 use the same fields, so a new field needs a default.
+Brokers of version 0.1 use the same fields, so a new field needs a default.
 """
 
 from __future__ import annotations

@@ -1,11 +1,11 @@
-"""The differences between a source and this cluster that `link verify` reports, and the weight of each kind.
+"""The differences between a source cluster and this one that `link verify` reports, and their severity.
 
-A finding *matters* if clients can lose records, or behave differently after a move. Any other finding is a note. A
-finding that matters makes its aspect *different* or *unknown* (`outcomes_of`). The exit code of `link verify` and the
-advice of `link describe` follow from these outcomes.
+A finding *matters* if clients could lose records or behave differently after a migration; any other finding is
+informational. A finding that matters makes its aspect *different* or *unknown* (`outcomes_of`), and these outcomes
+determine the exit code of `link verify` and the advice of `link describe`.
 
-Nodes of the last release read findings, too, and refuse kinds that they do not know. So a new case takes the nearest
-kind, and says the rest in fields that they skip.
+Brokers of the previous release also read findings, and reject unknown kinds. A new case therefore uses the closest
+existing kind, and adds fields that those brokers ignore.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""The output of commands that work with files of their own machine: profiles, imports and tables."""
+"""The output of commands that work with local files: profiles, imports and tables."""
 
 from __future__ import annotations
 

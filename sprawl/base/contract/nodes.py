@@ -1,4 +1,4 @@
-"""Calls that nodes send for their own work, without a user."""
+"""Calls that brokers send on their own behalf, without a user."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The state of a change of the cluster's secret. Secrets appear only as fingerprints."""
+"""The state of a rotation of the cluster secret. Secrets appear only as fingerprints."""
 
 from __future__ import annotations
 

@@ -1,7 +1,8 @@
-"""Stamps, by which a data directory is told from an older copy of itself.
+"""Stamps, which distinguish a data directory from an older copy of itself.
 
-A directory counts its runs, and ticks within each run. It stores a stamp before it shows the stamp to a witness: the
-bucket, or another node. So no crash leaves a directory without a stamp that a witness has. Only a copy lacks one:
+A directory counts its runs, and ticks within each run. It stores a stamp before it sends that stamp to a witness, which
+is the bucket or another broker. After a crash, the directory therefore has every stamp that a witness has. Only a copy
+can lack one:
 
     the directory   run 7 (a3f0), tick 12 --- tick 40 --- run 8 (91cc), tick 3
     its copy                      tick 12 --- run 8 (5e07), tick 900              has neither of the later stamps

@@ -1,4 +1,4 @@
-"""Transactions, and the producers that partitions remember."""
+"""Transactions, and the producer states of partitions."""
 
 from __future__ import annotations
 

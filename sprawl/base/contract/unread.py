@@ -1,4 +1,4 @@
-"""Facts that the coordinator of a group asks other nodes for, while the group is behind."""
+"""What a group's coordinator requests from other brokers while the group is lagging."""
 
 from __future__ import annotations
 

@@ -1,4 +1,5 @@
-"""The ways in which a node reports: its log, metric types, firing alerts, the status server and the webhook.
+"""How a broker reports its state: logging, metric types, alert state, the status server and the webhook.
 
-This package knows no other part of a node, so every layer may use it. `sprawl.node.collectors` reads the values.
+This package depends on no other part of a broker, so every layer can use it. `sprawl.node.collectors` supplies the
+values.
 """

@@ -1,4 +1,4 @@
-"""Decides when alerts start and stop firing, and which changes a receiver hears. Reads no clock and sends nothing."""
+"""Decides when alerts start and stop firing, and which changes are sent to a receiver. It has no clock and no I/O."""
 
 from __future__ import annotations
 

@@ -1,3 +1,3 @@
-"""A node's part of the backup's age, for metrics, alerts, the doctor and the console."""
+"""One broker's contribution to the age of the backup, for metrics, alerts, the doctor and the console."""
 
 from __future__ import annotations

@@ -1,8 +1,8 @@
-"""Names clients that harm themselves or the node: refused records or transactions, a producer or a connection for each
-request, a certificate that expires.
+"""Detects misbehaving clients: rejected records or transactions, a new producer or connection per request, and expiring
+certificates.
 
-Only such events are counted, so a batch that is appended costs nothing here. Clients are told apart by user and host,
-because many libraries put a number into the client id of each new producer. No I/O and no clock.
+Only these events are counted, so a successful append costs nothing here. Clients are identified by user and host,
+because many libraries add a counter to the client ID of each new producer. It has no clock and no I/O.
 """
 
 from __future__ import annotations

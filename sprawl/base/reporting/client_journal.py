@@ -1,6 +1,6 @@
-"""Counts what a node has done to consumers: denials, throttling, refused commits, fencing, and released records.
+"""Counts what a broker has done to consumers: denials, throttling, rejected commits, fencing and released records.
 
-A request that is served as usual costs nothing here. The verdicts on groups read the journals of all nodes.
+A request that is served normally costs nothing here. Lag diagnoses read the counters of all brokers.
 """
 
 from __future__ import annotations

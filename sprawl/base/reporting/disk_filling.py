@@ -1,7 +1,7 @@
-"""Forecasts the time at which a disk is full, from the rate of the last ten minutes and from retention.
+"""Predicts when a disk will be full, from the growth of the last ten minutes and from retention.
 
-A log with a retention limit grows at its recent rate until retention deletes as much as arrives. All other use of the
-disk has no known limit: compacted logs, other nodes, and other programs.
+A log with a retention limit grows at its recent rate until retention deletes as much as arrives. All other disk usage
+has no known limit, including compacted logs, other brokers and other programs.
 """
 
 from __future__ import annotations

@@ -1,11 +1,12 @@
-"""Estimates how full a node is: its traffic as a part of the most that it serves within a stated latency.
+"""Estimates a broker's load: its traffic as a fraction of what it can sustain within a target latency.
 
-Busy time cannot tell that. When requests wait, producers put more batches into a request and more records into a batch,
-so a busy node may take many times its traffic. Three limits remain, and the nearest one counts:
+Busy time alone does not show this. When requests queue up, producers put more batches into a request and more records
+into a batch, so a busy broker may sustain many times its traffic. The load is the highest of three estimates:
 
-- the delay of records, from the waits and pauses that the pacer has measured (`base/wire/pacing.py`);
-- the busy time that no gathering can save;
-- the time for producers that send a request for each batch. Their records show no delay until the node is nearly full.
+- the latency of records, from the queue times and pauses that the pacer measures (`base/wire/pacing.py`);
+- the busy time that larger batches cannot save;
+- the time spent on producers that send one request per batch, whose latency stays low until the broker is nearly
+  saturated.
 
 docs/decisions/0048-busy-time.md has the measurements behind the constants.
 """

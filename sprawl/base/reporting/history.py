@@ -1,7 +1,7 @@
-"""Recent traffic of a node, and the lag of the groups that it coordinates, for consoles.
+"""Keeps a broker's recent traffic, and the lag of the groups that it coordinates, for charts.
 
-Samples arrive every few seconds. Their number per series is bounded: when it is reached, every second one of the older
-half is dropped. Charts therefore reach back for hours and are precise for the last minutes. Pure. A restart loses all.
+Samples arrive every few seconds. When a series reaches its limit, every second sample of the older half is dropped, so
+charts cover hours and are precise for the last minutes. The history is kept in memory only.
 """
 
 from __future__ import annotations

@@ -1,10 +1,10 @@
-"""The status server: serves health checks and metrics over HTTP/1.1, and the HTTP API if there is one.
+"""The status server, which serves health checks, metrics and the optional HTTP API over HTTP/1.1.
 
-h11 implements the protocol. This file enforces the limits: connections, header bytes, body bytes, and seconds per
-request. Only the API service accepts bodies. Each connection is answered one request at a time.
+h11 implements the protocol, and this module enforces the limits on connections, header size, body size and request
+time. Only the API accepts request bodies. Each connection handles one request at a time.
 
-Health checks must always get through. A new connection therefore replaces the one that has waited longest for a
-request, and pages are served even while the service is busy.
+Health checks must always succeed in connecting. A new connection therefore replaces the one that has been idle longest,
+and status pages are served even while the API is busy.
 """
 
 from __future__ import annotations

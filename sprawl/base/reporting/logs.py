@@ -1,8 +1,8 @@
-"""The log: one line per event on standard error, with a limit for repeated messages.
+"""Writes the log to standard error, one line per event, and rate-limits repeated messages.
 
-A client can cause warnings as fast as it can send requests. Warnings and errors from one place in the code are
-therefore written only a few times per window. The others are counted, and the count is written when the window ends.
-Times are local, with the offset from UTC.
+A client can trigger warnings as fast as it can send requests, so each call site logs only a few warnings or errors per
+window. The rest are counted, and the count is logged when the window ends. Timestamps are in local time, with the UTC
+offset.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Describes the recent load of a node, and finds the producers that cost it most."""
+"""Describes a broker's recent load, and finds its most expensive producers."""
 
 from __future__ import annotations
 

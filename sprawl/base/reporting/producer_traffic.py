@@ -1,7 +1,7 @@
-"""Counts what each producer sends to this node, and estimates which producers cost the node most.
+"""Counts what each producer sends to a broker, and estimates which producers are the most expensive.
 
-A node spends its time on batches and requests rather than on bytes. So a client that sends each record alone costs far
-more than its bytes suggest.
+A broker's CPU time depends on batches and requests more than on bytes, so a client that sends each record separately
+costs far more than its throughput suggests.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
-"""Notifies the service manager (systemd) that the node is ready, alive or stopping, by sd_notify messages.
+"""Notifies systemd through sd_notify that the broker is ready, alive or stopping.
 
-A node that hangs or has failed sends nothing, upon which the service manager restarts it.
+A broker that hangs or has failed sends nothing, so the watchdog restarts it.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Describes a slow disk beside the disks of the other nodes, for events and alerts."""
+"""Describes a slow disk in comparison with the other brokers' disks, for events and alerts."""
 
 from __future__ import annotations
 

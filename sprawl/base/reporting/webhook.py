@@ -1,7 +1,7 @@
-"""Sends alert changes to a webhook over HTTP, in the format of Alertmanager's receivers.
+"""Sends alert changes to a webhook, in the format of Alertmanager's receivers.
 
-Sends one POST request at a time through the runtime's network. While the receiver does not answer or has errors of its
-own, the newest messages are kept and tried again. A message that it refuses is dropped after a few attempts.
+Requests are sent one at a time. While the receiver is unreachable or returns server errors, the newest messages are
+kept and retried. A message that it rejects is dropped after a few attempts.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Tells whether this installation runs the compiled data path. `tools/compiled.py` compiles this module with it."""
+"""Reports whether this installation runs the compiled data path. `tools/compiled.py` compiles this module too."""
 
 from typing import Final
 

@@ -1,4 +1,4 @@
-"""A node's clock. It is compared with those of the other nodes, because a wrong clock makes all records look old."""
+"""A broker's clock. It is compared with the other brokers' clocks, because a wrong clock could expire all records."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Python's garbage collector, in a process that holds much for long: a node, or the screens of a large cluster."""
+"""Tunes Python's garbage collector for processes with many long-lived objects: brokers, and the TUI."""
 
 from __future__ import annotations
 

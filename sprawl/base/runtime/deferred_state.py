@@ -1,4 +1,4 @@
-"""Stores the small state of a serving node in a thread, because each write waits for ten syncs."""
+"""Writes a running broker's small state in a thread, because each write costs ten fsyncs."""
 
 from __future__ import annotations
 

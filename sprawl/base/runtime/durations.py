@@ -1,4 +1,4 @@
-"""Writes durations and moments for alerts, findings and errors. The console's `duration` has the same steps."""
+"""Formats durations and timestamps for alerts and errors. The console's `duration` uses the same units."""
 
 from __future__ import annotations
 

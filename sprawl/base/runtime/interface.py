@@ -1,4 +1,4 @@
-"""Protocols of the outside world. Wall time is in milliseconds, monotonic time in seconds."""
+"""The protocols of the `Runtime`. Wall time is in milliseconds, and monotonic time in seconds."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Imports an optional feature in a thread, so that the event loop goes on serving clients (decision 36)."""
+"""Imports a module in a thread, so that the event loop keeps serving clients (decision 36)."""
 
 from __future__ import annotations
 

@@ -1,15 +1,15 @@
-"""Judges the clock of a node that is alone by the node's own past.
+"""Checks a single broker's clock against its own history, because it has no peers to compare with.
 
-A clock that jumps ahead may be wrong, and makes all records look old. So nothing expires by it for as long a time as it
-has jumped, at most `_WEEK`. A clock that goes back is believed at once, because nothing gets older by that.
+A clock that jumps ahead may be wrong, and would expire all records. Expiration is therefore suspended for as long as
+the jump, up to `_WEEK`. A jump back is accepted immediately, because it expires nothing.
 
-    jump                                      nothing expires for    alert, and timestamps by the past
-    up to four days: the machine was paused   as long a time         no
-    farther                                   a week                 yes
-    since the last run, after a start         an hour                no
+    jump                                     expiration is suspended for   alert; timestamps follow the history
+    up to four days: the host was paused     as long as the jump           no
+    longer                                   a week                        yes
+    between two runs, detected at startup    an hour                       no
 
-The node logs a warning for each jump. A machine with an empty battery starts with a wrong clock, and NTP corrects the
-clock within minutes.
+The broker logs a warning for each jump. The last row covers a host with an empty battery, which boots with a wrong
+clock that NTP corrects within minutes.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Pauses between attempts, which double with each failure, and pauses that an event ends."""
+"""Exponential backoff between retries, and waits that an event can end early."""
 
 from __future__ import annotations
 

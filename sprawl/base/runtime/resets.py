@@ -1,4 +1,4 @@
-"""Ends a connection so that its unsent bytes never arrive."""
+"""Resets a connection, so that its unsent bytes are discarded."""
 
 from __future__ import annotations
 

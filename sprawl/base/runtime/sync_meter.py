@@ -1,4 +1,4 @@
-"""Times the syncs of a process's files, also those that have not ended."""
+"""Measures the fsync latency of a process, including calls that are still in progress."""
 
 from __future__ import annotations
 

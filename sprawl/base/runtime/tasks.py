@@ -1,4 +1,4 @@
-"""Runs and ends tasks for their owner."""
+"""Starts, restarts and cancels asyncio tasks on behalf of their owner."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
-"""Splits long loops into short turns, so that one task does not hold up all others.
+"""Spreads long loops over several iterations of the event loop, so that one task does not block all others.
 
-A loop over all partitions of a node takes a microsecond or more per partition. With thousands of them it would delay
-every client by tens of milliseconds.
+A loop over a broker's partitions takes at least a microsecond per partition. With thousands of partitions, it would
+delay every client by tens of milliseconds.
 """
 
 from __future__ import annotations

@@ -1,5 +1,5 @@
-"""Decodes and encodes records in Avro, Protobuf and JSON Schema, by a registry that speaks Confluent's protocol.
+"""Decodes and encodes records in Avro, Protobuf and JSON Schema, using a Confluent-compatible schema registry.
 
-Begin with `compiled.py`. `framing` finds the schema's id in a record, `registry` fetches the schema. `avro`, `protobuf`
-and `json_schema` have one codec each. The settings are those of Confluent's clients.
+Start with `compiled.py`. `framing` finds the schema ID in a record, and `registry` fetches the schema. `avro`,
+`protobuf` and `json_schema` have one codec each. The settings are those of Confluent's clients.
 """

@@ -1,7 +1,7 @@
-"""Avro's primitive and logical types as JSON for people: decimals, dates, times and UUIDs are text.
+"""Converts Avro's primitive and logical types to readable JSON, in which decimals, dates, times and UUIDs are text.
 
-`text_for` pairs a function that shows a value with one that reads it back. Values beyond the calendar are shown as
-their number. The functions that read raise `ValueError`.
+`text_for` returns a pair of functions that format a value and parse it back. Dates outside the calendar's range stay
+numbers. Parsing raises `ValueError`.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
-"""Types of an Avro schema. Each reads JSON from a record's bytes, and writes bytes from JSON.
+"""The types of an Avro schema, each of which converts between binary data and JSON.
 
-A union of null and one type is shown as its value. A value of another union names its branch, as in Avro's own JSON:
-`{"string": "x"}`. Both forms are read back. Errors name the field that they are about.
+A union of null and one type is represented by its value. Other unions name the branch, as in Avro's JSON encoding:
+`{"string": "x"}`. Both forms are accepted as input. Errors include the path of the field.
 """
 
 from __future__ import annotations

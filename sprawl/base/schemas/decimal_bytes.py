@@ -1,4 +1,4 @@
-"""Decimal numbers as text, and as the bytes that Avro and Confluent's Protobuf type have for them."""
+"""Converts decimal numbers between text and the binary form that Avro and Confluent's Protobuf type use."""
 
 from __future__ import annotations
 

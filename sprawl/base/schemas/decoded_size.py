@@ -1,5 +1,8 @@
-"""Limits the memory of one decoded key or value. As objects, `{}` takes 72 bytes, and a null field of Avro comes from
-no bytes at all. The sizes are those of CPython, rounded up."""
+"""Limits the memory of one decoded key or value.
+
+Decoded objects can be far larger than their encoding: `{}` takes 72 bytes, and a null Avro field is encoded in none.
+The sizes are those of CPython, rounded up.
+"""
 
 from __future__ import annotations
 

@@ -1,7 +1,8 @@
-"""Finds the schema's id in a record, and puts it there.
+"""Reads and writes the schema ID of a record.
 
-The id stands in front of the data: a byte 0 and four bytes of id, or a byte 1 and a GUID. Newer producers put the same
-into a header instead, and leave the data as they are. Indexes of a Protobuf message follow the id in both cases.
+The ID precedes the data, as a zero byte and a four-byte ID, or as the byte 1 and a GUID. Newer producers put the same
+bytes into a header instead, and leave the data unchanged. In both cases, the indexes of a Protobuf message follow the
+ID.
 """
 
 from __future__ import annotations

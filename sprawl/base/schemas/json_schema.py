@@ -1,4 +1,4 @@
-"""Codec of a JSON Schema. The data are JSON text. Values are checked on their way in, never when they are read."""
+"""The codec for JSON Schema. Values are validated when they are encoded, but not when they are decoded."""
 
 from __future__ import annotations
 

@@ -1,8 +1,8 @@
-"""Matches the regular expressions of JSON Schemas, which are written as for JavaScript (ECMA-262).
+"""Matches the regular expressions of JSON Schemas, which use JavaScript's syntax (ECMA-262).
 
-RE2 takes all patterns that it can, in linear time. The library `regex` takes the others, such as lookahead, with a time
-limit. Python's `re` knows too few, and takes minutes for `^(a+)+$` and forty letters while no other thread can run.
-Each pattern is translated for its engine, so that it means the same in both.
+RE2 matches all patterns that it supports, in linear time. The `regex` library matches the others, such as lookaheads,
+with a timeout. Python's `re` lacks features, and holds the GIL for minutes on `^(a+)+$` with forty characters. Each
+pattern is translated for its engine, so that it has the same meaning in both.
 """
 
 from __future__ import annotations

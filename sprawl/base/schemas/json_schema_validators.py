@@ -1,6 +1,6 @@
-"""Builds a validator of the library `jsonschema` for a schema as people write it.
+"""Builds `jsonschema` validators for real-world schemas.
 
-Keywords are replaced where the library would refuse right values, pass wrong ones, or take minutes.
+Keywords are overridden where the library would reject valid values, accept invalid ones, or take minutes.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
-"""The files of a Protobuf schema, with the names in them resolved by the library `protobuf`.
+"""Resolves the files of a Protobuf schema with the `protobuf` library.
 
-Registries keep a file as source. Some also give it as producers send it: as a descriptor in base64.
+Registries store a file as source text. Some also return it as producers send it, as a base64-encoded descriptor.
 """
 
 from __future__ import annotations

@@ -3,13 +3,13 @@
     wanted = RecordFilter.parse('headers.source == "shop" || timestamp >= "2026-01-31T12:00"')
     wanted.matches(fields)
 
-A path begins with `key`, `value`, `headers`, `partition`, `offset` or `timestamp`. Names and indexes follow, such as
-`value.items[0].article` or `headers["x-id"]`. A name behind a list stands for all its items: `value.items.article`. A
-comparison holds if one of the values fits; `!=` holds if none is equal. What a record lacks is null. Two long lists are
-not compared with each other: such a record does not match.
+A path starts with `key`, `value`, `headers`, `partition`, `offset` or `timestamp`, followed by names and indexes, such
+as `value.items[0].article` or `headers["x-id"]`. A name after a list applies to all its items: `value.items.article`. A
+comparison is true if any of the values matches, and `!=` is true if none is equal. A missing field is null. Two long
+lists are not compared with each other, so such a record does not match.
 
-Numbers and text are compared by their value, because decimals and long numbers are text in JSON. `contains` ignores
-the case of letters.
+Numbers and text are compared by value, because JSON represents decimals and large numbers as text. `contains` is
+case-insensitive.
 """
 
 from __future__ import annotations

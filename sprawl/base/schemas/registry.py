@@ -1,7 +1,7 @@
-"""Asks a registry for schemas, and keeps them.
+"""A caching client for a schema registry.
 
-A registry that does not answer costs one wait. Afterwards every question fails at once until it is time to try again.
-One that is overloaded, or has an error of its own, is asked again soon. Before that, the next address is tried.
+If one address fails, the next is tried. An unresponsive registry costs one timeout, after which requests fail
+immediately until the next retry is due. A registry that is overloaded or returns a server error is retried sooner.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
-"""Finds the subjects of a topic's keys or values, for validation and for all readers.
+"""Resolves the subjects of a topic's keys or values, for validation and for all readers.
 
-A serializer takes the subject that the registry *associates* with the topic, or else names one by its strategy. A
-record has only the id or GUID of its schema. An id counts in the context of its subject.
+A serializer uses the subject that the registry *associates* with the topic, or else derives one from its subject name
+strategy. A record contains only the ID or GUID of its schema, and an ID is only unique within its subject's context.
 """
 
 from __future__ import annotations

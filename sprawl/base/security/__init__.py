@@ -1,1 +1,4 @@
-"""Authentication between nodes, and authorization. Pure checks, without I/O or clock."""
+"""Authentication and authorization: SASL, TLS, ACLs and the cluster secret.
+
+Start with `access.py`, the authorizer interface that all handlers use.
+"""

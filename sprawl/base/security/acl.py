@@ -1,10 +1,9 @@
-"""Evaluates access control list entries by the rules of Kafka's `StandardAuthorizer`.
+"""Evaluates ACLs by the rules of Kafka's `StandardAuthorizer`.
 
-`effect_of` returns the effect of one entry on a question: it forbids, allows, or does not apply for a given reason.
-Forbidding entries override allowing ones. Without either, the caller decides. Names match literally, by `*` or by
-prefix. Principals match exactly, by `User:*` or by one of their groups. Hosts match exactly, by `*` or by a range such
-as 10.0.0.0/8. An IPv4 address that a dual-stack socket shows as IPv6 (`::ffff:10.0.0.1`) matches entries for IPv4.
-Super users are a broker setting and unknown here.
+`effect_of` returns whether one ACL denies a request, allows it, or does not apply, and why. A deny overrides an allow,
+and the caller decides if neither applies. Resource names match literally, by `*` or by prefix. Principals match
+exactly, by `User:*` or by group. Hosts match exactly, by `*` or by a CIDR range such as 10.0.0.0/8. An IPv4-mapped
+address (`::ffff:10.0.0.1`) matches IPv4 entries. Super users are handled in `authorizer.py`.
 """
 
 from __future__ import annotations

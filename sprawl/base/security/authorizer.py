@@ -1,11 +1,10 @@
-"""The authorizer: decides by super users, access control lists and a default, in this order.
+"""The authorizer, which follows the rules of Kafka's `StandardAuthorizer`.
 
-The rules are those of Kafka's `StandardAuthorizer`. A super user may do everything. Otherwise any entry that forbids
-wins, then any that allows. `allow.everyone.if.no.acl.found` decides on resources that no entry is about; all else is
-denied. Decisions are kept until the entries change, so that a produce request costs one lookup however many entries
-there are.
+A super user may do everything. Otherwise, any matching deny wins, and then any allow. `allow.everyone.if.no.acl.found`
+decides for resources without ACLs, and everything else is denied. Decisions are cached until the ACLs change, so that a
+Produce request costs one lookup regardless of their number.
 
-Measured with 10,000 entries: 0.7 us for a question that was asked before, 15 us for a new one, 3 ms after each change.
+With 10,000 ACLs, a cached decision takes 0.7 us, a new one 15 us, and the rebuild after a change 3 ms.
 """
 
 from __future__ import annotations

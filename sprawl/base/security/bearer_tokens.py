@@ -1,8 +1,7 @@
-"""The server side of OAUTHBEARER (RFC 7628): fetches the issuer's keys, and verifies signed JWTs (RFC 7519) with them.
+"""The server side of OAUTHBEARER (RFC 7628): fetches the issuer's keys, and verifies signed JWTs (RFC 7519).
 
-`verify` is pure: a client's message, the keys, the rules and the time in; the user's name and the token's end out.
-joserfc checks signatures. Only asymmetric algorithms are accepted, because a public key would be a known secret for
-others.
+`verify` does no I/O, and returns the user's name and the token's expiry. joserfc checks the signatures. Only asymmetric
+algorithms are accepted, because with a symmetric one, the public key would serve as a secret that everyone knows.
 """
 
 from __future__ import annotations

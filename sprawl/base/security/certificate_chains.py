@@ -1,7 +1,4 @@
-"""Finds the certificates on which a listener depends: those of its key store, and authorities of its trust store.
-
-Pure: certificates in, certificates out.
-"""
+"""Finds the certificates that a listener depends on: the chain in its key store, and the CAs in its trust store."""
 
 from __future__ import annotations
 

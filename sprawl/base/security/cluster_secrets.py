@@ -1,13 +1,14 @@
-"""The cluster's secrets on one node: one as a rule, and several while the secret is changed.
+"""The cluster secrets of one broker: normally one, and several during a rotation.
 
-Invariant: each running node accepts the secret with which any other one signs. So a node
+The invariant is that every running broker accepts the secret with which any other broker signs. A broker therefore:
 
-1. accepts a secret as soon as its file has it;
-2. signs with the newest secret that the files of all nodes have;
-3. forgets a secret that has left its file, once no node signs with it and no link's password is sealed with it.
+1. accepts a secret as soon as it appears in its file;
+2. signs with the newest secret that the files of all brokers contain;
+3. drops a secret that was removed from its file, once no broker signs with it and no link password is encrypted with
+   it.
 
-Nothing is stored but the file. After a restart, a node signs with the oldest secret until it has asked the others. It
-can ask them, because the node that accepts a connection chooses its secret. Pure: no I/O, no clock.
+Only the file is persistent. After a restart, a broker signs with the oldest secret until it has queried the others.
+That works because the broker that accepts a connection selects the secret. This module has no clock and no I/O.
 """
 
 from __future__ import annotations

@@ -1,7 +1,6 @@
-"""Reads key stores and trust stores: PEM and PKCS12, recognised by their content.
+"""Reads private keys, certificate chains and trusted certificates from PEM and PKCS12 stores.
 
-In: the bytes of a store and its password. Out: a private key with its certificate chain, or trusted certificates.
-Raises `KeyStoreError`, whose text never holds a secret.
+The format is detected from the content. The message of a `KeyStoreError` never contains a secret.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
-"""TLS of one listener: its certificate, the clients that it trusts, and their principals.
+"""The TLS state of one listener: its certificate, the CAs that it trusts, and the mapping to principals.
 
-`context` stays the same object for the life of a listener, because a server takes only one. `use` replaces the stores
-for new connections; open connections keep those they began with.
+`context` is the same object for the listener's lifetime, because a server cannot change it. `use` replaces the stores
+for new connections, while open connections keep their own.
 """
 
 from __future__ import annotations

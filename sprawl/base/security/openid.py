@@ -1,8 +1,9 @@
-"""Logs people in with an identity provider: OpenID Connect, authorization code flow with PKCE (RFC 7636).
+"""Authenticates console users with OpenID Connect, using the authorization code flow with PKCE (RFC 7636).
 
-The provider's own document names its endpoints. Redirects are not followed. The ID token is checked like the tokens of
-Kafka clients (`bearer_tokens.py`), so that a person has the same name and groups in both. UserInfo supplies the claims
-that the ID token lacks. A person without the claim of groups has none only if the provider has told all that it knows.
+The endpoints come from the provider's discovery document, and redirects are not followed. The ID token is validated
+like the tokens of Kafka clients (`bearer_tokens.py`), so that a person has the same name and groups in both. UserInfo
+supplies claims that the ID token lacks. A missing groups claim counts as no groups only if the provider has returned
+all its claims.
 """
 
 from __future__ import annotations

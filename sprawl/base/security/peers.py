@@ -1,12 +1,12 @@
-"""Mutual authentication of two nodes: each proves that it has the cluster's secret, without sending it.
+"""Mutual authentication of two brokers, in which each proves that it has the cluster secret without sending it.
 
-A challenge and a response in each direction, carried by SaslAuthenticate with a SASL mechanism of Sprawl's own. The
-proofs cover both nonces, both nodes and the cluster, under a label per direction, so no proof can be reused or
-redirected. The ideas are those of SCRAM (RFC 5802) and ISO/IEC 9798-4, with HMAC-SHA256 over one shared key.
+It is a challenge and a response in each direction, sent through SaslAuthenticate with Sprawl's own SASL mechanism. The
+proofs cover both nonces, both brokers and the cluster, with a label per direction, so no proof can be replayed or
+reflected. The design follows SCRAM (RFC 5802) and ISO/IEC 9798-4, with HMAC-SHA256 over one shared key.
 
-Nodes of different machines do this inside TLS (`sprawl.base.wire.node_encryption`). Both proofs then cover the hash of
-the certificate that the server shows, so that an attacker between the two is detected. A client that could encrypt, but
-was told that the server cannot, marks its nonce. A server that can encrypt rejects that mark (as in RFC 8446, 4.1.3).
+Brokers on different hosts do this inside TLS (`sprawl.base.wire.node_encryption`). Both proofs then cover the hash of
+the server's certificate, which exposes a man in the middle. A client that supports encryption but was told that the
+server does not marks its nonce, and a server that supports encryption rejects that mark (as in RFC 8446, 4.1.3).
 
     client                                       server
     Hello: identity, nonce          ------>
@@ -14,10 +14,10 @@ was told that the server cannot, marks its nonce. A server that can encrypt reje
     Proof                           ------>
                                     <------      accepted, or the reason for the refusal
 
-While the secret is changed, the server proves the one that it signs with, and the client answers with the same.
-A joining node may not know its cluster's id. It then sends an empty one and learns it from the Challenge.
+During a rotation, the server proves the secret that it signs with, and the client responds with the same one. A joining
+broker that has no cluster ID yet sends an empty one, and takes the ID from the Challenge.
 
-Pure: bytes in, and bytes or `PeerRefused` with the reason out. Callers pass the nonces.
+This module does no I/O, and callers supply the nonces. A failure raises `PeerRefused` with the reason.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
-"""Keeps clients away from the groups and transactional ids in which nodes keep their own progress.
+"""Denies clients access to the groups and transactional IDs in which brokers store their own progress.
 
-The rules hold without an authorizer and for super users, because one wrong request can lose or double records.
+The rules apply without an authorizer and to super users, because one wrong request could lose or duplicate records.
 """
 
 from __future__ import annotations

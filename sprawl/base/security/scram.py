@@ -1,6 +1,6 @@
-"""The server side of SCRAM (RFC 5802, RFC 7677), and the credentials that it checks.
+"""The server side of SCRAM (RFC 5802, RFC 7677), and the credentials that it verifies.
 
-`ScramServer` is pure: the client's messages in, the server's out, or `LoginRefused`. It serves one login:
+`ScramServer` handles one authentication without I/O, and raises `LoginRefused` if it fails:
 
     client                                         server
     n,,n=USER,r=NONCE[,EXTENSIONS]       ------>   begin: returns the user
@@ -8,7 +8,7 @@
     c=HEADER,r=NONCE+MORE,p=PROOF        ------>   finish
                                          <------   v=SIGNATURE
 
-The server holds no password: see `ScramCredential`. Channel binding is not supported, as in Kafka.
+The server stores no password (see `ScramCredential`). As in Kafka, channel binding is not supported.
 """
 
 from __future__ import annotations

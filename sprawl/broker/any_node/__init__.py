@@ -1,4 +1,5 @@
-"""Serves the records of all leaders from this node, for listeners with `sprawl.routing=any`.
+"""Lets one broker serve the partitions of all leaders, for listeners with `sprawl.routing=any`.
 
-Read `relay.py` first, then `produce.py` and `fetch.py`. `broker/handlers/served_by.py` forwards all other requests.
+Start with `relay.py`, then read `produce.py` and `fetch.py`. `broker/handlers/served_by.py` forwards all other
+requests.
 """

@@ -1,11 +1,11 @@
-"""Fetch where every node answers for all of them (`sprawl.routing=any`): records from several leaders as one answer.
+"""Handles Fetch with `sprawl.routing=any`, by combining the records of several leaders into one response.
 
-This node keeps the consumer's session for all partitions. It reads those that it leads as for any consumer, and gets
-the others from standing sessions at their leaders (`leader_sessions.py`).
+This broker holds the consumer's fetch session for all partitions. It reads the partitions that it leads locally, and
+fetches the others through persistent sessions with their leaders (`leader_sessions.py`).
 
-Committed records that this node has as an in-sync follower are read here (KIP-392). Only the leader may answer that
-there are no records, or that an offset does not exist, because a follower learns the high watermark late, and because
-the consumer's next request may reach a node with fewer records.
+Committed records that this broker has as an in-sync follower are read locally too (KIP-392). Only the leader may report
+that there are no records or that an offset is out of range, because a follower's high watermark lags, and because the
+consumer's next request may reach a broker with fewer records.
 """
 
 from __future__ import annotations

@@ -1,10 +1,12 @@
-"""Gives the partitions of a consumer with a backlog equal turns, whichever node has them (deficit round robin).
+"""Shares throughput fairly among the partitions of a lagging consumer, whichever broker leads them (deficit round
+robin).
 
-With direct routing, each partition sends its `partition_max_bytes` in turn. Here, this node's own records are always at
-hand, while other leaders send limited pieces. So a response waits for the pieces, and a node that is ahead sits out.
+With direct routing, each partition sends up to `partition_max_bytes` per fetch. Here, local records are always
+available, while other leaders send pieces of limited size. A response therefore waits for those pieces, and a broker
+that is ahead skips its turn.
 
-A consumer waits for this only as long as it has paused itself. So a slow or silent leader does not hold up a fast
-consumer. Pure: no I/O, no clock.
+A consumer waits for this only as long as it has itself paused between fetches, so a slow or unresponsive leader does
+not delay a fast consumer. This module has no clock and no I/O.
 """
 
 from __future__ import annotations

@@ -1,9 +1,9 @@
-"""The fetch sessions that this node keeps at other leaders for one consumer (`broker/any_node/fetch.py`).
+"""The fetch sessions that a broker keeps with other leaders on behalf of one consumer (`broker/any_node/fetch.py`).
 
-A leader has one request of the consumer at a time, which waits there for news, also beyond the consumer's own request.
-Its answer is held here until the consumer takes it. The next request then names only the positions that have changed.
-Older nodes, and those without room for a session, are asked for all partitions in short rounds.
-`pieces.py` limits the size of each answer.
+Each leader has one outstanding request per consumer, which waits there for new records, even after the consumer's own
+request has completed. Its response is buffered until the consumer fetches it. The next request then lists only the
+positions that have changed. Older brokers, and those whose session cache is full, get short full fetches instead.
+`pieces.py` limits the size of each response.
 """
 
 from __future__ import annotations

@@ -1,9 +1,10 @@
-"""Flow control for the records that this node fetches for its consumers: reserve, then ask (after RFC 9113, 5.2).
+"""Flow control for records that a broker fetches for its consumers: it reserves memory first (after RFC 9113, 5.2).
 
-- A consumer may always ask a leader for `INITIAL_WINDOW` bytes. Only such a request waits there for news.
-- A consumer that is behind asks for pieces. Each piece has its memory before it is requested. Pieces have a relay of
-  their own, so they delay no consumer that keeps up.
-- A leader sends no batch beyond the request's limit. It tells the batch's size, and the next piece is that large.
+- A consumer may always request `INITIAL_WINDOW` bytes from a leader. Only such a request waits there for new records.
+- A lagging consumer requests pieces, whose memory is reserved in advance. Pieces use a separate relay, so they do not
+  delay consumers that keep up.
+- A leader does not send a batch that exceeds the request's limit. It reports the batch's size, and the next piece has
+  that size.
 """
 
 from __future__ import annotations

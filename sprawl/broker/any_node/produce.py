@@ -1,11 +1,11 @@
-"""Produce where every node answers for all of them (`sprawl.routing=any`): batches go to their leaders unopened.
+"""Handles Produce with `sprawl.routing=any`, by forwarding batches to their leaders without parsing the records.
 
-The batches of one connection for one partition form a line. They are under way to one node at a time, so a batch for a
-new leader waits until the former leader has answered. A batch is sent again if it was surely not sent, or if it is
-idempotent. If the client must send a batch again, it must also send those that wait behind it.
+The batches of one connection for one partition form a queue. They are in flight to only one broker at a time, so a
+batch for a new leader waits until the former leader has responded. A batch is retried if it was definitely not sent, or
+if it is idempotent. If the client must retry a batch, it must also retry those queued after it.
 
-A client gets its answers in order, so a batch that waits holds up its other partitions. A line therefore waits for a
-leader only once and briefly. It then refuses each batch at once, until a leader has answered.
+Responses are sent in order, so a waiting batch delays the client's other partitions. A queue therefore waits for a
+leader only once, and briefly. After that, it rejects each batch immediately until a leader has responded.
 """
 
 from __future__ import annotations

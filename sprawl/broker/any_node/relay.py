@@ -1,17 +1,17 @@
-"""Passes the Produce and Fetch requests of all clients on to another node over one connection, the relay.
+"""Forwards the Produce and Fetch requests of all clients to another broker over one connection, the relay.
 
-A relay begins as a connection between nodes, on which the internal request `relay` succeeds. From then on:
+A connection between brokers becomes a relay when the internal `relay` request succeeds. From then on:
 
-- A request is that of a client, without an envelope. Its client id also has the connection, host and principal.
-- Requests start in their order. Each answer leaves when it is ready, so no client waits for another one.
-- All requests of one turn of the event loop are written together, and so are all answers.
-- A request whose client id is only a connection's number says that this client has gone.
-- Clients take turns while the connection is full.
-- A request that cannot be written, read or answered fails alone. Its answer has no body.
-- Only silence ends a relay. The other node sends receipts while bytes arrive, so a transfer may be slow.
+- Each request is a client's, without an envelope. Its client ID also encodes the connection, host and principal.
+- Requests start in order, but each response is sent when it is ready, so no client waits for another.
+- All requests of one event loop iteration are written together, and so are all responses.
+- A request whose client ID is only a connection number signals that this client has disconnected.
+- While the connection is saturated, clients are served round-robin.
+- A request that cannot be written, parsed or handled fails alone, and its response has no body.
+- A relay only times out if it is silent. The receiver sends receipts while bytes arrive, so a transfer may be slow.
 
-Nodes of 0.4.0 know neither receipts nor windows (`pieces.py`). Older ones refuse `relay`, and get envelopes over a
-connection for each client (`forwarder.py`).
+Brokers of version 0.4.0 support neither receipts nor windows (`pieces.py`). Older ones reject `relay`, and receive
+envelopes over one connection per client (`forwarder.py`).
 """
 
 from __future__ import annotations

@@ -1,11 +1,11 @@
-"""ShareFetch and ShareAcknowledge where every node answers for all of them (`sprawl.routing=any`).
+"""Handles ShareFetch and ShareAcknowledge with `sprawl.routing=any`.
 
-The member's session is kept here, as if this node led all partitions. Each leader gets its part of a request. It only
-knows the connection that this node has for the client: once the client has gone, that connection ends, and the leader
-releases the member's records.
+This broker holds the member's share session as if it led all partitions, and sends each leader its part of a request. A
+leader sees only the connection that this broker keeps for the client. When the client disconnects, that connection
+closes, and the leader releases the member's records.
 
-Records that a leader gives are locked for the member, so every answer must reach it. A response therefore waits for all
-leaders, and these wait for new records only briefly.
+A leader locks the records that it returns, so every response must reach the member. A response therefore waits for all
+leaders, which wait only briefly for new records.
 """
 
 from __future__ import annotations

@@ -1,14 +1,15 @@
-"""Lets a tool reach each broker through the node that it is connected to.
+"""Lets a tool reach any broker through the broker that it is connected to.
 
-After its login, the tool sends ApiVersions with the software name `sprawl-tunnel`, and the id of the broker that it
-wants (KIP-1242). The connection is then a tunnel:
+After authentication, the tool sends ApiVersions with the software name `sprawl-tunnel` and the ID of the target broker
+(KIP-1242). The connection then becomes a tunnel:
 
-- Metadata and FindCoordinator name the true brokers, also with `sprawl.routing=any`. Without an id, only this changes.
-- The wanted broker answers the requests that are about one broker, but cannot name it.
-- All other requests find their node as with `sprawl.routing=any`.
+- Metadata and FindCoordinator report the real brokers, even with `sprawl.routing=any`. Without a target ID, nothing
+  else changes.
+- The target handles the requests that concern one broker but have no field for its ID.
+- All other requests are routed as with `sprawl.routing=any`.
 
-Requests travel in envelopes with the tool's user, so the answering broker checks the access, and may be of any release.
-The connected node applies the quotas.
+Requests are forwarded in envelopes with the tool's principal, so the receiving broker checks access, and may run any
+release. The connected broker applies the quotas.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
-"""Telemetry of clients (KIP-714): clients push their own metrics to the broker, as its subscriptions ask them to.
+"""Client telemetry (KIP-714): clients push their metrics to the broker according to its subscriptions.
 
-Read `client_instance.py` first: it selects the metrics that a client is to push, and judges the requests of one client,
-without I/O or clock. `otlp.py` parses pushed metrics. `service.py` connects these for the request handlers, and passes
-metrics on to receivers. The receivers are in `sprawl.node.collectors`.
+Start with `client_instance.py`, which selects the metrics for one client and validates its requests, without I/O.
+`otlp.py` parses pushed metrics. `service.py` connects both to the request handlers, and passes the metrics to the
+receivers in `sprawl.node.collectors`.
 """

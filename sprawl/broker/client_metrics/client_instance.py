@@ -1,12 +1,12 @@
-"""Judges the requests of one client instance by Kafka's rules for telemetry (KIP-714).
+"""Validates the telemetry requests of one client instance by Kafka's rules (KIP-714).
 
-    asks for its subscription      allowed once per push interval, and at once after an error that a new subscription
-                                   resolves
-    pushes                         allowed once per push interval, and at once after it has got its subscription,
-                                   because clients shorten their first interval at random
-    pushes for the last time       allowed always (`terminating`); all later pushes are refused
+- A client may request its subscription once per push interval, and immediately after an error that a new subscription
+  resolves.
+- It may push once per interval, and immediately after it has received its subscription, because clients add jitter to
+  their first interval.
+- A final push (`terminating`) is always allowed, and all later pushes are rejected.
 
-Refusals are `ApiError`s, whose codes tell clients what to do next: to wait, to ask again, or to stop pushing.
+The code of an `ApiError` indicates whether the client should wait, request its subscription again, or stop pushing.
 """
 
 from __future__ import annotations

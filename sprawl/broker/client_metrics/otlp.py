@@ -1,9 +1,8 @@
-"""Parses metrics in OpenTelemetry's protocol (OTLP), as clients push them.
+"""Parses the metrics that clients push, in the OpenTelemetry protocol (OTLP).
 
-In: `MetricsData` of opentelemetry/proto/metrics/v1/metrics.proto, decompressed. Out: gauges and sums, or a
-`ProtocolError`. Kafka's clients send no other kinds; histograms and summaries are counted and left out.
-
-Unknown fields are skipped, as in every reader of protocol buffers. A field with an unexpected wire type is unknown.
+The input is a decompressed `MetricsData` message (opentelemetry/proto/metrics/v1/metrics.proto). The result has its
+gauges and sums, which are the only kinds that Kafka clients send; histograms and summaries are counted and dropped.
+Malformed input raises `ProtocolError`. Unknown fields, including those with an unexpected wire type, are skipped.
 """
 
 from __future__ import annotations

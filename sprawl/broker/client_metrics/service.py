@@ -1,6 +1,6 @@
-"""Answers clients' requests about telemetry, and passes their metrics to receivers.
+"""Handles clients' telemetry requests, and passes their metrics to receivers.
 
-Clients learn of telemetry from ApiVersions, and begin to ask as soon as they see its APIs.
+Clients start requesting subscriptions as soon as ApiVersions lists the telemetry APIs.
 """
 
 from __future__ import annotations

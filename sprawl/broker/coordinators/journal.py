@@ -1,16 +1,15 @@
-"""Writes the records of one partition to the log in order, and compacts the log.
+"""Writes a coordinator's records to its partition in order, and compacts the log.
 
-Each entry has records and a `done` callback. One append writes all entries that are queued by then, so many small
-decisions cost one write. The callbacks run after the append, in the order of the entries. The applied state is
-therefore always a prefix of the log. An entry that comes while nothing else is under way is appended at once, and needs
-no turn of the event loop.
+Each entry has records and a `done` callback. One append writes all queued entries, so many small decisions cost one
+write. The callbacks run after the append and in order, so the applied state is always a prefix of the log. An entry
+that arrives while the writer is idle is appended immediately, in the same event loop iteration.
 
-Compaction: once the log has grown enough since the last snapshot, the journal writes the live state again, in chunks
-between the entries. It then trims everything before the first chunk. A crash in between only leaves a longer log.
+Once the log has grown enough since the last snapshot, the writer appends the live state again, in chunks between other
+entries, and then trims everything before the first chunk. A crash in between only leaves a longer log.
 
-Transactions: records of a producer's transaction are in the log, but not in the live state until their marker arrives.
-A snapshot does not have them. So the log keeps everything from the first transaction on that was open when the snapshot
-began. Markers are entries too, because a marker between a chunk and the state that it shows would be undone by it.
+The records of a producer's transaction are in the log, but not in the live state or a snapshot until their marker
+arrives. The log therefore keeps everything from the first transaction that was open when the snapshot began. Markers
+are entries too, because a chunk that was appended after a marker, but shows the state before it, would undo the marker.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
-"""The partitions of one internal topic that this node leads, and the task that serves each.
+"""The partitions of one internal topic that a broker leads, and the task that serves each.
 
-`lead` and `resign` follow leadership; `shard_of` returns the shard of a key, or raises the reason why there is none.
-This object owns the tasks, including the periodic work on shards (`Sweep`); `stop` ends them all.
+`lead` and `resign` follow leadership changes. `shard_of` returns the shard of a key, or raises the reason why there is
+none. This object owns the tasks, including the periodic work on shards (`Sweep`), and `stop` cancels them.
 """
 
 from __future__ import annotations

@@ -1,8 +1,8 @@
-"""The interface that each kind of coordinator implements: the replicated state of one partition, and its requests.
+"""The interface that each kind of coordinator implements: the replicated state of one partition.
 
-The state is the result of replaying the partition's records in order. A shard does not change it when it decides. It
-writes the decision to its journal and changes the state in `apply`, once the records are committed. The next leader
-replays the same records and comes to the same state.
+The state is the result of replaying the partition's records in order. A shard does not change it when it makes a
+decision. It writes the decision, and changes the state in `apply` once the records are committed, so the next leader
+reaches the same state by replaying them.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
-"""An internal topic whose partition leaders are coordinators, kept in step with the metadata image.
+"""An internal topic whose partition leaders are coordinators.
 
-On each new image, `CoordinatorTopic` leads and resigns partitions. It creates the topic when a client first needs a
-coordinator.
+`CoordinatorTopic` leads and resigns partitions as the metadata image changes. It creates the topic when a client first
+needs a coordinator.
 """
 
 from __future__ import annotations

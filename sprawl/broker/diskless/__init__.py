@@ -1,6 +1,6 @@
-"""The journal: keeps the newest records of diskless partitions in the object store, until they are in tier segments.
+"""The diskless journal, which keeps a partition's newest records in the object store until they are in tier segments.
 
-A node puts the new batches of all diskless partitions that it leads into one object after another. Producers get their
-answers when the object is stored. The next leader of a partition ends the former leader's journal, copies the rest of
-the partition into its own, and goes on. Read `writer.py` first, then `tails.py` and `partitions.py`.
+A broker writes the new batches of all diskless partitions that it leads to a sequence of objects, and acknowledges them
+once the object is stored. A partition's next leader seals the former leader's journal, and copies the partition's
+remaining records into its own. Start with `writer.py`, then read `tails.py` and `partitions.py`.
 """

@@ -1,6 +1,7 @@
-"""The interface between the journal and the topic `__sprawl_tier`, which tells where a partition's records are.
+"""The interface between the journal and the `__sprawl_tier` topic, which records where a partition's data is.
 
-A diskless partition is its tier segments and one section of one journal. `sprawl/broker/tiers` implements this.
+A diskless partition consists of its tier segments and one section of one journal. `sprawl/broker/tiers` implements the
+interface.
 """
 
 from __future__ import annotations

@@ -1,26 +1,25 @@
-"""Encodes the objects of a journal. Pure.
+"""Encodes the objects of a journal. It does no I/O.
 
     journal/<journal>/000000000017      object 17: a header, then the batches of one partition after the other
     journal/<journal>/start             number of the first object that partitions need
 
-The header is JSON behind a prefix with its size and checksum. It tells for each partition which offsets are in the
-object, and has the checksum of their bytes, so that a reader may fetch a part of the object. An object without
-partitions that says `seal` ends the journal.
+The header is JSON, prefixed with its size and checksum. It lists the offsets and the checksum of each partition's part,
+so that a reader can fetch a single part. An object with no partitions and the flag `seal` ends the journal.
 
-Rules of validity:
+A journal is valid under these rules:
 
-1. Only keys of the forms above belong to journals. Objects with other keys are ignored.
-2. A number has one content for ever. It is put only if the number is free, with the same bytes at each try.
-3. An object is whole if its header and each part have their checksums. A damaged one is never skipped.
-4. Objects count from `start` on, in the order of their numbers, up to the seal or the first free number.
-5. Objects may lie behind the end, because several are put at a time. They count for nothing. If one of them says in
-   `stored` that the missing number was stored, the journal has lost that object, and is not read.
-6. `start` only rises, and does so before objects below it are deleted. A seal below `start` counts for nothing.
-7. The parts of one section follow each other: each begins at the offset at which the former one ended.
-8. `__sprawl_tier` names the section with a partition's newest records. Without that topic, it is the one with the
-   highest leader epoch; among equal ones, the one that reaches farthest. Records before it are in the tier's segments.
+1. Only keys of the forms above belong to journals. Other objects are ignored.
+2. An object number never changes its content. It is written only if it is free, with the same bytes on every retry.
+3. An object is intact if the checksums of its header and of each part match. A damaged object is never skipped.
+4. Objects count from `start` in numerical order, up to the seal or the first free number.
+5. Objects may exist past the end, because several are written concurrently, and are ignored. If the `stored` field of
+   one shows that the missing number was stored, the journal has lost that object and is not read.
+6. `start` only increases, and does so before the objects below it are deleted. A seal below `start` is ignored.
+7. The parts of one section are contiguous: each starts at the offset at which the previous one ended.
+8. `__sprawl_tier` identifies the section with a partition's newest records. Without that topic, it is the section with
+   the highest leader epoch and, among those, the highest end offset. Earlier records are in the tier's segments.
 
-`writer.py` keeps rules 2 and 6, `tails.py` checks 1 and 3 to 6, `tail_copy.py` checks 7, and
+`writer.py` maintains rules 2 and 6, `tails.py` checks 1 and 3 to 6, `tail_copy.py` checks 7, and
 `sprawl/broker/tiers/restore/restore.py` applies 8.
 """
 

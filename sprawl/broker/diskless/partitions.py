@@ -1,16 +1,15 @@
-"""Leads the diskless partitions of a node: takes them over, gives them up, and owns the node's journal.
+"""Leads a broker's diskless partitions: takes them over, releases them, and owns the broker's journal.
 
-In: the leaders that the metadata image names. Out: open partitions whose records are in the object store. Failures,
-moves and restarts take the same way:
+Failovers, reassignments and restarts all follow the same steps:
 
-1. Claim the partition in `__sprawl_tier`, so that no former leader can change its records there.
-2. End the former leader's section. A leader that is alive ends it itself (`leave_section`), and its other partitions
-   notice nothing. Otherwise seal its journal.
-3. Copy the records behind the tier's end into this node's journal.
-4. When they are stored, name the new section in `__sprawl_tier`. Only then serve clients.
+1. Claim the partition in `__sprawl_tier`, which fences former leaders there.
+2. End the former leader's section. A live leader ends it itself (`leave_section`) without affecting its other
+   partitions. Otherwise, seal its journal.
+3. Copy the records past the tier's end into this broker's journal.
+4. Once they are stored, record the new section in `__sprawl_tier`, and only then serve clients.
 
-If this node's own journal is sealed, or it loses the bucket, it begins another journal and takes over its
-partitions again.
+If the broker's own journal is sealed, or it loses the bucket, it starts a new journal and takes over its partitions
+again.
 """
 
 from __future__ import annotations

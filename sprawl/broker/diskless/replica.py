@@ -1,8 +1,9 @@
-"""The only replica of a diskless partition: it commits what the object store has.
+"""The only replica of a diskless partition, which commits the records that the object store has stored.
 
-Differs from other replicas in five points. There are no followers to wait for, whatever the topic's replicas are.
-acks=1 means the same as acks=all. Producers get an error while too many records wait for the store, and a timeout if
-the store does not answer. DeleteRecords ends when the next leader will know of it, too. Any node can be that leader.
+It differs from other replicas in five ways. It has no followers, regardless of the replication factor, and acks=1 is
+the same as acks=all. Producers get an error while too many records are waiting for the store, and a timeout if the
+store does not respond. DeleteRecords completes only once the next leader would see it. Finally, any broker can be that
+leader.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
-"""A partition's part of a journal, from one takeover to the loss of leadership.
+"""A partition's section of a journal, which lasts from a takeover to the loss of leadership.
 
-In: a log to which its leader appends. Out: the batches that the journal has not stored yet, piece by piece. Nothing is
-kept in memory for it: the log's own memory or file has the batches until they are stored.
+It yields the batches of the leader's log that the journal has not stored yet. It buffers nothing, because the log keeps
+the batches in memory or in its file until they are stored.
 """
 
 from __future__ import annotations

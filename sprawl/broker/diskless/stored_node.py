@@ -1,16 +1,16 @@
-"""Keeps all state of a node in the object store, so that it needs no volume: for a cluster of one node.
+"""Keeps all state of a single broker in the object store, so that it needs no volume.
 
-In: an empty or outdated data directory, and the store. Out: the directory as the node left it, wherever it ran, and the
-durability of its own logs from then on: metadata, committed offsets, transactions, the tier's records.
+At startup, it rebuilds an empty or outdated data directory from the store. It then makes the broker's internal logs
+durable there: metadata, committed offsets, transactions, and the tier's catalog.
 
-    node/current.json            names the journal and the copy of the present run
+    node/current.json            identifies the journal and the copy of the current run
     node/files/<id>              a copy of the directory's files
-    journal/<journal>/...        batches that were appended to the logs since (`writer.py`)
+    journal/<journal>/...        batches appended to the logs since that copy (`writer.py`)
 
-A start seals the journal of the former run, writes its copy and its batches into the directory, and stores a new copy.
-Then it replaces `current.json`, if that is still the one that was read. Otherwise it begins again. A node that still
-runs elsewhere meets the seal with its next record, and stops for good once `current.json` names another. So however
-many start at once, one serves in the end, and the others say why they do not.
+Startup seals the previous run's journal, writes its copy and its batches into the directory, and stores a new copy. It
+then replaces `current.json` if that is unchanged, and otherwise starts over. A broker that is still running elsewhere
+hits the seal with its next record, and stops permanently once `current.json` refers to another run. If several brokers
+start concurrently, exactly one ends up serving, and the others report why they do not.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
-"""Copies the newest records of a partition from the former leader's journal into a new log, and so into a new journal.
+"""Copies a partition's newest records from the former leader's journal into a new log, and thus a new journal.
 
-In: the partition's standing, and the parts of its section in order. Out: a log that goes on where the tier ends.
+The new log starts where the tier ends.
 """
 
 from __future__ import annotations

@@ -1,11 +1,9 @@
-"""Ends the journal of a former leader, and reads the records of partitions from it.
+"""Seals the journal of a former leader, and reads the records of partitions from it.
 
-In: the name of a section, and what is known of its owner. Out: its parts, in order. Many partitions of a dead node come
-at the same time: one pass through the journal serves all of them.
+Many partitions of a failed broker are taken over at the same time, so one pass through the journal serves all of them.
 
-A journal is ended by a seal at its first free number. Objects behind the seal count for nothing, so the former owner
-cannot acknowledge anything any more. The seal itself counts for nothing if its number is below `start`, because that
-number was deleted and not free.
+A seal is written at the journal's first free number. Objects after the seal are ignored, so the former owner can no
+longer acknowledge anything. A seal below `start` is ignored too, because that number was deleted rather than free.
 """
 
 from __future__ import annotations

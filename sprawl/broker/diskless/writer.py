@@ -1,16 +1,16 @@
-"""Writes the journal of a node: one numbered object after another, each put only if its number is free.
+"""Writes a broker's journal as numbered objects, each with a conditional put.
 
-In: sections with new batches. Out: `LogFlusher.stored`, from which the high watermark and the answers follow.
+It reports stored batches through `LogFlusher.stored`, which advances the high watermark and completes the requests.
 
-- An object is closed `interval` after the one before it, or when it is full. So the first record after a pause waits
-  for nothing, and the number of requests does not depend on the number of partitions.
-- Several objects are put at the same time. They count in the order of their numbers, so that a successor finds all that
-  was acknowledged before the first free number.
-- A number has one content for ever. After a lost answer the same bytes are put again, and an object that is there
-  already is compared with them.
-- If the number has a seal, another node has ended this journal. Nothing is stored any more (`sealed`).
-- After its put, a node answers only while it surely leads. A store may break its conditions, and a node may have slept
-  until the seal was deleted.
+- An object is closed `interval` after the previous one, or when it is full. The first record after a pause therefore
+  does not wait, and the number of requests is independent of the number of partitions.
+- Several objects are written concurrently, but acknowledged in order, so that a successor finds all acknowledged
+  records before the first free number.
+- A number never changes its content. After a lost response, the same bytes are written again, and compared with any
+  existing object.
+- A seal at the number means that another broker has ended this journal, and nothing more is stored (`sealed`).
+- After a put, the broker acknowledges only while it holds the leader lease, because a store may violate its conditions,
+  and a broker may have been paused until the seal was deleted.
 """
 
 from __future__ import annotations

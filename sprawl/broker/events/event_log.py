@@ -1,15 +1,15 @@
-"""The event log: records each automatic action of the cluster with its reason, for any consumer to read.
+"""The event log, which records each automatic action of the cluster with its reason, for any consumer to read.
 
-Events come from the metadata log (`metadata_events.py`) and from the actions of this node. They are records of
-`__sprawl_events`. The key is the subject. The value is a JSON object with `id`, `time` (ms), `node`,
-`kind`, `subject`, `reason` and further fields. `node` is the controller at that time, or the node that acted.
+Events come from the metadata log (`metadata_events.py`) and from a broker's own actions, and are stored in
+`__sprawl_events`. The key is the subject, and the value is a JSON object with `id`, `time` (ms), `node`, `kind`,
+`subject`, `reason` and further fields. `node` is the controller at that time, or the broker that acted.
 
-Each event is written once. The controller writes the events of the metadata log. Every other node keeps the latest ones
-for a while, and continues if the controller dies. It reads the end of the topic to find the events that are already
-there. Two nodes that both believe to be the controller may write an event twice, with the same id.
+The controller writes the events of the metadata log. Other brokers buffer the latest ones, and take over if it fails,
+after reading the end of the topic to skip those already written. If two brokers act as the controller at the same time,
+an event may be written twice with the same ID.
 
 Nothing waits for an event. Events that cannot be written yet are queued. If the queue is full, the oldest are dropped
-from it and counted; they remain in the node's text log.
+and counted, but they remain in the broker's text log.
 """
 
 from __future__ import annotations

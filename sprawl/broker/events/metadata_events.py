@@ -1,9 +1,8 @@
-"""Derives events from the metadata log: fenced and returned nodes, leader changes, damaged and repaired replicas,
-voters, drains.
+"""Derives events from the metadata log: fencing, leader changes, damaged and repaired replicas, voters and drains.
 
-Pure: takes one committed batch, with the images and voters before and after it. Every node derives the same events from
-the same batch, so the next controller can continue. The reasons are those visible in the metadata. An operator's
-request and an automatic action look alike there.
+It takes one committed batch with the images and voters before and after it, and does no I/O. Every broker derives the
+same events from the same batch, so the next controller can take over. Reasons are limited to what the metadata shows,
+which does not distinguish an operator's request from an automatic action.
 """
 
 from __future__ import annotations

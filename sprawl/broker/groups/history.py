@@ -1,7 +1,7 @@
-"""The part of a group's past that its verdicts need, and that the next coordinator could not find out by itself.
+"""The part of a group's history that its lag diagnoses need, and that a new coordinator could not reconstruct.
 
-It is a record of Sprawl's own kind in `__consumer_offsets`, which Kafka's tools and earlier versions skip. It does not
-change while a group keeps up. The value is JSON, so the names of the fields are stored, and new ones need defaults.
+It is a Sprawl-specific record in `__consumer_offsets`, which Kafka's tools and earlier versions skip. It does not
+change while a group keeps up. The value is JSON, so field names must not change, and new fields need defaults.
 """
 
 from __future__ import annotations

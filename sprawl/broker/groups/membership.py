@@ -1,11 +1,12 @@
-"""Changes the members of a group and their assignments. Consumer, share and streams groups have these rules in common.
+"""The membership and assignment rules that consumer, share and streams groups have in common.
 
-    a change                                   leads to
-    a new member, or one that asks for more    a newer epoch of the group
+    change                                     leads to
+    a new member, or a new subscription        a new group epoch
     an epoch newer than the target assignment  a new target assignment, at most once per interval
-    a member behind the target assignment      its next current assignment (`reconciliation.py` of each kind)
+    a member with an outdated assignment       its next current assignment (each kind's `reconciliation.py`)
 
-Each decision is a list of records, which are applied to the state at once. Follows Kafka's `GroupMetadataManager`.
+Each decision is a list of records that is applied to the state immediately. The behavior follows Kafka's
+`GroupMetadataManager`.
 """
 
 from __future__ import annotations

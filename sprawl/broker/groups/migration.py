@@ -1,10 +1,10 @@
-"""Turns groups with members from one protocol to the other, while consumers move to or from the new one (KIP-848).
+"""Converts a non-empty group between the classic and the KIP-848 protocol, during a rolling migration of its consumers.
 
-A classic group becomes a consumer group when the first member of the consumer protocol joins. Its members go on with
-the classic protocol (`consumer/classic_members.py`). When the last member of the consumer protocol has left, the group
-becomes a classic one again. Members keep their partitions and may commit at their epoch until they join again.
+A classic group becomes a consumer group when the first KIP-848 member joins, and its existing members keep using the
+classic protocol (`consumer/classic_members.py`). When the last KIP-848 member leaves, the group becomes classic again.
+Members keep their partitions, and may commit with their epoch until they rejoin.
 
-Pure. Follows Kafka's `GroupMetadataManager` and `group.consumer.migration.policy`.
+The behavior follows Kafka's `GroupMetadataManager` and `group.consumer.migration.policy`.
 """
 
 from __future__ import annotations

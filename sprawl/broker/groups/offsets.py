@@ -1,7 +1,7 @@
-"""The committed offsets of a group, one per partition, and their expiry.
+"""The committed offsets of a group, and their expiration.
 
-Offsets are put and removed in the order of the log. Pure: `classic/classic.py` checks who may commit, and the journal
-writes.
+Offsets are added and removed in log order. `classic/classic.py` checks who may commit, and the coordinator's writer
+does the I/O.
 """
 
 from __future__ import annotations

@@ -1,10 +1,7 @@
-"""The last rebalances of a group, for people: start, reason, duration, members that joined and left.
+"""Keeps a group's last `KEPT` rebalances for operators: start, reason, duration, and members that joined or left.
 
-Input: the begin of a rebalance, the members of its generation, and its end. A new coordinator also adds the generations
-that it finds in the log. Output: the last `KEPT` rebalances, newest last. Nothing depends on this history.
-
-The log holds neither the reason nor the duration of a rebalance, and it keeps old generations only for a while. A new
-coordinator therefore does not know them.
+No behavior depends on this history. A new coordinator adds the generations that it finds in the log, but without their
+reason and duration, which the log does not store.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
-"""Requests to a group and their answers, free of wire versions.
+"""Requests to a group and their responses, independent of wire versions.
 
-The shell gives each request that may wait a `Ticket`, and the group answers the ticket now or later. Besides Kafka's
-error code, answers carry a message for the log, because most of Kafka's responses have no field for one.
+The shell gives each request that may wait a `Ticket`, to which the group responds now or later. Besides Kafka's error
+code, a response has a message for the log, because most of Kafka's responses have no field for one.
 """
 
 from __future__ import annotations

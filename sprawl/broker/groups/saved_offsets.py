@@ -1,7 +1,8 @@
-"""Offsets that a group can get back: those before its last seek, those of kept topics, and its members' start offsets.
+"""Offsets that a group can restore: those before its last seek, those of deleted topics, and its members' start
+offsets.
 
-They are records of Sprawl's own kind in `__consumer_offsets`, which Kafka's tools and earlier versions skip. They name
-topics by id, because a deleted topic may come back under another name. No I/O.
+They are Sprawl-specific records in `__consumer_offsets`, which Kafka's tools and earlier versions skip. They refer to
+topics by ID, because a deleted topic may be restored under another name.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
-"""Assembles the group coordinator of a node.
+"""Assembles a broker's group coordinator.
 
-`topic` runs a `GroupCoordinatorShard` for each partition of `__consumer_offsets` that this node leads. Handlers call
-`coordinator`. The service also forgets the offsets of deleted topics, and gives groups a position in added partitions.
+`topic` runs a `GroupCoordinatorShard` for each partition of `__consumer_offsets` that the broker leads, and handlers
+call `coordinator`. The service also removes the offsets of deleted topics, and initializes offsets in added partitions.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Finds the topics that members subscribe to, by name or regular expression, and notices their changes."""
+"""Resolves the topics that members subscribe to by name or regular expression, and detects changes to them."""
 
 from __future__ import annotations
 

@@ -1,1 +1,1 @@
-"""Moves replicas when a node fails, is drained or joins. `healing.py` decides, and `healing_service.py` acts."""
+"""Reassigns replicas when a broker fails, is drained or joins. `healing.py` decides, and `healing_service.py` acts."""

@@ -1,4 +1,4 @@
-"""Answers `topic grow` on the active controller: notes the number of replicas that topics should get."""
+"""Handles `topic grow` on the active controller, by recording the replication factor that topics should reach."""
 
 from __future__ import annotations
 

@@ -1,20 +1,21 @@
-"""Decides which replicas move when a node fails, is drained or joins.
+"""Decides which replicas to reassign when a broker fails, is drained or joins.
 
-Pure: an image and `now` (seconds) in, actions with their reasons out. `healing_service.py` carries them out.
+It takes a metadata image and the time in seconds, and returns actions with their reasons, which `healing_service.py`
+executes.
 
-- A node that has been fenced for the grace time counts as gone: its replicas are rebuilt on other nodes.
-- A move to a node that is gone is taken back, because it would never end, and others would wait for it.
-- A node of weight 0 is drained: its replicas are copied to other nodes first, then removed.
-- A node that registers for the first time in a cluster with topics gets its share in steps, while every replica is in
-  sync. The step is a setting of the node (`sprawl.weight.ramp`), so the next controller continues from there.
-- Replicas that share a machine or a rack without need are spread whenever a node joins or returns, and by each new
-  controller. They were placed while other machines were missing, or had stepped aside for a slow disk.
-- Internal topics get as many replicas as there are nodes for, and two of three must be in sync.
-- Topics that wait for more replicas get them as nodes join (`cluster/controller/wanted_replicas.py`). Their writes need
-  no further copy until they have a replica to spare (`cluster/metadata/growth_minimum.py`).
+- A broker that has been fenced for the grace period counts as lost, and its replicas are rebuilt elsewhere.
+- A reassignment to a lost broker is cancelled, because it would never finish and would block others.
+- A broker with weight 0 is drained: its replicas are copied to other brokers, and then removed.
+- A new broker in a cluster with topics receives its share in steps, while all replicas are in sync. The step is stored
+  as a broker setting (`sprawl.weight.ramp`), so the next controller resumes from it.
+- Replicas that needlessly share a host or a rack are spread whenever a broker joins or rejoins, and by each new
+  controller. This happens if they were placed while other hosts were offline or demoted for a slow disk.
+- Internal topics get as many replicas as the brokers allow, and two of three must be in sync.
+- Topics that await more replicas get them as brokers join (`cluster/controller/wanted_replicas.py`). Their writes need
+  no additional copy until they have a spare replica (`cluster/metadata/growth_minimum.py`).
 
-Nothing else moves replicas, so manual placements stay until then. Only a few partitions move at a time. The ring
-chooses the target nodes (`cluster/dht/dht.py`). If their disks are full or slow, other nodes get the replicas.
+Nothing else here moves replicas, so manual assignments last until one of these cases applies. Only a few partitions
+move concurrently. The DHT selects the targets (`cluster/dht/dht.py`), skipping brokers whose disks are full or slow.
 """
 
 from __future__ import annotations

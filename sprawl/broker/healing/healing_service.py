@@ -1,7 +1,7 @@
-"""Repairs the placement of replicas while this node is the controller: carries out the decisions of `healing.py`.
+"""Executes the decisions of `healing.py` on the active controller.
 
-Each move and change of weight becomes an event with its reason (`broker/events`). Before replicas are copied, the disks
-of their new nodes are checked. A node without room gets no replicas for a minute.
+Each reassignment and weight change is recorded as an event with its reason (`broker/events`). The target's disk is
+checked before a replica is copied, and a broker without enough space gets no replicas for a minute.
 """
 
 from __future__ import annotations

@@ -1,12 +1,10 @@
-"""Chooses the replication factor and `min.insync.replicas` of the cluster's internal topics.
+"""Chooses the replication factor and `min.insync.replicas` of the cluster's internal topics, for `healing.py`.
 
-Internal topics are created at the first write, often while there is only one node. Nodes that join later get further
-replicas. A drained node is emptied even if a replica has no other node to go to.
+Internal topics are created on the first write, often while there is only one broker, and get more replicas as brokers
+join. A drained broker is emptied even if one of its replicas has no other broker to move to.
 
-With three replicas, two must have a record before it is acknowledged. With fewer replicas the broker's default applies,
-so that one node may be down.
-
-Pure: called by `healing.py`, returns moves and settings.
+With three replicas, two must have a record before it is acknowledged. With fewer, the broker's default applies, so that
+one broker may be offline.
 """
 
 from __future__ import annotations

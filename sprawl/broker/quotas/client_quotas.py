@@ -1,7 +1,7 @@
-"""Charges clients for what they use, and returns the time that they must wait.
+"""Charges clients for their usage, and returns their throttle time. It has no clock and no I/O.
 
-A plain class: time goes in, seconds come out. Each node counts for itself, as in Kafka. The number of measured clients
-is bounded, because clients choose their ids: the one that was charged least recently makes room.
+As in Kafka, each broker enforces quotas independently. Clients choose their own IDs, so the number of tracked clients
+is bounded, and the least recently charged one is evicted.
 """
 
 from __future__ import annotations

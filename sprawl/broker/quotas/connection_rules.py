@@ -1,4 +1,4 @@
-"""Limits of connections, from the present settings and quotas."""
+"""Derives the connection limits from the current settings and quotas."""
 
 from __future__ import annotations
 

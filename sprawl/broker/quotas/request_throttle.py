@@ -1,16 +1,16 @@
-"""Applies quotas to the requests of clients, as KIP-219 describes.
+"""Throttles the requests of clients, as KIP-219 specifies.
 
-A client over its quota gets its response at once, with the time to wait in `throttle_time_ms`. The node then reads
-nothing from the connection for that time, because many clients do not wait by themselves. Some give up and connect
-again: then their next request of the same kind waits for the rest of the time.
+A client that exceeds its quota gets its response immediately, with the delay in `throttle_time_ms`. The broker then
+mutes the connection for that time, because many clients ignore the field. If a client reconnects instead, its next
+request of the same kind waits for the remaining time.
 
-Produced records are taken before the client is throttled, but only those of one request. A fetch over the quota gets an
-empty response, and its records are not counted.
+Produced records are accepted before the client is throttled, but only those of one request. A fetch over the quota gets
+an empty response, and its records are not charged.
 
-Members of share groups get the records that took them over the quota, because these are locked for them already. Their
-next fetches find nothing until they are within the quota again. Acknowledgements always count.
+A share group member receives the records that exceeded the quota, because they are already locked for it. Its next
+fetches return nothing until it is within the quota again. Acknowledgments are always processed.
 
-Only the node that a client is connected to charges it. Requests of other nodes are free.
+Only the broker that a client is connected to charges it. Requests between brokers are exempt.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
-"""Walks stored batches, and yields the records that a consumer sees. Pure.
+"""Iterates over stored batches, and yields the records that a consumer would see. It does no I/O.
 
-A compressed batch is decompressed in pieces of 1 MiB, so its size does not matter. Only a single record can be too
-large: the walk passes over it without keeping it, and yields a `LeftOut`. A damaged batch becomes a `LeftOut`, too.
+A compressed batch is decompressed in 1 MiB pieces, so its size does not matter. A single record that is too large is
+skipped without being buffered, and yields a `LeftOut`, as does a damaged batch.
 """
 
 from __future__ import annotations

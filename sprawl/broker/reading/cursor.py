@@ -1,7 +1,7 @@
-"""Reads partitions onwards through changes of their leaders, and past records that retention deletes meanwhile.
+"""Fetches from partitions across leader changes, and past records that retention deletes in the meantime.
 
-Commands, searches, tables and SQL all read with this cursor. They keep the offsets, because each of them decides how
-much of a fetch it has used.
+Commands, searches, tables and SQL all use this cursor. They track the offsets themselves, because each decides how much
+of a fetch it has consumed.
 """
 
 from __future__ import annotations

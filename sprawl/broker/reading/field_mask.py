@@ -1,6 +1,6 @@
-"""Hides fields of records before anybody searches or sees them.
+"""Masks the fields of records before they are searched or shown.
 
-A record whose fields cannot be told apart, because it is no JSON and has no known schema, loses the whole part.
+If a key or value has no identifiable fields, because it is not JSON and has no known schema, all of it is masked.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Tells which keys are the same although their bytes differ, because each names another version of a schema."""
+"""Identifies keys that are equal although their bytes differ, because they use different versions of a schema."""
 
 from __future__ import annotations
 

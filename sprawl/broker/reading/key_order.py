@@ -1,7 +1,8 @@
-"""The one rule for the current record of a key. Producers differ, and topics grow, so several partitions may have it.
+"""Defines the current record of a key, which several partitions may contain because partitioners differ and topics
+grow.
 
-Within a partition, the higher offset wins. Between the last records of the partitions, the higher `KeyRank` wins.
-`topic get`, `latest()`, the erasure in tables, and the view in docs/how-to/tables.md all follow this rule.
+Within a partition, the higher offset wins. Among the last records of different partitions, the higher `KeyRank` wins.
+`topic get`, `latest()`, erasure in tables, and the view in docs/how-to/tables.md all follow this rule.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Records that an answer lacks. Each takes the place of its record, so that a caller must pass it on or refuse."""
+"""Placeholders for records that are missing from a result, so that a caller must report them or fail."""
 
 from __future__ import annotations
 

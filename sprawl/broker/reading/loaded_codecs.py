@@ -1,6 +1,6 @@
-"""Decodes records without I/O, in a thread or in the process of a query, by the codecs that are loaded.
+"""Decodes records with the codecs that are already loaded, so that it can run without I/O in a thread or process.
 
-A missing codec raises `SchemaNeeded`. The caller loads the codec, and goes through the records again.
+A missing codec raises `SchemaNeeded`. The caller then loads the codec and retries.
 """
 
 from __future__ import annotations

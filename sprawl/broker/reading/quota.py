@@ -1,6 +1,7 @@
-"""Applies a user's quotas to reads that come by no Kafka connection: the HTTP API, its queues, and SQL.
+"""Applies a user's quotas to reads that do not use a Kafka connection: the HTTP API, its queues, and SQL.
 
-Fetched batches count as they are stored, as for a consumer. If the answer is larger, its further bytes count, too.
+Fetched batches are charged at their stored size, as for a consumer. If the response is larger, the difference is
+charged too.
 """
 
 from __future__ import annotations

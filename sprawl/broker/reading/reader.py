@@ -1,11 +1,12 @@
-"""Reads the records of one topic for one request: fetches within the user's quota, hides fields, and decodes.
+"""Reads the records of one topic for one request: fetches within the user's quota, masks fields, and decodes.
 
     reader = RecordReader("orders", schemas, mask=mask, quota=quota, in_thread=runtime.in_thread)
     data = await reader.fetch(cluster, partition, leader, offset)
     page = await reader.page(reader.batches(data, offset), most_bytes, most_records)
     contents = await reader.contents(records)
 
-The work on records is pure, and runs in a thread. `run` repeats it until it has the schemas and rights that it needs.
+The work on records does no I/O and runs in a thread. `run` retries it until the schemas and permissions that it needs
+are loaded.
 """
 
 from __future__ import annotations

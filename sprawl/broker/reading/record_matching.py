@@ -1,7 +1,7 @@
-"""Tells which records a search wants: those with a text, and those that fit a filter.
+"""Matches records against a search text or a filter.
 
-A filter needs the fields of a record. Plain JSON is read here. A value in Avro, Protobuf or JSON Schema needs the codec
-of its schema: `match` raises `SchemaNeeded`, and the caller loads the codec and goes through the records again.
+A filter needs a record's fields. Plain JSON is parsed here, while Avro, Protobuf and JSON Schema need a codec. If that
+is not loaded, `match` raises `SchemaNeeded`, and the caller loads it and retries.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Names the topics that a dead letter was copied from, because their subjects have its schemas."""
+"""Finds the topics that a dead letter was copied from, because its schemas are registered under their subjects."""
 
 from __future__ import annotations
 

@@ -1,6 +1,6 @@
-"""Recognizes one key in all its forms: as it was typed, and as any schema of the registry encodes it.
+"""Recognizes a key in all its encodings: as it was typed, and as any schema in the registry encodes it.
 
-The records name their schemas, so no subject, strategy or version has to be guessed.
+Each record identifies its schema, so no subject, strategy or version has to be guessed.
 """
 
 from __future__ import annotations

@@ -1,5 +1,6 @@
-"""The schema registry of the cluster: Confluent's REST API, with its schemas in the compacted topic `_schemas`.
+"""The built-in schema registry, which serves Confluent's REST API and stores schemas in the compacted `_schemas` topic.
 
-Begin with `service.py`. `state.py` is what the topic's records say, `changes.py` decides on new ones, and `rest.py`
-names the operations. `formats.py` leads to the rules of Avro, JSON Schema and Protobuf. None of these four does I/O.
+Start with `service.py`. `state.py` is the state that the topic's records produce, `changes.py` decides on new records,
+and `rest.py` defines the operations. `formats.py` dispatches to the rules of Avro, JSON Schema and Protobuf. None of
+these four does I/O.
 """

@@ -1,4 +1,4 @@
-"""Finds the requests to a registry that the audit records: those after which producers or consumers may fail."""
+"""Selects the registry requests that are audited: those that could break producers or consumers."""
 
 from __future__ import annotations
 

@@ -1,7 +1,8 @@
-"""Avro schemas in the registry, and whether a reader with one can read what was written with another.
+"""Avro schemas in the registry, and the compatibility of a reader's schema with a writer's.
 
-Follows "Schema Resolution" of Avro's specification. Texts and paths are those of Avro's Java library and of Confluent's
-registry. They contain `%s` for the new and the old schema, because the caller knows which one reads.
+It follows "Schema Resolution" in Avro's specification. Messages and paths match those of Avro's Java library and
+Confluent's registry. They contain `%s` for the new and the old schema, because only the caller has the information
+which one is the reader.
 """
 
 from __future__ import annotations

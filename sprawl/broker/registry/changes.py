@@ -1,7 +1,7 @@
-"""Decides what a request changes: which records it adds to `_schemas`, or why it is refused. Has no I/O.
+"""Decides which records a request appends to `_schemas`, or why it is rejected. It does no I/O.
 
-The caller writes all records of a change at once, right behind those that the state has applied. So no id is given
-twice.
+The caller writes all records of a change atomically, directly after those that the state has applied, so no ID is
+assigned twice.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
-"""The three formats of schemas: parses a schema, and compares it with older ones as its compatibility level demands.
+"""Parses a schema in any of the three formats, and checks it against older versions by its compatibility level.
 
-Each format has a module of its own, which is imported with the first schema of that format.
+Each format's module is imported when the first schema of that format is parsed.
 """
 
 from __future__ import annotations

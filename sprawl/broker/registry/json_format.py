@@ -1,8 +1,7 @@
-"""JSON Schemas in the registry, and whether all values that fit one fit another.
+"""JSON Schemas in the registry, and whether every value that is valid under one is valid under another.
 
-The answers, the names of the reasons and the paths are those of Confluent's registry. It is strict where another schema
-could mean two things: a property that was not named before may have had any value, unless the older schema excludes
-further properties.
+Results, reason codes and paths match those of Confluent's registry. The check is strict about open content models: a
+property that was not declared before may have had any value, unless the older schema forbids additional properties.
 """
 
 from __future__ import annotations

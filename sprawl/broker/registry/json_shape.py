@@ -1,7 +1,7 @@
-"""Shapes of JSON Schemas: what each part of a schema says about a value, whichever keywords say it.
+"""Normalizes a JSON Schema into shapes, which describe a value independently of the keywords used.
 
-`{"type": "string", "enum": ["a"]}` has two shapes, of which all must fit. `{"type": ["null", "string"]}` has two, of
-which one must fit. The comparison needs no more than that, for every draft from 4 to 2020-12.
+`{"type": "string", "enum": ["a"]}` has two shapes that must both match, and `{"type": ["null", "string"]}` has two of
+which one must match. That is all that the compatibility check needs, for every draft from 4 to 2020-12.
 """
 
 from __future__ import annotations

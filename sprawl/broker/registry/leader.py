@@ -1,7 +1,7 @@
-"""Answers requests on the node that leads `_schemas`, and writes their changes to the topic.
+"""Handles registry requests on the leader of `_schemas`, and writes their changes to that topic.
 
-Changes are decided one at a time, in a thread, because large schemas take long to compare. Quick questions need not
-wait for them.
+Changes are decided one at a time and in a thread, because large schemas take long to compare. Simple reads do not wait
+for them.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Refusals of the registry, with the error codes and texts that clients of Confluent's registry look at."""
+"""The registry's errors, with the codes and messages that clients of Confluent's registry depend on."""
 
 from __future__ import annotations
 

@@ -1,6 +1,6 @@
-"""The REST API of Confluent's registry: finds the operation of a request, checks access, and answers from the state.
+"""Implements the REST API of Confluent's registry: routes a request, checks access, and responds from the state.
 
-Has no I/O. An answer may come with records; it counts once these are written.
+It does no I/O. A response may come with records, and is only valid once those are written.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Metadata and rules that stand beside a schema: checks them, and combines them with the defaults of a subject."""
+"""Validates the metadata and rules that accompany a schema, and merges them with a subject's defaults."""
 
 from __future__ import annotations
 

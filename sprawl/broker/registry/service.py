@@ -1,7 +1,7 @@
-"""The registry of a node: answers every request for the whole cluster.
+"""A broker's registry service, which responds to any request for the whole cluster.
 
-The node that leads `_schemas` keeps the state and decides. Other nodes pass requests on to it, with the user, and its
-authorizer checks the access. A node imports the registry's code with the first request.
+The leader of `_schemas` holds the state and makes the decisions. Other brokers forward requests to it with the user's
+principal, and its authorizer checks access. A broker imports the registry's code on the first request.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
-"""Keys and values of the topic `_schemas`, as Confluent's registry writes them.
+"""The keys and values of the `_schemas` topic, in the JSON format of Confluent's registry.
 
-Both are JSON. A key says what its record is about: a version of a subject, a configuration, a mode, ...
+A key identifies what its record describes, such as a subject's version, a configuration or a mode.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
-"""Decides what a user may do with a subject, by the cluster's own access control lists.
+"""Authorizes operations on a subject with the cluster's ACLs.
 
-`orders-value` and `orders-key` belong to the topic `orders`: who may write records there may register their schemas.
-Other subjects are treated as topics of their own names. Global settings belong to the cluster.
+`orders-value` and `orders-key` belong to the topic `orders`, so a user who may produce to it may register their
+schemas. Any other subject is treated as a topic of the same name. Global settings belong to the cluster resource.
 """
 
 from __future__ import annotations

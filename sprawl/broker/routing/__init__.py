@@ -1,1 +1,1 @@
-"""Finds the node that serves a request, and the addresses that a client gets. Read `router.py` first."""
+"""Finds the broker that serves a request, and the addresses that clients are given. Start with `router.py`."""

@@ -1,17 +1,17 @@
-"""Chooses the broker addresses that a client gets.
+"""Chooses the broker addresses that a client is given. Each listener has its own routing mode.
 
-With `sprawl.routing=direct`, as in Kafka, a client gets the addresses that brokers advertise for the client's own
-listener. Brokers without such a listener are not reachable for it. With `any`, all brokers have one address: the one
-that this node advertises, or else the one through which the client connected. Every node behind that address answers
-for all. Each listener has its own routing.
+With `sprawl.routing=direct`, as in Kafka, a client gets the addresses that brokers advertise for its listener, and
+cannot reach brokers that lack that listener. With `any`, all brokers have one address: the one that this broker
+advertises, or else the one through which the client connected. Any broker behind that address responds for all.
 
-With `any`, clients see a single broker. Several clients (librdkafka up to 2.0, kafkajs) keep one broker per address,
-and would search for the others forever. The visible broker is the registered one with the least id, alive or not. Its
-id stays while leaders change, and the node that the client reaches answers for it. Tunnels and the HTTP API show every
-broker and the true leaders.
+With `any`, most clients see a single broker, because several (librdkafka up to 2.0, kafkajs) keep one broker per
+address, and would search for the others forever. The visible broker is the registered one with the lowest ID, whether
+or not it is online, so its ID is stable across leader changes. Tunnels and the HTTP API show all brokers and the real
+leaders.
 
-Java's clients keep brokers by id, and their tools ask single brokers. So they get all brokers, each with the one
-address, while Metadata still names one leader. DescribeCluster and DescribeTopicPartitions name only listed brokers.
+Java clients track brokers by ID, and their tools query individual brokers. They therefore get all brokers with the same
+address, while Metadata still reports one leader. DescribeCluster and DescribeTopicPartitions refer only to listed
+brokers.
 """
 
 from __future__ import annotations

@@ -1,15 +1,15 @@
-"""Knows what this node cannot serve because it does not reach other nodes, and sends its clients on.
+"""Tracks what a broker cannot serve because it is cut off from other brokers, and redirects its clients.
 
-`sprawl/node/wiring/network_feature.py` keeps it up to date. An isolated node has stale metadata, and clients prefer it
-to all other nodes, because their connection is open and idle. So the node
+`sprawl/node/wiring/network_feature.py` updates the state. An isolated broker has stale metadata, and clients prefer it
+over all others, because their connection to it is open and idle. The broker therefore:
 
-1. names no leader for the partitions that it doubts;
-2. closes the connection of a client that keeps asking;
-3. refuses that client's new connections for some seconds, if it serves no partition, because librdkafka connects
-   again at once.
+1. reports no leader for the partitions whose leader is uncertain;
+2. closes the connection of a client that keeps requesting metadata;
+3. rejects that client's new connections for a few seconds if it serves no partition, because librdkafka reconnects
+   immediately.
 
-The node stays in its own list of brokers, because it may be the only survivor. librdkafka forgets a broker that the
-list lacks, and may then try the dead ones for ever.
+The broker stays in its own broker list, because it may be the only survivor. librdkafka drops a broker that is missing
+from the list, and might then retry the dead ones forever.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Withholds new records while this node may have old ACLs. `node/wiring/rights_feature.py` detects that state."""
+"""Withholds new records while a broker's ACLs may be stale. `node/wiring/rights_feature.py` detects that state."""
 
 from __future__ import annotations
 

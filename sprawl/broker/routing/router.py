@@ -1,7 +1,8 @@
-"""Finds the partition that serves a request on this node, or the reason why this node cannot serve it.
+"""Finds the local partition that serves a request, or the reason why this broker cannot serve it.
 
-Returns a `Partition` that this node leads or, for consumers, follows. Raises `ApiError` with the code that makes a
-client refresh its metadata, retry or give up. `NearestReplica` names a better replica for a consumer.
+It returns a `Partition` that the broker leads or, for consumers, follows. Otherwise it raises `ApiError` with the code
+that makes a client refresh its metadata, retry or fail. `NearestReplica` selects a preferred read replica for a
+consumer.
 """
 
 from __future__ import annotations

@@ -1,7 +1,6 @@
-"""Share groups (KIP-932): members of a group share partitions, and acknowledge each record by itself.
+"""Delivers records to share groups (KIP-932), whose members share partitions and acknowledge records individually.
 
-Read `share_partition.py` first: it decides which records a member gets, and what becomes of them. `share_sessions.py`
-knows which partitions a member fetches from this node. `partition_state.py` is what the share coordinator keeps of a
-share partition, so that the next leader goes on from there. Members and assignments are in
-`sprawl.broker.groups.share`.
+Start with `share_partition.py`, which decides which records a member acquires, and tracks their state.
+`share_sessions.py` tracks the partitions that a member fetches from a broker. `partition_state.py` is the state that
+the share coordinator stores for the next leader. Membership and assignment are in `sprawl.broker.groups.share`.
 """

@@ -1,12 +1,8 @@
-"""Decides which records of a share partition may go to a member now, for groups with an order by key or with pauses.
+"""Decides which records of a share partition are deliverable, for groups with key ordering or retry backoff.
 
-Each unfinished record that the queue knows
-- is with a member,
-- or may go,
-- or pauses after a delivery that failed,
-- or waits for an earlier record of its key.
-
-A record frees its key when its end is stored, so that no crash brings it back behind the next one.
+Each unfinished record in the queue is acquired by a member, deliverable, backing off after a failed delivery, or
+waiting for an earlier record with the same key. A record releases its key only once its final state is stored, so that
+a crash cannot redeliver it after its successor.
 """
 
 from __future__ import annotations

@@ -1,10 +1,10 @@
-"""Knows the unfinished records of each key in their order, for share groups with `share.key.order.mode`.
+"""Tracks the unfinished records of each key in order, for share groups with `share.key.order.mode`.
 
-Records are known by their offsets, and keys by a 32-bit hash. Different keys with the same hash wait for each other,
+Records are identified by offset, and keys by a 32-bit hash. Different keys with the same hash wait for each other,
 which is harmless.
 
-The first unfinished records of a key are its *chain*, and take about 150 bytes each. Once many records wait, further
-ones go to the *backlog* of their key, which takes 16 bytes for each run of neighbours. The backlog refills the chain.
+The first unfinished records of a key form its *chain*, and take about 150 bytes each. Once many records are waiting,
+further ones go to the key's *backlog*, which takes 16 bytes per run of consecutive offsets, and refills the chain.
 """
 
 from __future__ import annotations

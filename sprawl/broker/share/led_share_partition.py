@@ -1,7 +1,7 @@
-"""A share partition on the leader of its partition: loads its state, stores changes, and ends locks.
+"""Runs a share partition on its leader: loads its state, stores changes, and expires acquisition locks.
 
-`SharePartition` decides. Changes are stored in their order, and all that wait for the last write travel together.
-Fetches that found nothing wait here for records that members release.
+`SharePartition` makes the decisions. Changes are stored in order, and those that queue up during a write are sent
+together. Fetches that found nothing wait here for records that other members release.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
-"""Maps a run of offsets to values, and stores neighbours with equal values as one range.
+"""Maps offsets to values, and stores consecutive offsets with equal values as one range.
 
-Thousands of records in delivery mostly share a few states, so a share partition has few ranges.
+Thousands of in-flight records usually share a few states, so a share partition has few ranges.
 """
 
 from __future__ import annotations

@@ -1,8 +1,8 @@
-"""Takes available records for one member until the delivery has enough.
+"""Acquires available records for one member until the delivery is full.
 
-Poison records: a record that makes its consumer crash raises the delivery counts of all records that it is delivered
-with. So from half the limit on, each delivery has half as many records as the last one, and the last attempt has a
-single record. Such a delivery holds no records that were delivered less often.
+A poison record, which crashes its consumer, raises the delivery count of every record that is delivered with it. From
+half the limit on, each delivery therefore has half as many records as the previous one, and the last attempt has a
+single record. Such a delivery contains no records with a lower count.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
-"""The stored state of share partitions, and the rules for changing it (`ShareStates`). Pure.
+"""The stored state of share partitions, and the rules for changing it (`ShareStates`). It does no I/O.
 
-The leader of a partition reads the state of each of its share groups, and writes what has changed. Two epochs keep old
-writers away: the leader's, and the state's, which an administrator raises by setting new offsets.
+A partition's leader reads the state of each of its share groups, and writes the changes. Two epochs fence stale
+writers: the leader epoch, and the state epoch, which increases when an administrator resets the offsets.
 """
 
 from __future__ import annotations

@@ -1,10 +1,11 @@
-"""Reads the log for share groups whose records wait for each other, and acquires those that may go.
+"""Reads the log for share groups with ordered records, and acquires the deliverable ones.
 
-The queue learns the keys of new records until enough of them may go. These are scattered over many batches, and most
-batches go to members in several parts. So the reader keeps the last used batches with the places of their records. An
-answer has whole batches, or if it needs less than half of a batch, another one with only the delivered records.
+The queue reads the keys of new records until enough are deliverable. Those are scattered over many batches, and most
+batches are delivered in several parts, so the reader caches recent batches with the positions of their records. A
+response contains whole batches or, if it needs less than half of one, a new batch with only the delivered records.
 
-Behind a busy key, the next record that may go can be far away. A task reads on in that case, and no fetch waits for it.
+After a busy key, the next deliverable record may be far ahead. A background task then continues reading, so that no
+fetch waits for it.
 """
 
 from __future__ import annotations

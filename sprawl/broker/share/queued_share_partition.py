@@ -1,11 +1,10 @@
-"""A share partition whose records wait for each other, or pause after a delivery that failed.
+"""A share partition with key ordering, or with backoff after a failed delivery.
 
-`DeliveryQueue` decides which records may go. They are scattered over the log, so only unfinished records have
-entries here. The stored state does not tell them from others, so that a leader of an older version
-can go on from it.
+`DeliveryQueue` decides which records are deliverable. They are scattered over the log, so only unfinished records have
+entries here. The stored state has the ordinary format, so that a leader of an older version can take over.
 
-With `share.key.order.mode=batch`, a member may have several records of a key, which end in their order. If one of them
-is released, the member loses the later ones of its key, too. They come again after the released record has ended.
+With `share.key.order.mode=batch`, a member may hold several records of one key, which complete in order. If it releases
+one, it also loses the later ones of that key, which are redelivered after the released record has completed.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
-"""Reads records from the log for a member of a share group, and acquires them.
+"""Reads records from the log for a share group member, and acquires them.
 
-Members ask for a number of records and a large number of bytes. So the log is read in pieces until there are enough
-records, and the answer has only the batches with acquired ones.
+Members request a number of records and a large number of bytes. The log is therefore read in pieces until there are
+enough records, and the response contains only the batches with acquired records.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
-"""Acknowledges records for workers over HTTP, on the leader of their partitions.
+"""Acknowledges records for HTTP workers, on the leader of their partitions.
 
-Unlike ShareAcknowledge, this request needs no session, and answers for each record: one late receipt must not make a
-worker process the others again.
+Unlike ShareAcknowledge, this request needs no session, and has a result per record, so that one expired receipt does
+not make a worker reprocess the others.
 """
 
 from __future__ import annotations

@@ -1,7 +1,8 @@
-"""Receipts, by which workers over HTTP acknowledge the records that they have received.
+"""Receipts, with which HTTP workers acknowledge the records that they have received.
 
-Each answer with records has a new member id, for which the leaders lock these records. A receipt names the record and
-this member, and is signed with the cluster's secret. So any node can check it, and it fits only one delivery.
+Each response with records uses a new member ID, for which the leaders lock those records. A receipt identifies the
+record and that member, and is signed with the cluster secret. Any broker can therefore verify it, and it is valid for
+only one delivery.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""The settings of the share coordinator's topic, and those of a group that decide on what its members get."""
+"""The settings of the share coordinator's topic, and the group settings that control delivery."""
 
 from __future__ import annotations
 

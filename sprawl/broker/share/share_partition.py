@@ -1,10 +1,11 @@
-"""Delivers the records of one partition to one share group: each record to one member at a time (KIP-932).
+"""Delivers the records of one partition to one share group, each record to one member at a time (KIP-932).
 
-`transitions.py` has the states of a record. This class keeps them for ranges of offsets.
-Offsets below `start_offset` are finished. Those from `end_offset` on were never delivered.
+`transitions.py` defines the states of a record, and this class stores them for ranges of offsets. Offsets below
+`start_offset` are finished, and those from `end_offset` on have never been delivered.
 
-Acknowledged records keep their state until the share coordinator has stored the new one (`StateWrite`). So a member
-never gets an answer that a crash undoes. A timeout is different: others may have the records at once.
+Acknowledged records keep their old state until the share coordinator has stored the new one (`StateWrite`), so a crash
+never undoes an acknowledgment that a member has seen confirmed. After a lock timeout, however, records are available
+immediately.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
-"""The share sessions of this node: the partitions that each member fetches from here.
+"""A broker's share sessions, which track the partitions that each member fetches from it.
 
-A session ends when the member closes it or its connection ends. The records that the member holds are then released.
-An old connection may end late, when the member has a new session already: that one goes on.
+A session ends when the member closes it or disconnects, and the member's records are then released. If an old
+connection closes after the member has opened a new session, the new session is not affected.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
-"""Asks share coordinators for the states of share partitions: for partition leaders, and for group coordinators.
+"""Reads and writes share partition states at their share coordinators, for partition leaders and group coordinators.
 
-The questions about one group that go to one node travel together. Questions that a coordinator cannot answer now, for
-example because it moves to another node, are asked again for some seconds.
+Requests for one group to one broker are batched. Retriable errors, for example during a coordinator failover, are
+retried for a few seconds.
 """
 
 from __future__ import annotations

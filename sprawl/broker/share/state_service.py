@@ -1,7 +1,7 @@
-"""Assembles the share coordinator of a node: it keeps the states of share partitions in `__share_group_state`.
+"""Assembles a broker's share coordinator, which stores the states of share partitions in `__share_group_state`.
 
-`topic` runs a `ShareStateShard` for each partition of that topic that this node leads. Request handlers call
-`coordinator`. All others, also on this node, ask through a `ShareStateClient`.
+`topic` runs a `ShareStateShard` for each partition of that topic that the broker leads. Request handlers call
+`coordinator`. All other code, even on the same broker, uses a `ShareStateClient`.
 """
 
 from __future__ import annotations

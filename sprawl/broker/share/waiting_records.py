@@ -1,4 +1,4 @@
-"""Says why records of a share group wait: for an earlier record of their key, or for the end of a pause."""
+"""Explains why records of a share group are waiting: for an earlier record with their key, or for a backoff."""
 
 from __future__ import annotations
 

@@ -1,6 +1,6 @@
-"""The transaction coordinator that request handlers call: checks a request, finds the shard of its id, passes it on.
+"""The interface of the transaction coordinator for request handlers: validates a request, and passes it to its shard.
 
-Input: requests free of wire versions. Output: answers, or `ApiError` with the error for the client. Holds no state.
+Requests and responses are independent of wire versions, and errors are raised as `ApiError`. It holds no state.
 """
 
 from __future__ import annotations

@@ -1,10 +1,8 @@
-"""The markers that partitions still need after the decision on a transaction, and the answers of partition leaders.
+"""Tracks the markers that partitions still need after a transaction is decided. Only `MarkerSender` does I/O.
 
-`MarkerSender` sends the markers. All else is pure.
-
-A request that the sender has given up may still arrive. With a producer whose epoch stays, its marker would end a later
-transaction in one partition only. So a leader refuses markers that were sent to another leader epoch, and those that
-are older than a request which replaced them (`MarkerFence`).
+A request that has timed out may still arrive. If the producer's epoch has not changed, its marker would end a later
+transaction in only one partition. A leader therefore rejects markers that were sent to another leader epoch, and those
+older than a request that replaced them (`MarkerFence`).
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
-"""Collects items for other nodes and sends them in batches, a few at a time to each node.
+"""Collects items for other brokers and sends them in batches, with a few requests in flight per broker.
 
-The first item leaves at once. Items that come while all lanes of a node are busy travel together. A node that does not
-answer delays only its own items.
+The first item is sent immediately. Items that arrive while all channels to a broker are busy are sent together. An
+unresponsive broker delays only its own items.
 """
 
 from __future__ import annotations

@@ -1,12 +1,12 @@
-"""Markers that a coordinator owes to deleted topics which can come back.
+"""Markers that a coordinator owes to deleted topics that can still be restored.
 
-A transaction completes without the markers of such a topic. Before that, its decision is stored in a record of its own.
+A transaction completes without the markers of such a topic, after its outcome has been stored in a separate record.
 
     decided --topic is kept--> owed --topic is undeleted, markers written--> gone
                                  '----topic is purged--> gone
 
-While markers are owed, the transactional id cannot add partitions of that topic. Otherwise the records of two
-transactions would share one marker.
+While markers are owed, the transactional ID cannot add partitions of that topic, because the records of two
+transactions would otherwise share one marker.
 """
 
 from __future__ import annotations

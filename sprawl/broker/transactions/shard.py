@@ -1,10 +1,10 @@
-"""The transactional ids of one `__transaction_state` partition that this node leads.
+"""The transactional IDs of one `__transaction_state` partition that a broker leads.
 
-`TransactionStateMachine` decides on a request. The shard writes the decision to the journal, and answers once it is
-committed. A decided transaction goes to the marker sender. When all markers are written, the shard completes it.
+`TransactionStateMachine` decides on a request. The shard writes the decision, and responds once it is committed. It
+passes a decided transaction to the marker sender, and completes it when all markers are written.
 
-After a load, the shard sends the markers of all decided transactions again, because the former coordinator may have
-died between decision and markers.
+After loading, the shard resends the markers of all decided transactions, because the previous coordinator may have
+failed between the decision and the markers.
 """
 
 from __future__ import annotations

@@ -1,8 +1,8 @@
-"""Decides on the requests of one transactional id (KIP-98, KIP-360, KIP-890). No I/O, no clock.
+"""Decides on the requests of one transactional ID (KIP-98, KIP-360, KIP-890), without I/O or a clock.
 
-Each method either refuses a request with an `ApiError`, or returns the metadata that the log must hold before the
-request is answered. None means that the log holds it already. The caller reports the result of each write with
-`written` or `not_written`. Until then, only more partitions can be added.
+Each method raises `ApiError`, or returns the metadata that the log must hold before the response is sent. None means
+that the log already holds it. The caller reports the result of each write with `written` or `not_written`, and until
+then only more partitions can be added.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
-"""Ties the partitions of a transaction to topic ids, because a topic can be deleted and come back under another name.
+"""Ties the partitions of a transaction to topic IDs, because a deleted topic can be restored under another name.
 
-Kafka's requests between coordinators and leaders have only names. So nodes send `name@id`, which is no valid name, as
-soon as no broker of an older version is registered. Pure.
+Kafka's requests between coordinators and leaders contain only names. Once no older broker is registered, brokers
+therefore send `name@id`, which is not a valid topic name.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
-"""Asks transaction coordinators about partitions, for the partition leaders of this node (KIP-890).
+"""Verifies with the transaction coordinator that a partition belongs to a transaction (KIP-890).
 
-A leader asks before it appends the first batch of a transaction. The questions for one coordinator travel together, as
-AddPartitionsToTxn requests of version 4 and newer.
+A leader does this before it appends a transaction's first batch. Checks for the same coordinator are batched into
+AddPartitionsToTxn requests of version 4 or later.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Sends and answers Sprawl's own calls between nodes, which `sprawl.base.contract` declares.
+"""Sends and serves Sprawl's own calls between brokers, which `sprawl.base.contract` declares.
 
-Read `node_calls.py` first.
+Start with `node_calls.py`.
 """

@@ -1,8 +1,8 @@
-"""Packs a call between nodes, its user and its answer into envelopes (API 58).
+"""Wraps a call between brokers, with its user and its response, in envelopes (API 58).
 
-A call travels in place of a client's request. Its header names an API that Kafka does not have, and has the call's name
-as the client id. So a node refuses an unknown call like any unknown request. Query and answer are JSON, in the dialect
-of Python's `json` module, which keeps infinite numbers.
+A call takes the place of a client's request. Its header has an API key that Kafka does not use, and the call's name as
+the client ID, so a broker rejects an unknown call like any unknown request. Query and response are JSON in the dialect
+of Python's `json` module, which supports infinite numbers.
 """
 
 from __future__ import annotations

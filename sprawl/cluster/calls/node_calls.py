@@ -1,6 +1,6 @@
-"""Asks one node, several nodes or the controller, and answers the calls that this node's features serve.
+"""Calls one broker, several brokers or the controller, and serves the calls that this broker's features register.
 
-A call carries its user, and the answering node checks the access. Without a user, a node asks in its own name.
+A call includes its user, and the receiving broker checks access. Without a user, a broker calls on its own behalf.
 """
 
 from __future__ import annotations

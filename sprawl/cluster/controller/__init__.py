@@ -1,6 +1,5 @@
-"""The controller: turns requests and events into metadata records, on the quorum's leader.
+"""The controller, which runs on the quorum's leader and turns requests and events into metadata records.
 
-Read `controller.py` first. Most other modules are pure decisions: an image in, records out. This package opens no
-partition and answers no client. The loggers are named `sprawl.quorum.*`, because operators set their levels by these
-names.
+Start with `controller.py`. Most other modules are pure functions from an image to records. This package opens no
+partitions and handles no client connections. Its loggers keep their released names, `sprawl.quorum.*`.
 """

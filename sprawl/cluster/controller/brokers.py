@@ -1,7 +1,8 @@
-"""Decides on brokers: registration, the right to lead, and the partitions of a broker that restarts.
+"""Decides on broker registration and fencing, and on the partitions of a broker that restarts.
 
-Pure: an image and a request in, records out, or an `ApiError`. A broker is fenced from its registration until it has
-caught up with the metadata. A fenced broker leads nothing."""
+The functions take an image and a request, and return records or raise `ApiError`. A broker is fenced from its
+registration until it has caught up with the metadata, and a fenced broker leads no partitions.
+"""
 
 from __future__ import annotations
 

@@ -1,8 +1,8 @@
-"""Decisions on settings: what a change comes to, and whether the outcome may be.
+"""Computes and validates the result of a configuration change.
 
-Pure: an image and changes in, records out, or an `ApiError`. The outcome is checked as a whole, so that settings which
-contradict each other are refused whichever of them is set last. `inherited` are the settings below the resource's own:
-the static ones for a broker, and the brokers' settings in force for any other resource.
+The functions take an image and changes, and return records or raise `ApiError`. The result is validated as a whole, so
+that contradictory settings are rejected regardless of which is set last. `inherited` holds the settings of lower
+precedence: the static ones for a broker, and the brokers' effective settings for any other resource.
 """
 
 from __future__ import annotations

@@ -1,10 +1,10 @@
-"""Describes the settings in force and their sources, for DescribeConfigs.
+"""Describes the effective settings and their sources, for DescribeConfigs.
 
-Each setting becomes one `ConfigEntry` with every source of its value, the winning one first, in the order of Kafka 4.4.
-Sensitive values are never returned.
+Each setting becomes one `ConfigEntry` with all its synonyms, in Kafka 4.4's order of precedence. Sensitive values are
+never returned.
 
-Kafka lists a default only under the setting's own name: not `log.retention.hours` for `log.retention.ms`. Kafka also
-hides values that were set under such another name. Sprawl lists them, because they are in force.
+Kafka lists a default only under the setting's own name, for example not `log.retention.hours` for `log.retention.ms`,
+and also hides values that were set under such an alias. Sprawl lists them, because they are in effect.
 """
 
 from __future__ import annotations

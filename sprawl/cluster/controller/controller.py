@@ -1,11 +1,11 @@
-"""The controller: turns requests for changes of the metadata into records.
+"""Turns requests for metadata changes into records.
 
-Each request gets its own result once the records are committed: the changed object, or an `ApiError`. One bad request
-does not spoil the others. The decisions are pure functions, in `topic_changes.py`, `config_changes.py` and others. The
-controller applies them one after the other to the newest proposed image. It proposes their records in the same step of
-the event loop, so that nothing can come between.
+Each request gets its own result once the records are committed, either the changed object or an `ApiError`, so one
+invalid request does not affect the others. The decisions are pure functions in `topic_changes.py`, `config_changes.py`
+and other modules. The controller applies them in order to the newest proposed image, and proposes their records in the
+same event loop iteration, so that no other change can intervene.
 
-`cluster_control.py` decides which brokers are alive. `PeriodicTasks` does the work that no request asks for.
+`cluster_control.py` tracks which brokers are alive, and `PeriodicTasks` does the background work.
 """
 
 from __future__ import annotations

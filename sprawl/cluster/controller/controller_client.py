@@ -1,7 +1,7 @@
-"""Sends requests to the active controller, which may be this node or another, and may change meanwhile.
+"""Sends requests to the active controller, which may be local or remote, and may change between attempts.
 
-Raises `ApiError` once the allowed time has passed. A request is sent again only if it was certainly not carried out:
-there was no leader, or the node asked was not the controller.
+It raises `ApiError` after a timeout. A request is retried only if it was definitely not executed, because there was no
+leader or the recipient was not the controller.
 """
 
 from __future__ import annotations

@@ -1,9 +1,9 @@
-"""Decides on hosts that leave for good, as pods do when their stateful set shrinks. Pure: an image in, records out.
+"""Decides on hosts that leave permanently, as pods do when a StatefulSet scales down. It does no I/O.
 
     registered --begin--> departing, with weight 0 --empty and stopped--> unregistered
                           departing --started again--> registered, and gets its share in steps
 
-A broker that stops before it is empty stays departing, until its replicas are rebuilt elsewhere.
+A broker that stops before it is empty remains departing until its replicas have been rebuilt elsewhere.
 """
 
 from __future__ import annotations

@@ -1,8 +1,8 @@
-"""Changes of leaders and replicas that are asked for: elections (KIP-460), moves (KIP-455), and the return of
-leadership to preferred leaders (`auto.leader.rebalance.enable`).
+"""Decides on leader elections (KIP-460), reassignments (KIP-455), and automatic preferred leader election
+(`auto.leader.rebalance.enable`).
 
-The preferred leader of a partition is its first replica. It leads only if it is in sync. An unclean election may lose
-records, so it happens only for partitions without a leader, and only on request.
+A partition's preferred leader is its first replica, and is only elected if it is in sync. An unclean election may lose
+records, so it only happens on request, and only for offline partitions.
 """
 
 from __future__ import annotations

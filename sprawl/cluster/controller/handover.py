@@ -1,11 +1,12 @@
-"""Lets live leaders stop counting on their leases before the controller gives their partitions to other replicas.
+"""Makes a live leader release its lease before the controller moves its partitions to other replicas.
 
-A leader that does not know its successor yet would acknowledge records with acks=1 that the successor lacks, and its
-coordinators would give stale answers. So the controller
+A leader that has not seen the change yet would acknowledge acks=1 records that its successor lacks, and its
+coordinators would return stale results. The controller therefore:
 
-1. renews the leader's lease no more, until the leader knows the outcome;
-2. asks the leader to hand over. The leader replicates what it has acknowledged, and does without its lease there;
-3. waits until the lease has run out, if the leader does not answer.
+1. stops renewing the leader's lease until the leader has seen the outcome;
+2. asks the leader to hand over, upon which it replicates what it has acknowledged and stops using the lease for those
+   partitions;
+3. waits for the lease to expire if the leader does not respond.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
-"""Decides on changes of replicas that brokers report: another in-sync set, and replicas that they cannot serve.
+"""Decides on the changes that brokers report: a new ISR, or replicas that they cannot serve.
 
-Pure: an image and a request in, records out, or an `ApiError`.
+The functions take an image and a request, and return records or raise `ApiError`.
 """
 
 from __future__ import annotations

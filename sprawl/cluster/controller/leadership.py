@@ -1,23 +1,21 @@
-"""Decides which replica leads a partition, and which replicas are eligible, when brokers go or return.
+"""Elects partition leaders, and maintains the ISR and the eligible leader replicas, as brokers fail and rejoin.
 
-The rules:
-
-- A leader comes from the in-sync set, or else from the eligible leader replicas (KIP-966). Otherwise there is none.
-  Only `unclean.leader.election.enable` allows another replica, which is then marked as recovering. The topics
-  of events and loads also get such a leader once no replica is eligible, because waiting brings nothing back.
-- The in-sync set contains the replicas that have all committed records. It shrinks when a member is fenced. A member
-  that leaves a set smaller than min.insync.replicas stays eligible, because the high watermark stands still then and
-  nothing is committed without it (strict min ISR). Once the set is large enough, no other replica is eligible.
-- If the in-sync set of a new partition is that small, all other replicas are eligible, because there are no committed
+- A leader is elected from the ISR, or else from the eligible leader replicas (ELR, KIP-966). Otherwise the partition is
+  offline. Only `unclean.leader.election.enable` allows another replica, which is then marked as recovering. The event
+  and load topics also elect such a leader once no replica is eligible, because waiting would recover nothing.
+- The ISR contains the replicas that have all committed records, and shrinks when a member is fenced. A member that
+  leaves an ISR below min.insync.replicas stays eligible, because the high watermark then stops advancing (strict min
+  ISR). Once the ISR is large enough again, the ELR is cleared.
+- If a new partition's ISR is below that minimum, all its other replicas are eligible, because it has no committed
   records yet (`topic_changes.py`).
-- A partition whose last member is fenced has no leader and an empty set. That member stays eligible.
-- A broker that returns with another disk has lost its records. It is neither in sync nor eligible. Nor is a replica
-  that reports its own loss (`isr_changes.py`), until the leader finds it in sync again.
-- A replica that does not open is not in sync and cannot lead, but stays eligible, because it may have all records.
-- A move to other replicas ends with the first change after which they can carry on alone (`image.Move`). Removing a
-  replica begins a new leader epoch, so that no node takes it for a replica any more.
-- A diskless topic has its records in the object store. Its replicas are candidates without data, so the in-sync set has
-  all that are alive, and a move ends at once. If no candidate is alive, another broker takes the place of one.
+- If the last member is fenced, the partition has no leader and an empty ISR, and that member stays eligible.
+- A broker that rejoins with a new disk has lost its records, so it is neither in sync nor eligible. The same applies to
+  a replica that reports its own data loss (`isr_changes.py`), until the leader adds it to the ISR again.
+- A replica that cannot be opened is not in sync and cannot lead, but stays eligible, because it may have all records.
+- A reassignment completes with the first change after which the target replicas are sufficient (`image.Move`). Removing
+  a replica bumps the leader epoch, so that no broker treats it as a replica any longer.
+- A diskless topic has its records in the object store, and its replicas are only candidates for leadership. All live
+  ones are in the ISR, and a reassignment completes immediately. If no candidate is alive, another broker replaces one.
 """
 
 from __future__ import annotations

@@ -1,15 +1,16 @@
-"""The broker's half of KIP-631: registers, sends heartbeats, and leaves in order.
+"""The broker's side of KIP-631: registration, heartbeats and controlled shutdown.
 
-The broker epoch comes from the controller and is part of all requests to the controller and to leaders. A broker that
-the controller does not know in this epoch registers again. The node owns the task that calls `run`.
+The controller assigns the broker epoch, which is part of all requests to the controller and to leaders. If the
+controller does not recognize the epoch, the broker registers again. The caller owns the task that runs `run`.
 
-A broker that was paused or cut off may be replaced without noticing. So its leadership is a lease (`surely_active`).
-The lease begins when a heartbeat is sent. It counts once the controller has accepted that heartbeat from a broker that
-has applied every loss of leadership. It ends before the controller gives any leadership away (`HeartbeatTimes`), or
-when the broker asks it to do so (`leave`). After a pause the lease has expired, even if answers wait in the sockets.
+A broker that was paused or cut off may have been replaced without noticing, so its leadership is a lease
+(`surely_active`). The lease starts when a heartbeat is sent, and becomes valid once the controller has accepted that
+heartbeat and the broker has applied every loss of leadership. It expires before the controller can move any leadership
+(`HeartbeatTimes`), and ends when the broker requests that (`leave`). After a pause, the lease has expired even if
+responses are waiting in the sockets.
 
-Silence or a refused connection never renews the lease. Without it, each partition asks its in-sync replicas
-(`sprawl/broker/partitions/leader_proof.py`).
+Silence or a refused connection never renews the lease. Without a lease, each partition confirms its leadership with its
+ISR (`sprawl/broker/partitions/leader_proof.py`).
 """
 
 from __future__ import annotations

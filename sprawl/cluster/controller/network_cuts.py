@@ -1,13 +1,13 @@
-"""Finds brokers that reach the controller but not each other, and decides on their partitions.
+"""Detects brokers that reach the controller but not each other, and decides on their partitions. It does no I/O.
 
-Pure. Heartbeats show neither a cut between two brokers, nor a network that drops large packets. Yet replication,
-transactions, share groups and forwarding stop there. So brokers report which others do not answer them. A pair whose
-heartbeats go on meanwhile is a cut, and one of its two brokers is cut off:
+Heartbeats reveal neither a partition between two brokers nor a network that drops large packets, although both stop
+replication, transactions, share groups and forwarding. Brokers therefore report the peers that do not respond. If both
+brokers of such a pair keep sending heartbeats, one of them is marked as cut off:
 
-- It leads a partition only if no other replica can. So all leaders and coordinators reach each other.
-- A follower leaves the in-sync replicas of a leader that it cannot reach.
+- It leads a partition only if no other replica can, so that all leaders and coordinators reach each other.
+- A follower leaves the ISR of a leader that it cannot reach.
 
-The metadata has no note of a cut. A new controller finds it again from the reports.
+The state is not stored in the metadata. A new controller detects it again from the reports.
 """
 
 from __future__ import annotations

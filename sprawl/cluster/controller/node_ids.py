@@ -1,7 +1,7 @@
-"""Reserves node ids for a machine that joins the cluster.
+"""Reserves node IDs for a host that joins the cluster.
 
-Machines get blocks of a hundred: 101 and up, 201 and up. So a machine that gets more cores has ids for more nodes. The
-metadata notes the last reserved id, so that machines which join together get different ids.
+Each host gets a block of a hundred, starting at 101, 201 and so on, so that it has IDs for more brokers if it gets more
+cores. The last reserved ID is stored in the metadata, so hosts that join concurrently get different blocks.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
-"""Decisions on access: delegation tokens (KIP-48), SCRAM credentials (KIP-554), quotas (KIP-546) and ACLs.
+"""Decides on delegation tokens (KIP-48), SCRAM credentials (KIP-554), quotas (KIP-546) and ACLs.
 
-Pure, but for `AclChanges`: the present state and a request in; the changed token or metadata records out, or an
-`ApiError` with Kafka's code.
+The functions take the current state and a request, and return a token or metadata records, or raise `ApiError` with
+Kafka's code. Only `AclChanges` has state.
 """
 
 from __future__ import annotations

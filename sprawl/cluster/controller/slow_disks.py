@@ -1,13 +1,13 @@
-"""Notes in the metadata which brokers have stepped aside for a slow disk, and decides on their partitions.
+"""Marks brokers with a slow disk as demoted in the metadata, and decides on their partitions. It does no I/O.
 
-Pure. Such a broker stays active and goes on copying, so that it can return at once.
+A demoted broker stays active and keeps replicating, so that it can be restored immediately.
 
 - It leads a partition only if no other in-sync replica can.
-- It is in sync only where min.insync.replicas needs it. Leaders take it in again under the same condition.
-- The order of replicas stays, so that preferred leaders return as after a restart.
-- Diskless partitions stay as they are, because their producers wait for no disk.
+- It stays in an ISR, or rejoins it, only where min.insync.replicas requires that.
+- The order of replicas is unchanged, so that preferred leaders are re-elected as after a restart.
+- Diskless partitions are unaffected, because their producers do not wait for a disk.
 
-The notes count only while all running brokers know them, because an older controller would never remove one.
+The marks only apply while all running brokers support them, because an older controller would never remove one.
 """
 
 from __future__ import annotations

@@ -1,10 +1,10 @@
-"""Grants the stop to one host at a time. Pure: an image and `now` (seconds) in, records out.
+"""Permits one host at a time to stop. It takes an image and the time in seconds, and returns records.
 
     waiting --first in line, and no other grant--> granted --started again, unregistered, or time over--> ended
 
-`stops.py` sees a stop only once the host is down. The grant covers the time before. It is a note in the metadata, so
-the next controller honours it, for the whole time again. Fencing does not end it, because the host may return and then
-stop.
+`stops.py` only sees a stop once the host is down, so the grant covers the time before that. It is stored in the
+metadata, and a new controller honors it for the full duration again. Fencing does not end it, because the host may
+rejoin and then stop.
 """
 
 from __future__ import annotations

@@ -1,10 +1,10 @@
-"""Answers "may these brokers stop?". Pure: an image and the voters in, a reason to wait out.
+"""Decides from an image and the voters whether a set of brokers can stop safely, or gives a reason to wait.
 
-`ReplicaDemand.harm` and `keeps_majority` are the rule. The doctor applies them to the facts that a client can read.
-`StopJudge` applies them to a node's own image, for the stop hook and the readiness probe. So both work beside a
-controller of an earlier version. The controller asks it again before it grants a stop (`stop_grants.py`).
+`ReplicaDemand.harm` and `keeps_majority` define the rule. The doctor applies it to what a client can read, and
+`StopJudge` to a broker's own image, for the stop hook and the readiness probe. Both therefore work with an older
+controller. The controller checks it again before it grants a stop (`stop_grants.py`).
 
-A *host* is the set of brokers that share an address, and therefore stop together: a machine, or a pod.
+A *host* is a set of brokers that share an address and therefore stop together, such as a machine or a pod.
 """
 
 from __future__ import annotations

@@ -1,14 +1,14 @@
-"""Decides what becomes of the metadata when the surviving nodes of a lost majority become the cluster.
+"""Rewrites the metadata when the surviving brokers take over after the loss of the quorum's majority. It does no I/O.
 
-Pure: the newest image of the survivors and their replicas in, the next image and the fate of each partition out.
+It takes the survivors' newest image and their replicas, and returns the next image and the outcome for each partition.
 
-- The lost nodes are unregistered, and their directories are given up for good (`base/wire/given_up.py`).
-- Each partition keeps only its surviving replicas, so that it takes records at once. A note has the former number of
-  replicas, until new nodes have them (`wanted_replicas.py`).
-- The lost voters may have committed records that no survivor has. So every counter that they may have raised skips
+- The lost brokers are unregistered, and their directories are permanently banned (`base/wire/given_up.py`).
+- Each partition keeps only its surviving replicas, so that it accepts writes immediately. The former replication factor
+  is stored until new brokers restore it (`wanted_replicas.py`).
+- The lost voters may have committed records that no survivor has, so every counter that they may have advanced skips
   ahead (`cluster/metadata/recoveries.py`).
 
-Notes are stored like those of deleted topics, so that earlier versions carry them without effect.
+This state is stored like that of deleted topics, so that earlier versions preserve it without acting on it.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
-"""Decisions on topics and partitions: the effect of a request on the present topics.
+"""Decides how a request changes topics and partitions.
 
-Pure: an image and a request in, records out, or an `ApiError` that says what was wrong and what to do. Kafka's rules
-and error codes, in Kafka's order. `topic_rules/gate.py` judges each outcome.
+The functions take an image and a request, and return records or raise an `ApiError` with the cause and the fix. They
+apply Kafka's rules and error codes, in Kafka's order. `topic_rules/gate.py` validates each result.
 """
 
 from __future__ import annotations

@@ -1,9 +1,8 @@
-"""Decides whether a deleted topic can come back, and which replicas lead it then.
+"""Decides whether a deleted topic can be restored, and which replicas lead it. It does no I/O.
 
-The topic gets its former id, so that the cloud tier, the journal and share groups find their state. Only a replica that
-had all committed records, and whose node confirms that it still has its log, may be in sync. All others follow the
-leader. A newer topic that has the name is deleted in the same batch, so that no producer creates a third one
-in between. Pure: an image and the nodes' answers in, records out, or an `ApiError`.
+The topic keeps its former ID, so that the cloud tier, the journal and share groups find their state. A replica is only
+in sync if it had all committed records and its broker confirms that it still has the log. A newer topic of the same
+name is deleted in the same batch, so that no producer can create a third one in between.
 """
 
 from __future__ import annotations

@@ -1,9 +1,8 @@
-"""Changes of the quorum's voters: those that an operator asks for (KIP-853), and those the cluster makes by itself.
+"""Changes the quorum's voters, one at a time, on an operator's request (KIP-853) or automatically.
 
-In: requests, and a tick now and then on the active controller. Out: voters changed, one at a time. How many vote is the
-cluster's business: 1, 3 or 5, as many as there are nodes for, in different racks and on different machines
-(`next_voters`). An operator may choose the voters: a removed voter is not taken again, and an added voter stays, for as
-long as this node is the controller.
+The cluster keeps 1, 3 or 5 voters, as many as its brokers allow, spread over racks and hosts (`next_voters`). An
+operator's choice takes precedence for as long as the same broker is the controller: a removed voter is not added again,
+and an added voter stays.
 """
 
 from __future__ import annotations

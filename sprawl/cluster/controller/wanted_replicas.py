@@ -1,6 +1,7 @@
-"""Notes the topics that wait for more replicas. `broker/healing/healing.py` adds the replicas as nodes join.
+"""Tracks the topics that await more replicas, which `broker/healing/healing.py` adds as brokers join.
 
-A note ends when its topic has the wanted number, can no longer be undeleted, or is given fewer replicas by an operator.
+An entry is removed when its topic reaches the target, can no longer be undeleted, or gets a lower replication factor
+from an operator.
 """
 
 from __future__ import annotations

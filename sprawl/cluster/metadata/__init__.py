@@ -1,7 +1,7 @@
-"""The cluster's metadata: the settings, topics, brokers and producer ids that all nodes agree on.
+"""The cluster's metadata: the settings, topics, brokers and producer IDs that all brokers agree on.
 
-All nodes apply the records of the metadata log to an immutable `MetadataImage`, and follow it. This package has the
-data and their formats. `sprawl.cluster.raft` replicates the records, and `sprawl.cluster.controller` decides on them.
+Every broker applies the records of the metadata log to an immutable `MetadataImage`. This package defines the data and
+its formats. `sprawl.cluster.raft` replicates the records, and `sprawl.cluster.controller` produces them.
 
-Read `image.py` first (the data), then `records.py` (the log's format), `delta.py` and `settings.py`.
+Start with `image.py` for the data, then read `records.py` for the log's format, `delta.py` and `settings.py`.
 """

@@ -1,7 +1,7 @@
-"""Knows the addresses of other nodes, from several sources, the freshest source first.
+"""Tracks the addresses of other brokers from several sources, preferring the most recent.
 
-Sources are the metadata image, the saved addresses, the voters' record and other nodes. Addresses are only hints: a
-node proves its identity on each connection.
+The sources are the metadata image, saved addresses, the voters record and other brokers. Addresses are only hints,
+because a broker authenticates on each connection.
 """
 
 from __future__ import annotations

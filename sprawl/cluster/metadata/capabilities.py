@@ -1,7 +1,8 @@
-"""The table of capabilities that need a certain release on every broker, because clusters are upgraded node by node.
+"""Lists the capabilities that require a minimum release on every broker, because upgrades are rolling.
 
-A broker registers with features (KIP-584), and each capability names the feature that proves it. Ask for the capability
-that you need, never for another of the same release. A new capability takes one row: `features.py` registers it.
+A broker registers with features (KIP-584), and each capability specifies the feature that proves it. Require the
+capability that you need, and never another one of the same release. A new capability is one row, which `features.py`
+registers.
 """
 
 from __future__ import annotations

@@ -1,8 +1,8 @@
-"""Lists all state that a cluster has besides the records of users' topics, and the fate of each item in a restore.
+"""Lists all of a cluster's state besides users' records, and what happens to each item in a restore.
 
-The backup copies the items that are `RESTORED`, `cluster restore` names the others, and the controller protects the
-topics of all. `tests/cluster/metadata/test_cluster_state.py` fails for an internal topic, a metadata record or a kind
-of settings that is not listed here. Pure.
+The backup copies the `RESTORED` items, `cluster restore` reports the others, and the controller protects the topics of
+all. `tests/cluster/metadata/test_cluster_state.py` fails if an internal topic, a metadata record or a kind of setting
+is not listed here.
 """
 
 from __future__ import annotations

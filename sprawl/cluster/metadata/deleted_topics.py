@@ -1,12 +1,11 @@
-"""Deleted topics that can be brought back, as the metadata image has them.
+"""Represents deleted topics that can still be restored, in the metadata image. It does no I/O.
 
-The batch that removes a topic also notes its name, settings and replicas. Nodes keep its records while the note exists.
+The batch that removes a topic also stores a marker with its name, settings and replicas. Brokers keep its records while
+the marker exists.
 
     live --delete--> kept --mark--> returning --undelete--> live
                       | ^--------------' a replica is missing
                       '--purge, or its time is over--> gone
-
-Pure: an image in, records out.
 """
 
 from __future__ import annotations

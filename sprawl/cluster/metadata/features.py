@@ -1,7 +1,7 @@
-"""Features whose level the cluster agrees on (KIP-584, KIP-1022): what this software can do, and what it was told to.
+"""The features whose levels the cluster finalizes (KIP-584, KIP-1022), and the levels that this software supports.
 
-Only what works is named here; a client believes it. In: the finalized levels of an image. Out: whether this node may
-take part, the levels of a new cluster, and the records that change a level.
+Only working features are listed, because clients rely on them. The functions check whether a broker supports the
+finalized levels, choose the levels of a new cluster, and build the records that change a level.
 """
 
 from __future__ import annotations

@@ -1,8 +1,8 @@
-"""Keeps the number of copies that writes need while a topic grows.
+"""Keeps the effective minimum ISR unchanged while a topic gains replicas.
 
-Writes need `min.insync.replicas` copies, but at most all replicas. So with the value 2, a second replica would make
-each write depend on both machines. Healing therefore notes the former number, until the topic has a replica to spare.
-Earlier versions ignore the note and need more copies, which is safe.
+Writes need `min.insync.replicas` copies, but at most all replicas. With the value 2, adding a second replica would
+therefore make each write depend on both hosts. Healing stores the former minimum until the topic has a spare replica.
+Earlier versions ignore it and require more copies, which is safe.
 """
 
 from __future__ import annotations

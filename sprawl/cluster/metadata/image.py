@@ -1,8 +1,8 @@
-"""The metadata image: everything that all nodes of a cluster agree on, as of one offset of the metadata log.
+"""The metadata image: everything that the brokers of a cluster agree on, as of one offset of the metadata log.
 
-An image never changes; `delta.py` makes the next one from it, sharing all that stayed the same. So a reader may keep
-one for as long as it likes, and may ask `is` to learn whether a topic or a resource's settings changed between two.
-Plain data: nothing here decides, reads or writes.
+An image is immutable, and `delta.py` builds the next one, sharing all unchanged parts. A reader may therefore keep an
+image indefinitely, and use `is` to detect whether a topic or a resource's settings have changed. This module contains
+only data.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
-"""The settings that decide where records are kept, and for how long, as each node has registered them. Pure.
+"""The settings that determine where records are stored and for how long, as each broker has registered them.
 
-They may be start settings, which the metadata would not have otherwise. The join and the gate compare them, the backup
-stores them, and a restore or a recovery puts them in force again.
+They may be static settings, which the metadata would otherwise lack. They are compared when a broker joins and when a
+topic changes, stored in the backup, and applied again by a restore or a recovery.
 """
 
 from __future__ import annotations

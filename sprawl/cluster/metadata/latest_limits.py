@@ -1,7 +1,6 @@
-"""Limits of `latest` for the members of resumed groups, which partition leaders apply to ListOffsets (decision 68).
+"""Caps on `latest` for the members of resumed groups, which partition leaders apply to ListOffsets (decision 68).
 
-The limits are notes in the metadata, so that every later leader has them. `sprawl/node/wiring/pause_starts.py` writes
-them.
+They are stored in the metadata, so that every later leader has them. `sprawl/node/wiring/pause_starts.py` writes them.
 """
 
 from __future__ import annotations

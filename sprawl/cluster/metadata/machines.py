@@ -1,4 +1,4 @@
-"""Finds the machine of a broker, and measures how many brokers fail together with a machine or a rack."""
+"""Finds the host of a broker, and counts the brokers that fail together with a host or a rack."""
 
 from __future__ import annotations
 

@@ -1,11 +1,11 @@
-"""Notes: the cluster's own state in the metadata, such as slow disks, wanted replicas and deleted topics.
+"""Typed maps for Sprawl's own state in the metadata, such as slow disks, wanted replicas and deleted topics.
 
-An older node stops at a kind of record that it does not know. So notes are stored as settings of `BROKER_LOGGER`, which
-every release stores and carries without reading them (decision 49). A module declares its `Notes` once:
+An older broker stops at an unknown record type. Entries are therefore stored as `BROKER_LOGGER` settings, which every
+release preserves without reading them (decision 49). A module declares its map once:
 
     SLOW = Notes("slow disks", key_type=int, value_type=int)
 
-A `str` is stored as it is, a `UUID` as 32 hexadecimal digits, and any other type as JSON.
+A `str` is stored unchanged, a `UUID` as 32 hexadecimal digits, and any other type as JSON.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
-"""The typed settings that a topic or a group has of its own, and the records that change stored settings.
+"""The typed overrides of a topic or a group, and the records that change stored settings.
 
-The text of a resource is parsed at its first use after a change. `settings.py` adds the brokers' defaults.
+A resource's settings are parsed on first use after a change. `settings.py` adds the brokers' defaults.
 """
 
 from __future__ import annotations

@@ -1,12 +1,11 @@
-"""Metadata records and their batches: what the metadata log and its snapshots consist of.
+"""The records and batches of the metadata log and its snapshots.
 
-Names, numbers and fields are Kafka's, so that its tools can read the log. Each record is written behind a frame of
-three unsigned varints: the frame's version (1), the record's number, the record's version. A record that this node does
-not know, or knows only in older versions, is an error and never skipped: everything behind it would be built on a gap.
+Names, type numbers and fields are Kafka's, so that its tools can read the log. Each record is prefixed with three
+unsigned varints: the frame version (1), the record type and the record version. An unknown type or version is an error
+and is never skipped, because all later records would be applied to an incomplete state.
 
-Data batches carry metadata records and are taken whole or not at all: what is proposed together is one batch. Control
-batches carry what the quorum itself has to say (KIP-595, KIP-630, KIP-853): a new leader, the voters, the ends of a
-snapshot.
+A data batch holds the records that were proposed together, and is applied atomically. Control batches hold the quorum's
+own records (KIP-595, KIP-630, KIP-853): leader changes, voters, and the header and footer of a snapshot.
 """
 
 from __future__ import annotations

@@ -1,17 +1,17 @@
-"""Notes the recoveries and restores of a cluster, and lists the counters that skip ahead at each. Pure.
+"""Records a cluster's recoveries and restores, and defines the counters that skip ahead at each.
 
-A repair starts from an old state, and cannot know what the cluster gave out since. So no counter continues where that
-state ends:
+A recovery starts from an old state, and has no information about what the cluster has assigned since. No counter
+therefore continues from that state:
 
-    counter                  skips                        or else
-    quorum's epoch, offset   100,000 and 100,000,000      a lost voter or broker would seem newer
-    leader epochs            1,000                        a consumer would not notice that offsets were used again
-    producer ids             10 to 20 million             new records would count as repeated ones
-    producer epochs          all of former producer ids   two instances of a transactional id would share an epoch
-    schema ids               1 to 2 million               records would be decoded with another schema
+    counter                  skips                        because otherwise
+    quorum's epoch, offset   100,000 and 100,000,000      a lost voter or broker would appear newer
+    leader epochs            1,000                        a consumer would not detect that offsets were reused
+    producer IDs             10 to 20 million             new records would be dropped as duplicates
+    producer epochs          all, of former producer IDs  two instances of a transactional ID would share an epoch
+    schema IDs               1 to 2 million               records would be decoded with the wrong schema
 
-Ids skip by a random amount, because two repairs from the same state may know nothing of each other. Producer epochs
-have only 15 bits, so each transactional id gets a new producer id instead (`first_producer_id`).
+IDs skip by a random amount, because two recoveries from the same state may be independent. Producer epochs have only 15
+bits, so each transactional ID gets a new producer ID instead (`first_producer_id`).
 """
 
 from __future__ import annotations

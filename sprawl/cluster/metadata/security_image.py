@@ -1,7 +1,7 @@
-"""The part of the metadata image that security and quotas are decided by, and its changes.
+"""The part of the metadata image that holds ACLs, credentials, delegation tokens and quotas.
 
-`SecurityImage` never changes; `SecurityDelta` builds the next one from metadata records. All records have Kafka's keys
-and fields. `records_of_security` yields the records that rebuild an image, for snapshots.
+`SecurityImage` is immutable, and `SecurityDelta` builds the next one from metadata records, which have Kafka's keys and
+fields. `records_of_security` yields the records that rebuild an image, for snapshots.
 """
 
 from __future__ import annotations

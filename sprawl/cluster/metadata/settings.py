@@ -1,8 +1,8 @@
-"""The settings that are in force: what was set at start, under what the metadata image adds to it.
+"""Resolves the effective settings: the static ones from startup, overridden by those in the metadata image.
 
-In: an image. Out: the `BrokerConfig` of this node and the `TopicConfig` of a topic, as of that image. Answers are kept
-as long as what they follow from is the same, so that asking for each of 10,000 topics is cheap. The answers for two
-images are kept, because a change is judged by comparing the settings before and after it.
+It returns the broker's `BrokerConfig` and each topic's `TopicConfig` for an image. Results are cached while their
+inputs are unchanged, so that resolving 10,000 topics is cheap. The cache covers two images, because validating a change
+compares the settings before and after it.
 """
 
 from __future__ import annotations

@@ -1,8 +1,8 @@
-"""Snapshots of the metadata (KIP-630): the image as a file, so that a start does not replay the log from its birth.
+"""Encodes and decodes metadata snapshots (KIP-630), so that startup does not replay the whole log.
 
-A snapshot holds everything below its end offset. It is a file of record batches: a header, the voters, the records that
-build the image, a footer. Named as Kafka's: `<end offset>-<epoch>.checkpoint`, beside the log's segments.
-In: an image. Out: bytes; and back. A file without its footer, or with a wrong checksum, is no snapshot.
+A snapshot contains everything below its end offset, as a file of record batches: a header, the voters, the records that
+build the image, and a footer. As in Kafka, it is named `<end offset>-<epoch>.checkpoint` and stored next to the log's
+segments. A file with a missing footer or a wrong checksum is not a valid snapshot.
 """
 
 from __future__ import annotations

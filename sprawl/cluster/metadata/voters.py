@@ -1,7 +1,7 @@
-"""The voters of the metadata quorum, what a majority of them is, and the vote that each stores.
+"""The voters of the metadata quorum, their majorities, and the vote that each one persists.
 
-A voter is a node with one directory: the same node with a new disk is another voter (KIP-853), because its votes are on
-the old disk.
+A voter is identified by its node ID and directory ID. The same node with a new disk is a different voter (KIP-853),
+because its votes were on the old disk.
 """
 
 from __future__ import annotations

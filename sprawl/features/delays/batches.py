@@ -1,4 +1,4 @@
-"""Reads the batches of a delay topic, and builds those that a copier writes."""
+"""Reads the batches of a delay topic, and builds the batches that a copier writes."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
-"""Delivers the records of one partition of a delay topic that this node leads.
+"""Delivers the records of one delay topic partition that this broker leads.
 
-It reads the log as a `read_committed` consumer does, asks `CopyPlan` what to copy, and lets `CopyProducer` write it. If
-anything fails, it begins a new transaction, which tells whether the last one was committed.
+It reads the log with `read_committed` isolation, asks `CopyPlan` what to copy, and writes through `CopyProducer`. After
+any failure it starts a new transaction, which reveals whether the previous one was committed.
 """
 
 from __future__ import annotations

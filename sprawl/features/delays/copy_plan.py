@@ -1,13 +1,13 @@
-"""Decides which records of a delay topic's partition are copied next, without I/O or clock.
+"""Decides which records of a delay topic partition to copy next. It has no I/O and no clock.
 
-The progress is a few numbers, however many records wait: *all records before the offset `read` that are due up to
-`place` are copied, and no others.* It is committed in the transaction that has the copies. A new leader reads the log
-from `start` on, and knows by the progress which records still wait.
+Progress is a few numbers, regardless of the backlog: *exactly the records before offset `read` that are due up to
+`place` have been copied.* It is committed in the same transaction as the copies. A new leader reads the log from
+`start`, and uses the progress to determine which records are still waiting.
 
-Records may arrive when their place has passed, because they are overdue. They are copied before `read` passes them.
+Overdue records may arrive after their place has passed. They are copied before `read` moves past them.
 
-Records before `start` count for nothing. So a transaction may also *clear* the first waiting records, whenever they are
-due, by raising `start`: it delivers them early, or appends them again at the end of the log.
+Records before `start` are ignored. A transaction can therefore also *clear* the first waiting records, regardless of
+their due times, by raising `start`: it either delivers them early or appends them to the log again.
 """
 
 from __future__ import annotations

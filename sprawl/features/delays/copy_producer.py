@@ -1,10 +1,11 @@
 """The transactional producer of one partition's copier.
 
-Each transaction has copies for the target topic and the progress of the copier: both are there afterwards, or neither.
-`begin` fences the copier of an earlier leader before it reads the progress, so that no record is copied twice.
+Each transaction atomically writes the copies to the target topic and the copier's progress. `begin` fences the previous
+leader's copier before it reads the progress, so that no record is copied twice.
 
-Consumers with `read_uncommitted`, Java's default, also get the copies of an aborted transaction. So the progress is
-stored before the first copy is written, and each request is repeated while its error may pass.
+Consumers with `read_uncommitted`, the Java client's default, also receive the copies of an aborted transaction. To make
+aborts rare, the progress is stored before the first copy is written, and each request is retried while its error is
+retriable.
 """
 
 from __future__ import annotations

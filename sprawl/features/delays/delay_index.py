@@ -1,9 +1,9 @@
-"""The waiting records of one partition, in the order of their due times, in a key-value store.
+"""Indexes the waiting records of one partition by due time, in a key-value store.
 
-The store has whole records, because those that are due together may be anywhere in the log, also in the cloud tier.
-In memory are only counts by hour and by block of offsets. Each new leader derives all of it anew from the log.
+The store holds whole records, because records that are due together may be anywhere in the log, including the cloud
+tier. Memory holds only counts per hour and per block of offsets. Each new leader rebuilds the index from the log.
 
-Keys begin with the topic's id and the partition. Then come a letter and big-endian numbers:
+Keys start with the topic ID and the partition, followed by a letter and big-endian numbers:
 
     d due time, order, offset  -> codec, record
     k digest of a record's key -> due time, order, offset of the waiting record with this key, if the topic is compacted

@@ -1,4 +1,4 @@
-"""Tells over HTTP when the records of a delay topic are due, and has them delivered at once."""
+"""HTTP routes that report when the records of a delay topic are due, and deliver them immediately."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Runs a copier for each partition of a delay topic that this node leads."""
+"""Runs a copier for each delay topic partition that this broker leads."""
 
 from __future__ import annotations
 

@@ -1,6 +1,6 @@
-"""Copies the ACL entries of the principals in `acls.include`. The active controller does this.
+"""Copies the ACLs of the principals in `acls.include`. It runs on the active controller.
 
-The id of a copied entry follows from the link's name and the entry. So the link removes only entries that it made.
+The ID of a copied ACL is derived from the link's name and the entry, so a link only removes ACLs that it created.
 """
 
 from __future__ import annotations

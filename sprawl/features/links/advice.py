@@ -1,7 +1,7 @@
-"""Decides what an operator does next on the way from a link's source to this cluster. Pure.
+"""Chooses the operator's next step in a migration from a link's source. It does no I/O.
 
-No step is proposed that a finding stops. "Move consumers at any time" needs more: every aspect must be known to be
-equal, the content of the records included.
+It never proposes a step that a verification issue blocks. "Move consumers at any time" is stricter: every aspect,
+including the records' contents, must have been verified as equal.
 """
 
 from __future__ import annotations

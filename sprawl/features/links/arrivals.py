@@ -1,7 +1,7 @@
-"""Counts the records that reach a partition at the source without this link, because their producer was forgotten.
+"""Counts the records that reach a source partition directly, because their producer has not been migrated.
 
-Pure. In: the ends of the partition at the source, and the offsets of records that were passed on. Out: the number of
-other records in the last seconds.
+It takes the partition's end offsets at the source and the offsets of forwarded records, and returns the number of other
+records in the last few seconds. It does no I/O.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Logs a link in at Amazon MSK by IAM: the message of the mechanism AWS_MSK_IAM is a signed request to connect."""
+"""Authenticates a link to Amazon MSK with IAM. The AWS_MSK_IAM message is a signed connect request."""
 
 from __future__ import annotations
 

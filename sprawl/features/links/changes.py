@@ -1,6 +1,6 @@
-"""Decisions on links and mirrors: the effect of a request, or of the source's topics, on the metadata.
+"""Decides how a request, or a change of the source's topics, affects the metadata of links and mirrors.
 
-Pure: an image and facts in, records out, or an `ApiError`.
+The functions take an image and facts, and return records or raise `ApiError`. They do no I/O.
 """
 
 from __future__ import annotations

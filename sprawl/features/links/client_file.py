@@ -1,7 +1,7 @@
-"""Turns the properties file of a Kafka client into the settings of a link.
+"""Converts a Kafka client's properties file to link settings.
 
-Nodes of other machines do not have the key stores that the file names. So their content, as PEM, takes the place of
-their paths.
+Brokers on other hosts cannot read the key stores that the file refers to, so their paths are replaced by their contents
+in PEM format.
 """
 
 from __future__ import annotations

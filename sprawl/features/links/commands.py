@@ -1,4 +1,4 @@
-"""`sprawl-admin link ...`: follow topics of another Kafka cluster."""
+"""`sprawl-admin link ...`: mirrors topics of another Kafka cluster."""
 
 from __future__ import annotations
 

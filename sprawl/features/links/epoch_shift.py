@@ -1,7 +1,7 @@
-"""Relates the leader epochs of a mirror to those of its source, after the topic was promoted and returned.
+"""Maps a mirror's leader epochs to those of its source, after the topic was promoted and then returned.
 
-Pure. While the home was here, leader epochs were raised here, and not there. Consumers and followers here must see no
-lower ones afterwards. So a record has the source's epoch plus a constant.
+While this cluster owned the topic, leader epochs increased here but not at the source. Local consumers and followers
+must never see a lower epoch, so each record gets the source's epoch plus a constant.
 """
 
 from __future__ import annotations

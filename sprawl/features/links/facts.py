@@ -1,8 +1,8 @@
-"""Stores what a link has learned: its source's identity, records that expired uncopied, topics older than a move, and
-the retention that promotions took over. `verify/results.py` adds the results of verifications.
+"""Stores a link's state: the source's identity, records that expired before they were copied, topics that predate a
+migration, and the retention settings adopted at promotion. `verify/results.py` adds verification results.
 
-Pure. Facts are JSON values in the metadata, apart from the link's settings, because version 0.1 refuses a link with a
-setting that it does not know.
+Facts are JSON values in the metadata. They are separate from the link's settings, because version 0.1 rejects a link
+with an unknown setting.
 """
 
 from __future__ import annotations

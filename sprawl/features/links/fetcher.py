@@ -1,7 +1,7 @@
-"""Fetches the records of mirrors from one broker of the source, over one fetch session.
+"""Fetches the records of mirrors from one source broker, using one fetch session.
 
-In: partitions that this node leads here, and that the broker leads at the source. Out: their logs grown, batch by batch
-as the source has them. High watermark, followers and consumers work as for records of producers.
+It covers the partitions that this broker leads locally and that the source broker leads remotely, and appends their
+batches unchanged. The high watermark, followers and consumers work as they do for produced records.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
-"""Follows one link on this node: the mirror partitions that the node leads.
+"""Follows one link for the mirror partitions that this broker leads.
 
-In: these partitions. Out: a fetcher for each broker of the source that leads some of them there. It asks the source for
-their leaders, again whenever a fetcher finds that one has moved.
+It runs one fetcher per source broker, and refreshes the source's metadata whenever a fetcher detects that a leader has
+moved.
 """
 
 from __future__ import annotations

@@ -1,11 +1,11 @@
-"""Copies the positions of a source's groups, as far as this node coordinates the groups here.
+"""Copies the offsets of a source's groups, for the groups that this broker coordinates.
 
-It looks at them every few seconds. When the first member of a group joins here, the group's positions are brought up to
-date before (`bring_up_to_date`), so that a consumer that changes sides reads no record twice. With `writes=forward`,
-positions also go to the source. `group_offsets.py` decides.
+It polls every few seconds. Before the first member of a group joins locally, the group's offsets are refreshed
+(`bring_up_to_date`), so that a migrating consumer does not read a record twice. With `writes=forward`, offsets are also
+copied to the source. `group_offsets.py` makes the decisions.
 
-A group without any position here would begin at the end of the log, and skip records. So its first member waits while
-the source may have positions (`must_wait`).
+A group with no local offsets would start at the end of the log and skip records, so its first member waits while the
+source may have offsets (`must_wait`).
 """
 
 from __future__ import annotations

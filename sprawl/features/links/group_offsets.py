@@ -1,11 +1,11 @@
-"""Decides which positions of a group are taken over from the source, and which go back to it.
+"""Decides which of a group's offsets are copied from the source, and which are copied back. It does no I/O.
 
-Pure. A position that the link has copied follows the source. A position that a consumer or an operator has committed
-here is the group's own: only what the group commits at the source after that is taken over, while it has no members
-here. So a group may change sides in both directions, and offsets that were set on purpose stay.
+An offset that the link copied keeps following the source. An offset that a consumer or an operator committed locally
+belongs to the group: only later commits at the source replace it, and only while the group has no local members. A
+group can therefore migrate in either direction, and deliberate resets are preserved.
 
-Only the group's own positions go back, and each of them only once: as soon as the source has it, it is marked as sent,
-and follows the source like a copy. So no restart undoes a reset at the source, or creates a deleted group again.
+Only the group's own offsets are copied back, each of them once. As soon as the source has one, it is marked as sent and
+follows the source like a copied offset, so a restart never reverts a reset at the source or recreates a deleted group.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
-"""Copies the settings of groups (KIP-848, KIP-932, KIP-1071). The active controller does this.
+"""Copies group settings (KIP-848, KIP-932, KIP-1071). It runs on the active controller.
 
-A group gets each setting that it has at the source. Share and streams groups also get the source's defaults where
-this cluster has others. A value that an operator sets here stays until the source's value changes.
+A group gets every setting that it has at the source. Share and streams groups also get the source's defaults where they
+differ from this cluster's. A value that an operator sets locally stays until the source's value changes.
 """
 
 from __future__ import annotations

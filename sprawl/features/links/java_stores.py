@@ -1,4 +1,4 @@
-"""Converts key stores and trust stores in Java's own formats, JKS and JCEKS, to PEM."""
+"""Converts key stores and trust stores from Java's JKS and JCEKS formats to PEM."""
 
 from __future__ import annotations
 

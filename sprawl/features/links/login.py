@@ -1,4 +1,4 @@
-"""Logs a link in at its source. For OAUTHBEARER (RFC 7628), gets tokens by the client credentials grant (RFC 6749)."""
+"""Authenticates a link to its source. OAUTHBEARER (RFC 7628) uses the client credentials grant (RFC 6749)."""
 
 from __future__ import annotations
 

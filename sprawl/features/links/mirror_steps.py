@@ -1,10 +1,9 @@
-"""Decides what the leader of a mirror partition does with an answer of its source.
+"""Decides how the leader of a mirror partition handles a fetch response from the source. It does no I/O.
 
-Pure. In: the end of the mirror's log, and the source's answer to a fetch from there. Out: the next step.
-
-- The source confirms the leader epoch of the mirror's last record with each fetch (KIP-595). Otherwise the logs would
-  differ unnoticed after an unclean election.
-- Records that the source no longer has are a gap: an empty batch takes their offsets, so that both logs go on alike.
+- With each fetch, the source validates the leader epoch of the mirror's last record (KIP-595). Otherwise the logs could
+  diverge undetected after an unclean election.
+- Records that the source has already deleted are a gap. An empty batch fills their offsets, so that both logs stay
+  aligned.
 """
 
 from __future__ import annotations

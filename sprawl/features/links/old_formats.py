@@ -1,7 +1,8 @@
-"""Converts records of the formats 0 and 1, which Kafka wrote before 0.11, to batches of format 2.
+"""Converts message formats 0 and 1, which Kafka wrote before 0.11, to format 2 batches.
 
-Pure. Offsets, keys, values, timestamps and the codec stay. A message is: offset, size, CRC-32, format, attributes, a
-timestamp in format 1, key, value. The value of a compressed message holds further messages.
+Offsets, keys, values, timestamps and the codec are preserved. A message consists of an offset, size, CRC-32, magic
+byte, attributes, a timestamp (format 1 only), key and value. The value of a compressed message contains nested
+messages.
 """
 
 from __future__ import annotations

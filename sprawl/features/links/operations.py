@@ -1,4 +1,4 @@
-"""Describes a link for commands, the HTTP API and the console: the lag of each topic, findings, and the next step."""
+"""Describes a link for the CLI, the HTTP API and the console: lag per topic, issues, and the next step."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Carries out the orders of operators and nodes about links, on the active controller. Orders raise `ApiError`."""
+"""Handles requests about links from operators and brokers, on the active controller. They raise `ApiError`."""
 
 from __future__ import annotations
 

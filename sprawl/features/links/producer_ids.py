@@ -1,7 +1,8 @@
-"""Keeps the producer ids of two clusters apart. Kafka counts them from 0, and so does a cluster without links.
+"""Prevents producer ID collisions between two clusters, both of which count from 0.
 
-A broker would take two producers with the same id for one, and records of the second for repeated ones. So the first
-link moves this cluster's ids to a range of its own. Running producers keep their *older* ids until they restart.
+A broker would treat two producers with the same ID as one, and drop the second one's records as duplicates. The first
+link therefore moves this cluster's IDs to a separate range. Running producers keep their *older* IDs until they
+restart.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
-"""Limits the bytes that a link copies, by pauses after each answer of the source.
+"""Throttles a link by pausing after each fetch response.
 
-Pure. The nodes share the limit by the number of partitions that they follow.
+Brokers share the limit in proportion to the number of partitions that they follow. The class does no I/O.
 """
 
 from __future__ import annotations

@@ -1,8 +1,8 @@
-"""Checks topics that are to be deleted here and copied anew.
+"""Validates a request to delete local topics and copy them again.
 
-A mirror may be the last copy of records that its source has deleted. Only --force deletes such a copy, unless the
-source has other records in their place. After a failover, both clusters may have taken records for a topic that is no
-mirror: one cluster gives up its own.
+A mirror may be the last copy of records that its source has deleted. Deleting such a copy requires --force, unless the
+source has other records at those offsets. After a failover, both clusters may have accepted records for a topic that is
+no longer a mirror, and one of them must discard its records.
 """
 
 from __future__ import annotations

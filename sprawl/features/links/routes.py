@@ -1,4 +1,4 @@
-"""Links to other clusters over HTTP. The active controller answers, and all nodes tell the progress."""
+"""HTTP routes for cluster links. The active controller responds, with progress from all brokers."""
 
 from __future__ import annotations
 

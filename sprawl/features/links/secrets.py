@@ -1,6 +1,6 @@
-"""Encrypts the secrets in a link's settings, because every snapshot and backup of the metadata has them.
+"""Encrypts the secrets in a link's settings, because they are part of every metadata snapshot and backup.
 
-The key is derived from the cluster's secret, which each node has in a file of its own.
+The key is derived from the cluster secret, which each broker stores in a separate file.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
-"""Runs the links of a node: follows the mirrors that it leads, and on the active controller watches the sources.
+"""Runs a broker's links: follows the mirrors that it leads and, on the active controller, watches the sources.
 
-In: the metadata image. Out: a follower, and a watcher, for each link; their progress, for operators.
+It keeps one follower and one watcher for each link in the metadata image, and reports their progress.
 """
 
 from __future__ import annotations

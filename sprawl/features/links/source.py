@@ -1,10 +1,10 @@
-"""Connections to the brokers of a source.
+"""Connections to the brokers of a link's source.
 
-In: requests, for one broker or for any. Out: answers, or a `ClientError`. Each broker has one connection for each lane,
-because a fetch that waits holds up later requests on its connection.
+Requests go to a specific broker or to any, and fail with `ClientError`. Each broker has one connection per channel,
+because a long-polling fetch blocks later requests on its connection.
 
-Each new connection must show the source's cluster id, because operators move clients by pointing the source's name to
-this cluster. Logins are renewed before they end (KIP-368).
+Every new connection must report the source's cluster ID, because operators migrate clients by pointing the source's DNS
+name at this cluster. Connections reauthenticate before their session expires (KIP-368).
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
-"""Reads and writes the groups of a source: their kinds, and their positions.
+"""Reads and writes the types and positions of a source's groups.
 
-The *position* of a share group in a partition is its start offset. That of any other group is its committed offset.
+A share group's *position* in a partition is its start offset. For any other group, it is the committed offset.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
-"""Finds mirrors of compacted topics that may have missed deletions, or lost keys.
+"""Detects mirrors of compacted topics that may have missed tombstones or lost keys.
 
-The source removes a tombstone `delete.retention.ms` after it has removed the key's earlier records. A mirror that
-copied such a record before, and comes too late for the tombstone, keeps the key for ever.
+The source removes a tombstone `delete.retention.ms` after it removed the key's earlier records. A mirror that copied
+one of those records but misses the tombstone would keep the key forever.
 """
 
 from __future__ import annotations

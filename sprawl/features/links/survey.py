@@ -1,4 +1,4 @@
-"""Looks at a source before a link copies from it: the topics, the rights of the link's user, and the space needed."""
+"""Inspects a source before a link copies from it: its topics, the link user's permissions, and the space needed."""
 
 from __future__ import annotations
 

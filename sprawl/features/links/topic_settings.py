@@ -1,7 +1,7 @@
-"""Decides which settings of a source's topic a mirror gets.
+"""Decides which of a source topic's settings its mirror gets.
 
-Pure. A mirror must treat records as its source does. So it gets each followed value that differs from the value in
-force here, also if that value is the source's default.
+A mirror must treat records as its source does, so it gets every synced value that differs from the effective local
+value, even if that value is the source's default.
 """
 
 from __future__ import annotations

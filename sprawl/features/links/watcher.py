@@ -1,7 +1,6 @@
-"""Watches the topics of a source: new ones, new partitions, other settings, deletions. The active controller does this.
+"""Watches a source for new topics, new partitions, changed settings and deletions, on the active controller.
 
-The decisions are in `changes.py`. A look at the source costs one request for its metadata, and one for the settings of
-200 topics.
+`changes.py` makes the decisions. Each poll costs one Metadata request, and one DescribeConfigs request per 200 topics.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
-"""Finds the records that a query can do without: `WHERE kafka.timestamp > now() - INTERVAL 1 HOUR` needs no older
-ones, and `WHERE kafka.key = 'c77'` none with other keys.
+"""Derives predicates to push down, so that a query reads fewer records.
 
-A condition counts if the query reads the topic in one place, and each row must fulfil it.
+`WHERE kafka.timestamp > now() - INTERVAL 1 HOUR` excludes older records, and `WHERE kafka.key = 'c77'` excludes other
+keys. A predicate is pushed down only if the query reads the topic once, and every row must satisfy it.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Asks the process of one query, and ends it if it gives no answer."""
+"""Exchanges messages with the process of one query, and kills the process if it stops responding."""
 
 from __future__ import annotations
 

@@ -1,6 +1,6 @@
-"""A DuckDB database for one query. The query reaches its tables, and nothing else of this machine.
+"""A sandboxed DuckDB database for one query, which can access its own tables and nothing else on the host.
 
-DuckDB's own lock refuses files, addresses, extensions and settings. Memory and time have limits.
+DuckDB's configuration lock denies files, network access, extensions and settings. Memory and time are limited.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Hides fields of records before a query gets them. So no condition, order, join or error can tell what they were."""
+"""Masks record fields before a query receives them, so that no filter, sort, join or error can reveal them."""
 
 from __future__ import annotations
 

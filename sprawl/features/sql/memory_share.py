@@ -1,4 +1,4 @@
-"""Tells how much memory a query may take, so that a small container survives."""
+"""Computes a query's memory limit, so that a query cannot exhaust a small container."""
 
 from __future__ import annotations
 

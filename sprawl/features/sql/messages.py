@@ -1,7 +1,7 @@
-"""The messages between a node and the process of a query: a line of JSON, followed by bytes.
+"""The messages between a broker and a query process: a line of JSON, followed by bytes.
 
-A query begins with `ParseQuery`. Each of its topics follows with `OpenTopic`, its schemas and records, and
-`FinishTopic`. `RunQuery` ends it. Each message has one answer.
+A query starts with `ParseQuery`. Each topic follows as `OpenTopic`, its schemas and records, and `FinishTopic`.
+`RunQuery` ends the query. Every message has one response.
 """
 
 from __future__ import annotations

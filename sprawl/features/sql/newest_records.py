@@ -1,7 +1,7 @@
-"""Finds the newest record of each key for `latest()`.
+"""Finds the latest record of each key for `latest()`.
 
-Keys count by what they mean: in any version of their schema, and also if the author of the query may not see them. So
-this runs before the query, in a database that the query cannot reach.
+Keys are compared by decoded value, across schema versions and even if they are masked for the query's user. This
+therefore runs before the query, in a database that the query cannot access.
 """
 
 from __future__ import annotations

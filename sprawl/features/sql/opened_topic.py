@@ -1,4 +1,4 @@
-"""Collects the files and records of one topic in the process of a query, and gives them the same columns."""
+"""Collects one topic's files and records in the query process, and gives them the same columns."""
 
 from __future__ import annotations
 

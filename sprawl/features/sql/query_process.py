@@ -1,4 +1,4 @@
-"""Answers queries in a process of its own: gets a query's topics as records, and gives them to DuckDB as tables."""
+"""The query process, which receives a query's topics as records and exposes them to DuckDB as tables."""
 
 from __future__ import annotations
 

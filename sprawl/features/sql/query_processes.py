@@ -1,4 +1,4 @@
-"""Starts processes for queries, keeps them for the next ones, and ends them when no more come."""
+"""A pool of query processes, which are reused and then stopped when idle."""
 
 from __future__ import annotations
 

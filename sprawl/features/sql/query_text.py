@@ -1,4 +1,4 @@
-"""Checks and rewrites the text of a query by DuckDB's own tokens, so that strings and comments stay as they are."""
+"""Checks and rewrites a query with DuckDB's tokenizer, so that strings and comments are left unchanged."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
-"""Turns the result of a query into JSON.
+"""Converts a query result to JSON.
 
-Numbers that a float cannot hold exactly are text, because browsers and `jq` would round them. Times, intervals and
-UUIDs are text as DuckDB writes them.
+Numbers that a float cannot represent exactly become strings, because browsers and `jq` would round them. Times,
+intervals and UUIDs are strings in DuckDB's format.
 """
 
 from __future__ import annotations

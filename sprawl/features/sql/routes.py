@@ -1,4 +1,4 @@
-"""Answers SQL queries on topics."""
+"""HTTP routes for SQL queries on topics."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Answers queries on topics: finds the topics, reads their records, and lets a process run the query."""
+"""Executes queries: resolves their topics, reads the records, and runs the query in a separate process."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Writes names and texts as SQL has them."""
+"""Quotes SQL identifiers and string literals."""
 
 from __future__ import annotations
 

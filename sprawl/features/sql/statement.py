@@ -1,4 +1,4 @@
-"""Checks that a text is one query, and finds its tables. DuckDB's own parser does the work."""
+"""Checks with DuckDB's parser that a text is a single query, and lists its tables."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The rights of the author of a query."""
+"""The permissions of the user who runs a query."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Finds the topics that a query means."""
+"""Resolves a query's table names to topics."""
 
 from __future__ import annotations
 

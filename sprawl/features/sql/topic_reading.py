@@ -1,7 +1,7 @@
-"""Gives the process of a query the rows of one topic.
+"""Supplies the rows of one topic to a query process.
 
-A topic that is a table has most rows in files, which DuckDB reads by itself. Newer records, and those of any other
-topic, are read directly: the newest first, up to a limit that the answer names.
+If the topic has an Iceberg table, most rows are in files that DuckDB reads itself. Newer records, and those of other
+topics, are read from the log, newest first, up to a limit that the response reports.
 """
 
 from __future__ import annotations

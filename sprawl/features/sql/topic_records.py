@@ -1,7 +1,7 @@
-"""Reads the newest records of a topic from all its leaders, back in time.
+"""Reads a topic's newest records from all its leaders, moving backward in time.
 
-Each step goes further back to one time in all partitions. So the records since that time are complete, whatever the
-partitions hold. Partitions whose leader does not answer are left out, and named.
+Each step goes back to the same timestamp in all partitions, so the records since that timestamp are complete, however
+they are distributed. Partitions whose leader does not respond are skipped and reported.
 """
 
 from __future__ import annotations

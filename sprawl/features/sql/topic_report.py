@@ -1,4 +1,4 @@
-"""Tells which records of a topic an answer has. Everything that is left out or changed is counted here."""
+"""Reports which of a topic's records a result covers, and counts everything that was skipped or changed."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Serves the catalog of tables below `/iceberg/`, as Iceberg's clients expect it."""
+"""Serves the Iceberg REST catalog under `/iceberg/`."""
 
 from __future__ import annotations
 

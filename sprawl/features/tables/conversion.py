@@ -1,7 +1,7 @@
 """The messages between a table writer and its converter: a line of JSON, followed by bytes.
 
-The writer first sends `BeginTable`, then `TakeRecords` for each fetched partition, and `FinishFiles` when it wants
-files. Neither side needs Arrow for the messages.
+The writer sends `BeginTable`, then `TakeRecords` for each fetched partition, and `FinishFiles` when it needs files.
+Neither side needs Arrow for the messages.
 """
 
 from __future__ import annotations

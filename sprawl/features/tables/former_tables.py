@@ -1,6 +1,6 @@
-"""Finds the tables that a cluster wrote before its recovery or restore, and no longer knows.
+"""Finds the tables that a cluster wrote before a recovery or restore, and that its metadata no longer lists.
 
-No sweep deletes a whole table, so these stay. They may have the last copy of lost records.
+They are never deleted automatically, because they may hold the last copy of lost records.
 """
 
 from __future__ import annotations

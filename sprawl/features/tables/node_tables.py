@@ -1,6 +1,6 @@
-"""Writes the tables of the topics whose first partition this node leads.
+"""Writes the tables of the topics whose first partition this broker leads.
 
-So each topic has one writer. After a change of leaders there may be two for a moment, which a table tolerates.
+Each topic therefore has one writer. A table tolerates the two writers that may briefly overlap after a leader change.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Tells queries the files of a topic's table, and the offsets at which they end."""
+"""Provides queries with the files of a topic's table, and the offsets at which they end."""
 
 from __future__ import annotations
 

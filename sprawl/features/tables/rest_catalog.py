@@ -1,7 +1,7 @@
-"""The reading half of Iceberg's REST catalog: engines find the tables of topics by name.
+"""A read-only Iceberg REST catalog, through which query engines find tables by name.
 
-A user sees the tables of the topics that he may read. The files themselves need rights in the bucket. Before a node
-answers with a table, it asks for a commit, so that a query also sees the records that were acknowledged before it.
+Users see the tables of the topics that they may read, and need bucket permissions for the files themselves. A broker
+requests a commit before it returns a table, so that a query sees all records acknowledged before it.
 """
 
 from __future__ import annotations

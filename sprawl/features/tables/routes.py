@@ -1,4 +1,4 @@
-"""Describes the table of a topic over HTTP."""
+"""HTTP routes that describe a topic's table."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Writes the table of a topic for `sprawl-admin table run`: from any Kafka cluster into a bucket or a directory."""
+"""Implements `sprawl-admin table run`, which writes a topic of any Kafka cluster to a bucket or a directory."""
 
 from __future__ import annotations
 

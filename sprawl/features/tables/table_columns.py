@@ -1,6 +1,6 @@
-"""Columns as Iceberg's JSON has them, and those that every table has.
+"""Columns in Iceberg's JSON form, and the columns that every table has.
 
-This module does without Arrow, because a node reads tables and leaves Arrow to its workers.
+This module does not import Arrow, because a broker reads table metadata and only its workers load Arrow.
 """
 
 from __future__ import annotations

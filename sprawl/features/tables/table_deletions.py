@@ -1,7 +1,7 @@
-"""Deletes the tables of deleted topics, also if the store is down at first, or all nodes stop meanwhile.
+"""Deletes the tables of deleted topics, even if the object store is down or all brokers restart meanwhile.
 
-Each node stores a list of the tables that go with their topics. A table leaves the list once it is deleted, or if its
-topic shall have no table any more.
+Each broker stores a list of the tables that are deleted with their topics. A table is removed from the list once it has
+been deleted, or when its topic no longer has a table.
 """
 
 from __future__ import annotations

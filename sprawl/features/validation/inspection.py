@@ -1,4 +1,4 @@
-"""Judges each record of a batch by the schema rules of its topic. Pure: a batch and verdicts on ids in, faults out."""
+"""Checks each record of a batch against its topic's schema rules, given the registry's results for the IDs."""
 
 from __future__ import annotations
 

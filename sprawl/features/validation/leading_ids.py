@@ -1,7 +1,7 @@
-"""Finds the schema ids in front of all keys or all values of a batch, without an object for each record.
+"""Extracts the schema IDs that prefix a batch's keys or values, without creating an object per record.
 
-Most batches have one id, which the validator knows already. A regular expression reads these, twice as fast as a
-loop. The loop takes batches with several ids or large records. All unusual batches are left to `inspection.py`.
+Most batches have a single ID that the validator has already accepted. A regular expression reads those twice as fast as
+a loop, and the loop handles batches with several IDs or large records. `inspection.py` handles all irregular batches.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""A batch that waits for its validation."""
+"""A batch that is waiting for validation."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Counts the records that a node has refused for their schema, and keeps the latest reasons. Pure."""
+"""Counts the records that a broker rejected for schema violations, and keeps the latest reasons."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Tells over HTTP why a topic has refused records for their schema."""
+"""HTTP routes that report why a topic rejected records for schema violations."""
 
 from __future__ import annotations
 

@@ -1,6 +1,6 @@
 """Asks a registry whether a schema belongs to the subject that a topic expects.
 
-Keeps no answers, because a producer may register its schema a moment after it was refused.
+Results are not cached, because a producer may register its schema just after being rejected.
 """
 
 from __future__ import annotations

@@ -1,9 +1,9 @@
-"""Validates produced batches against the schema rules of their topics.
+"""Validates produced batches against their topics' schema rules.
 
-`passes_at_once` accepts the usual batch on the event loop: all its ids are known to be right. `check` takes all others.
-It asks the registry about new ids, and reads contents in a thread.
+`passes_at_once` is the fast path on the event loop, for batches whose IDs have all been accepted before. `check`
+handles the rest: it queries the registry for new IDs, and decodes contents in a thread.
 
-Accepted ids are asked about again in the background. So producers with known ids go on while the registry is down.
+Accepted IDs are revalidated in the background, so producers with known IDs continue while the registry is down.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
-"""Proposes moves for the present cluster, and compares forecasts with the load that followed.
+"""Proposes moves for the current cluster, and compares forecasts with the load that followed.
 
-An instance belongs to one term of a controller; its journal outlives it. Each proposed move says where the replicas
-will be, and why.
+An instance lasts for one controller term, but its move history is persistent. Each proposed move has the new replica
+assignment and a reason.
 """
 
 from __future__ import annotations

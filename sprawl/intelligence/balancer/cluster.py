@@ -1,10 +1,10 @@
-"""The placement of replicas as arrays, the load that it gives each node, and the moves that could change it.
+"""Replica placement as arrays, the resulting load on each broker, and the candidate moves.
 
-Nodes and partitions are numbered from 0; the caller knows their ids. A partition's leader carries its whole load. Each
-follower carries a part of it for fetching and writing, which depends on the resource and the partition's traffic.
+Brokers and partitions are indexed from 0, and the caller maps indices to IDs. A leader bears its partition's full load.
+Each follower bears a fraction for fetching and writing, which depends on the resource and the partition's traffic.
 
-Some goals need no forecast: replicas in different racks, disks below their limit, even numbers of leaders and replicas.
-Their functions return the single most useful move, or None.
+Some goals need no forecast: rack awareness, disk limits, and even leader and replica counts. Their functions return the
+single most useful move, or None.
 """
 
 from __future__ import annotations

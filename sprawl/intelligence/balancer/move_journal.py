@@ -1,7 +1,7 @@
-"""The balancer's moves: reason, forecast, outcome, and whether they were reverted.
+"""The history of the balancer's moves: reason, forecast, outcome, and whether they were reverted.
 
-Each move is an event of `__sprawl_events`. A new controller reads these events, and continues with the same resting
-times, pending outcomes, barred moves and moves to undo.
+Each move is an event in `__sprawl_events`. A new controller reads these events to restore cooldowns, pending outcomes,
+blocked moves and moves to revert.
 """
 
 from __future__ import annotations

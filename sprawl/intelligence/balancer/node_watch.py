@@ -1,7 +1,7 @@
-"""Follows the figures of all nodes between two evaluations: notices an overload, and judges the effect of moves.
+"""Monitors all brokers between evaluations, to detect overload and to measure the effect of moves.
 
-The cost model can be wrong, so the clients have the last word: a plan has harmed them if their records take longer
-afterwards, although they send no more.
+The cost model can be wrong, so client latency decides: a plan was harmful if latency increased afterward while traffic
+did not.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Answers the calls of operators to the balancer, on the active controller."""
+"""Handles operator requests to the balancer, on the active controller."""
 
 from __future__ import annotations
 

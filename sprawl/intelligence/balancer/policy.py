@@ -1,14 +1,14 @@
-"""Decides which leaders and replicas to move: few moves, cheap ones first, before a node is overloaded.
+"""Decides which leaders and replicas to move before a broker is overloaded, preferring few and cheap moves.
 
-The expected load of the partitions is summed up for each node (`Projection`), and widened by a margin (`Margin`) that
-reflects the uncertainty of nodes. If a node exceeds the limit now, or may at any horizon, the policy moves the leader
-with the greatest relief to the best in-sync replica. It repeats this until nothing is gained or the budget is spent.
-Replicas are copied only if leader moves are not enough, if the gain is large, and only a few at a time.
+Predicted partition loads are summed per broker (`Projection`), and widened by a margin for uncertainty (`Margin`). If a
+broker exceeds the limit now, or may at any horizon, the policy moves the leadership that relieves it most to the best
+in-sync replica, and repeats until nothing is gained or the budget is spent. Replicas are reassigned only if leader
+moves are insufficient and the gain is large, and only a few at a time.
 
-Hysteresis: a move must have a minimum gain. A partition rests after a move, and does not return to the node that it
-left for an hour and a half. A kind of move that has harmed clients is barred. Nothing moves while a replica is missing
-or out of sync, because its copy has priority, and because a leader move could need that replica. Goals are pursued in
-their order (`Goal`), and a move for one must not worsen an earlier one.
+Several rules provide hysteresis. A move needs a minimum gain. A partition has a cooldown after a move, and does not
+return to its previous broker for 90 minutes. A kind of move that has harmed clients is blocked. Nothing moves while a
+replica is missing or out of sync, because its recovery has priority and a leader move could need it. Goals are pursued
+in order (`Goal`), and a move for one must not worsen an earlier one.
 """
 
 from __future__ import annotations

@@ -1,16 +1,16 @@
-"""Projects the load of one resource on each node for each horizon, and the relief that a move would give.
+"""Projects each broker's load for one resource at each horizon, and the relief that a move would provide.
 
-Medians of partitions add up. Their spreads (from the median to the .9 quantile) add up only as far as partitions vary
-together (`_TOGETHER`); the rest adds up in squares. Adding the upper quantiles themselves would assume the worst case
-for all partitions at once, and cause unnecessary moves. `Margin` calibrates the number of spreads for nodes.
+Partition medians are additive. Their spreads (p50 to p90) add linearly only to the extent that partitions are
+correlated (`_TOGETHER`), and otherwise in quadrature. Adding the upper quantiles directly would assume the worst case
+for all partitions simultaneously, and cause unnecessary moves. `Margin` calibrates the number of spreads for brokers.
 
-Pressure is the expected square of the load above the limit, over Laplace's distribution through the median and the .9
-quantile. A node well below the limit with an uncertain forecast is under some pressure. A node just below it with a
-certain forecast is under little. Squares are used because one node far above the limit is worse than two slightly above
-it.
+Pressure is the expected squared load above the limit, under a Laplace distribution fitted to p50 and p90. A broker well
+below the limit with an uncertain forecast is under some pressure, and one just below it with a certain forecast is
+under little. The excess is squared because one broker far above the limit is worse than two slightly above it.
 
-A full leader saves time, because each fetch of its followers and consumers takes several batches. A partition loses
-this saving when it moves to a node that leads little (`NodeResource.gathered`). So moves of small batches seldom gain.
+A busy leader is more efficient, because each fetch by its followers and consumers returns several batches. A partition
+loses this saving when it moves to a lightly loaded broker (`NodeResource.gathered`), so moving partitions with small
+batches rarely helps.
 """
 
 from __future__ import annotations

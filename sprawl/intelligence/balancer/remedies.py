@@ -1,4 +1,4 @@
-"""Names the change that would relieve the fullest node where no move does."""
+"""Recommends a change that would relieve the busiest broker when no move can."""
 
 from __future__ import annotations
 

@@ -1,11 +1,11 @@
-"""Runs the balancer: evaluates the cluster every few minutes on the active controller, and has it move partitions.
+"""Runs the balancer on the active controller: evaluates the cluster every few minutes, and executes the moves.
 
-Uses the metadata image, the outlook, the disks, the settings `sprawl.balancer.*`, and requests of operators
-(`orders.py`). It moves nothing before it has read the moves of earlier controllers. If a move is refused, the rest of
-its plan is dropped, because the cluster has changed.
+Its inputs are the metadata image, the load outlook, disk usage, the `sprawl.balancer.*` settings, and operator requests
+(`orders.py`). It moves nothing until it has read the moves of earlier controllers. If a move is rejected, the cluster
+has changed, so the rest of the plan is dropped.
 
-Between evaluations it asks the nodes for their figures (`node_watch.py`). An overload then starts an evaluation at
-once, and moves that have harmed the clients are taken back.
+Between evaluations it polls the brokers (`node_watch.py`). An overload triggers an immediate evaluation, and moves that
+harmed clients are reverted.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
-"""Converts the cluster to the numbers that the balancer's policy uses.
+"""Converts the cluster's state to the arrays that the balancer's policy uses.
 
-A `ClusterSurvey` contains arrays and the lists of ids behind their indices. Unknown values are left out. A goal without
-known loads or capacities is not pursued, and a node that does not report its disk gets no further replicas.
+A `ClusterSurvey` holds the arrays and the IDs for their indices. Unknown values are omitted: a goal is skipped if its
+loads or capacities are unknown, and a broker that does not report its disk gets no more replicas.
 """
 
 from __future__ import annotations

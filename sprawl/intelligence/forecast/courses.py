@@ -1,4 +1,4 @@
-"""Describes the partitions that users should see: hotspots, expected hotspots, and the busiest partitions."""
+"""Describes the partitions to show to users: current hotspots, predicted hotspots, and the busiest partitions."""
 
 from __future__ import annotations
 

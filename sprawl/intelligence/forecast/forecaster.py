@@ -1,7 +1,7 @@
-"""The forecaster, which runs in a separate process of the active controller.
+"""The forecaster, which runs in a child process of the active controller.
 
-It takes messages (`messages.py`), including record batches of the load topic, and returns answers. It has no clock and
-no I/O. The node passes the time and stores the trees.
+It receives messages (`messages.py`), including record batches from the load topic, and returns responses. It has no
+clock and no I/O, so the broker passes the time and stores the model.
 """
 
 from __future__ import annotations

@@ -1,8 +1,8 @@
-"""Defines a hotspot, computes its chance from a forecast, and keeps the record of warnings.
+"""Defines a hotspot, computes its probability from a forecast, and tracks the accuracy of warnings.
 
-A partition is a hotspot in a step if it is among the busiest, and has a quarter more traffic than its mean of the hour
-before. The busiest are a fifth of the partitions, at least one and at most ten. `tools.forecast` measures the same
-rules on traces.
+A partition is a hotspot in a step if it is among the busiest, and its traffic is 25% above its mean of the previous
+hour. The busiest are the top 20% of partitions, at least one and at most ten. `tools.forecast` evaluates the same rules
+on traces.
 """
 
 from __future__ import annotations

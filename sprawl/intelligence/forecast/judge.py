@@ -1,7 +1,7 @@
-"""Combines the forecasts of baselines and models: chooses one per series and horizon, and computes the upper quantile.
+"""Selects a baseline or model for each series and horizon, and computes the upper quantile.
 
-Every forecast is kept until its time has come, and then compared with the actual values. The comparison guides the
-later choices.
+Each forecast is kept until its target time, and then scored against the actual values. The scores guide later
+selections.
 """
 
 from __future__ import annotations

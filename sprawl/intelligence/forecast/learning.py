@@ -1,8 +1,7 @@
-"""Prepares training data for the trees from the past of many series, and trains them.
+"""Builds training data from the history of many series, and trains the trees.
 
-Rows are drawn evenly from the series. Each has the features and baseline forecasts of a step, and the value that
-followed. No target is later than a gap before the origin, so the trees never see the data on which they are judged or
-used.
+Rows are sampled evenly across series. Each has one step's features and baseline forecasts, and the value that followed.
+All targets precede the origin by a gap, so the trees are never trained on the data on which they are evaluated or used.
 """
 
 from __future__ import annotations

@@ -1,8 +1,8 @@
-"""The messages between a node and its forecaster process: a line of JSON, followed by bytes.
+"""The messages between a broker and its forecaster process: a line of JSON, followed by bytes.
 
-The node first sends `Begin`, with the trees of the last run if there are any. It then sends `Take` with record batches
-of the load topic, `Foresee` at the end of each step, and `Learn` until learning is complete. Every message has an
-answer. Arrays use numpy's own format, without pickle.
+The broker first sends `Begin`, with the previous run's model if there is one. It then sends `Take` with record batches
+from the load topic, `Foresee` at the end of each step, and `Learn` until training is complete. Every message has a
+response. Arrays use NumPy's format, without pickle.
 """
 
 from __future__ import annotations

@@ -1,8 +1,8 @@
-"""Forecasts step by step on a node; `tools.forecast` evaluates the same method on recorded data.
+"""Forecasts online, one step at a time. `tools.forecast` evaluates the same method on recorded data.
 
-Each step takes one value per series, NaN where none was counted, and returns a `LoadForecast`. Baselines are tuned by
-their errors so far. Trees come from a `Lesson`, and compete with the shipped model. The errors of forecasts are kept as
-parts of the actual load, and fade with a half-life of a day.
+Each step takes one value per series (NaN if missing), and returns a `LoadForecast`. Baselines are tuned by their past
+errors. Trees come from a `Lesson`, and compete with the shipped model. Forecast errors are relative to the actual load,
+and decay with a half-life of one day.
 """
 
 from __future__ import annotations

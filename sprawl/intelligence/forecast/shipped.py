@@ -1,9 +1,9 @@
-"""The LightGBM model that ships with Sprawl. It forecasts a partition from its second step on.
+"""The pretrained LightGBM model, which forecasts a partition from its second step onward.
 
-`python -m tools.forecast.ship` trains it on generated shapes, and on the public traces that `shipped.LICENSE` names.
-Most features are guesses for the step in question: a mean, a continued trend, or the traffic one period ago. Guesses
-and result are logarithms relative to the present, in a unit that grows with the boldest guess. So the trees decide
-which guess to believe, whatever its size. Features that need more history than there is are NaN.
+`python -m tools.forecast.ship` trains it on synthetic shapes and on the public traces listed in `shipped.LICENSE`. Most
+features are candidate predictions for the target step: a mean, an extrapolated trend, or the traffic one period
+earlier. Candidates and result are log ratios to the current value, scaled by the most extreme candidate, so the trees
+choose among candidates regardless of their magnitude. Features that need more history than is available are NaN.
 """
 
 from __future__ import annotations

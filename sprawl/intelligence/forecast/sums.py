@@ -1,11 +1,11 @@
-"""The second learned forecast: a weighted sum of logarithms of the past, with one set of weights for all partitions.
+"""The second learned forecast: a linear model over the logarithms of past values, shared by all partitions.
 
-Much load is a count whose mean changes slowly and proportionally. For such load, a sum smooths better than trees, which
-mistake noise for structure. For load with distinct shapes, trees are better. `judge` chooses between them.
+Load is often a count whose mean changes slowly and proportionally. A linear model smooths such load better than trees,
+which mistake noise for structure, while trees are better for load with distinct shapes. `judge` chooses between them.
 
-All values are relative to a smooth level, in units of the usual change of the row's logarithms. A part of the scale is
-added before taking logarithms, so that 0 has one. The weights come from least squares with ridge regularization, and
-Huber's loss limits the effect of outliers.
+Values are relative to a smoothed level, in units of the typical change in the row's logarithms. A fraction of the scale
+is added first, so that zero has a logarithm. The weights are fitted by ridge regression, with Huber loss to limit the
+effect of outliers.
 """
 
 from __future__ import annotations

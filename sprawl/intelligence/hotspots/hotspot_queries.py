@@ -1,4 +1,4 @@
-"""Answers the question for hotspots on the active controller: joins the forecast with the balancer's view of it."""
+"""Handles hotspot queries on the active controller, by joining the forecast with the balancer's assessment."""
 
 from __future__ import annotations
 

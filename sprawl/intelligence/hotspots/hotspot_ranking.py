@@ -1,6 +1,7 @@
-"""Joins the forecaster's hotspots with the partitions that are far above their topic, and orders them by harm.
+"""Merges predicted hotspots with partitions that are far busier than the rest of their topic, and ranks them.
 
-Pure functions of the outlook, for a thread. Hotspots on nodes without room come first, and then those with more work.
+Hotspots on brokers without spare capacity rank first, followed by those with more work. The functions are pure, so that
+they can run in a thread.
 """
 
 from __future__ import annotations

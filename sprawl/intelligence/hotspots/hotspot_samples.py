@@ -1,6 +1,7 @@
-"""Samples the clients and keys of hot partitions on their leader, only while a user asks for hotspots.
+"""Samples the clients and keys of hot partitions on their leader, only while a user is requesting hotspots.
 
-Only nodes may ask. The node that answers the user applies rights and masks (`intelligence/hotspot_routes.py`).
+Only brokers may call it. The broker that responds to the user applies ACLs and masks
+(`intelligence/hotspot_routes.py`).
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""The sentences about hotspots, which the command, the screens and the console share."""
+"""The hotspot descriptions that the CLI, the TUI and the console share."""
 
 from __future__ import annotations
 

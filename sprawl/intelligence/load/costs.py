@@ -1,12 +1,12 @@
-"""Learns from the reports of nodes how full their traffic makes them.
+"""Learns from brokers' reports how traffic translates into utilization.
 
-The work of a node is a fixed part, plus a price for each byte, batch and read of the partitions that it leads, and for
-each byte and batch of those that it follows. The prices are fitted to the history of all nodes. They stay near the
-proportions of `_USUAL_PRICES` where that history tells nothing. Each node then gets its own fixed part and its own
-factor, so that the model gives what the node has last reported, without the noise of that one report.
+A broker's work is a fixed cost, plus a price per byte, batch and read of the partitions that it leads, and per byte and
+batch of those that it follows. Prices are fitted to the history of all brokers, and stay near the proportions of
+`_USUAL_PRICES` where that history is uninformative. Each broker then gets its own fixed cost and factor, so that the
+model matches its latest report without that report's noise.
 
-Work is a part of a node, and equals the reported fullness up to 1. Beyond that a node reports its queue, which grows
-much faster than its work (`work_from`, `fullness_from`).
+Work is a fraction of a broker's capacity, and equals the reported fullness up to 1. Beyond that, a broker reports its
+queue, which grows much faster than its work (`work_from`, `fullness_from`).
 """
 
 from __future__ import annotations

@@ -1,8 +1,8 @@
-"""Stores the load reports of a single node in its data directory, for the last week.
+"""Stores the last week of a single broker's load reports in its data directory.
 
-They are read again after a restart, and handed over to the load topic once there are other nodes. Each start and each
-day has its own file, with record batches as in the topic. Nothing is synced, so a power failure loses the last minutes.
-A torn batch ends its file.
+They are reloaded after a restart, and moved to the load topic once other brokers join. Each start and each day has its
+own file of record batches. The files are not fsynced, so a power failure loses the last few minutes. A torn batch marks
+the end of its file.
 """
 
 from __future__ import annotations

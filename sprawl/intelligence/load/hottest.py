@@ -1,4 +1,4 @@
-"""Lists the partitions with the highest present or expected load, on the active controller."""
+"""Lists the partitions with the highest current or predicted load, on the active controller."""
 
 from __future__ import annotations
 

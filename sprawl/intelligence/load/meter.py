@@ -1,9 +1,8 @@
-"""Measures the traffic of each partition led by this node: bytes and requests, in and out, per ten seconds and per
-minute.
+"""Measures the bytes and requests, in and out, of each partition that a broker leads, per 10 seconds and per minute.
 
-Partitions count their own traffic; the meter only compares the counts of two measurements. A span also has the CPU time
-of the process, and the lags of groups coordinated by this node. It contains only partitions with traffic and those that
-this node began or ceased to lead. All other led partitions had no traffic. Lags are included if they changed.
+Partitions count their own traffic, and the meter computes the difference between two samples. A span also has the
+process's CPU time, and any changed lags of the groups that the broker coordinates. It lists only partitions that had
+traffic or whose leadership changed; all other led partitions were idle.
 """
 
 from __future__ import annotations

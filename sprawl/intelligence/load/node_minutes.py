@@ -1,7 +1,7 @@
-"""Joins the reports of one minute to the traffic and the work of each node, and feeds the cost model with them.
+"""Combines one minute of reports into each broker's traffic and work, and feeds them to the cost model.
 
-A node reports only the partitions that it leads, so its traffic as a follower comes from the reports of other nodes.
-The present replicas stand in for those of earlier minutes, because replicas seldom move.
+A broker reports only the partitions that it leads, so its follower traffic comes from other brokers' reports. Replicas
+rarely move, so the current assignment is also used for earlier minutes.
 """
 
 from __future__ import annotations

@@ -1,9 +1,9 @@
-"""The load of the whole cluster as the active controller knows it: at present, and since yesterday.
+"""The active controller's view of cluster load, now and over the last 24 hours.
 
-Takes record batches of reports, from the load topic or from a single node's own files. Of older reports, only a tenth
-is read, which is enough for the course of a day, and for the costs of its traffic.
+It takes record batches of reports, from the load topic or from a single broker's files. It samples only 10% of older
+reports, which is enough for the daily pattern and the cost model.
 
-The present load needs numpy: 16 MB, and a quarter of a second to import it. Both wait for the first report.
+NumPy takes 16 MB and 0.25 s to import, so it is imported when the first report arrives.
 """
 
 from __future__ import annotations

@@ -1,9 +1,10 @@
-"""Computes the present load of every partition from the latest reports of all nodes.
+"""Computes every partition's current load from the latest reports of all brokers.
 
-The resulting `Outlook` expects the load to stay as it is. A partition missing from its leader's last report has no
-load. Partitions whose leader has not reported for a while, or that were never reported, are left out.
+The resulting `Outlook` assumes that load stays constant. A partition that is missing from its leader's latest report is
+idle. Partitions are omitted if they were never reported, or if their leader has not reported recently.
 
-As its CPU usage, a node reports how full it is (`base/reporting/fullness.py`). `costs` converts traffic to that usage.
+A broker reports its fullness (`base/reporting/fullness.py`) as its CPU usage, and `costs` converts traffic to that
+usage.
 """
 
 from __future__ import annotations

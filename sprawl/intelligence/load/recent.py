@@ -1,4 +1,4 @@
-"""Gets the load of the last seconds from all nodes, because an overload cannot wait for the report of its minute."""
+"""Polls all brokers for their load in the last few seconds, to detect overload before the next minute's report."""
 
 from __future__ import annotations
 

@@ -1,5 +1,5 @@
-"""Recommends the number of nodes, and changes it with a configured command.
+"""Recommends the number of brokers, and scales the cluster with a configured command.
 
-`advice` computes a stable recommendation with its reason from the balancer's surveys. `steps` decides how to get there:
-a node is drained before it is removed. `service` carries it out.
+`advice` computes a stable recommendation and its reason from the balancer's surveys. `steps` plans how to reach it,
+draining a broker before it is removed, and `service` executes the plan.
 """

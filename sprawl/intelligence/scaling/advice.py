@@ -1,8 +1,8 @@
-"""Recommends a number of nodes that rises in time and falls late.
+"""Recommends a number of brokers, scaling up early and down late.
 
-It uses the present and expected usage of each resource, the usage since this time yesterday, and the capacity of a
-node. The nodes must carry everything below `FULL`, with one of them down if partitions have several replicas. There are
-never fewer nodes than replicas of a partition. The reason says "enough" only if that is known. Callers pass the time.
+It uses each resource's current and predicted usage, the usage over the last 24 hours, and a broker's capacity.
+Utilization must stay below `FULL`, with one broker down if partitions are replicated. The recommendation is never below
+the highest replication factor. Its reason reports enough capacity only if that was measured. Callers pass the time.
 """
 
 from __future__ import annotations

@@ -1,9 +1,9 @@
-"""Announces the recommended number of nodes, and follows it if a command is configured.
+"""Publishes the recommended number of brokers, and applies it if a command is configured.
 
-It runs on the active controller, after the balancer's evaluations. It publishes the recommendation as events, metrics
-and alerts, drains nodes, and calls `sprawl.autoscale.command`, one call at a time. In the command's arguments,
-`{nodes}` is replaced by the wanted number. The standard input is JSON with the same number, the reason, and `leaving`:
-the empty node that may be stopped.
+It runs on the active controller after each balancer evaluation. It publishes the recommendation as events, metrics and
+alerts, drains brokers, and runs `sprawl.autoscale.command`, one invocation at a time. `{nodes}` in the command's
+arguments is replaced by the target number. Standard input is JSON with that number, the reason, and `leaving`, the
+drained broker that can be stopped.
 """
 
 from __future__ import annotations

@@ -1,13 +1,13 @@
-"""Decides the next step from the present to the recommended number of nodes.
+"""Decides the next step from the current number of brokers to the recommended one.
 
-- More nodes needed: the command is called. A node that is being drained stays.
-- Fewer nodes needed: the node with the highest id is drained, because Kubernetes' stateful sets remove that one. Once
-  it is empty, the command is called. Once it is gone, it is unregistered, so that a new node can use its id.
-- Only that call has a number below the registered nodes, because a node that is down still has its pod. No node leaves
-  while another one is down.
+- To scale up, run the command. A broker that is being drained stays.
+- To scale down, drain the broker with the highest ID, because that is the one that a Kubernetes StatefulSet removes.
+  Run the command once it is empty, and unregister it once it has stopped, so that its ID can be reused.
+- Only that invocation passes fewer brokers than are registered, because an offline broker still has its pod. No broker
+  is removed while another is offline.
 
-A command without a visible effect is called again after a while. An instance belongs to one term of a controller. It
-learns from the event log which node is leaving (`service.py`).
+A command with no visible effect is retried after a delay. An instance lasts for one controller term, and reads from the
+event log which broker is leaving (`service.py`).
 """
 
 from __future__ import annotations

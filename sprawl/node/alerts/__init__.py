@@ -1,4 +1,4 @@
-"""The alerts of each feature: condition, level, delay, Prometheus' rule and section of the manual, all in one place.
+"""The core alerts, each with its condition, severity, delay, Prometheus rule and manual section in one place.
 
-Begin with `rule.py`. `catalog.py` collects the rules of all modules, and `node/collectors/watch.py` evaluates them.
+Start with `rule.py`. `catalog.py` collects the rules of all modules, and `node/collectors/watch.py` evaluates them.
 """

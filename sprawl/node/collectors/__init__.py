@@ -1,6 +1,5 @@
-"""Collects the values behind metrics and alerts: traffic, partitions, the metadata quorum, consumer groups.
+"""Collects the values for metrics and alerts: traffic, partitions, the metadata quorum and consumer groups.
 
-Begin with `watch.py`, which assembles all of it. The services of a node are read but never changed. Metrics have the
-names that dashboards for Apache Kafka use, where such a name exists, and begin with `sprawl_` otherwise. A node without
-a status page collects none.
+Start with `watch.py`, which assembles them. Collectors read a broker's services, but never change them. Metrics use the
+names from Apache Kafka dashboards where one exists, and otherwise start with `sprawl_`.
 """

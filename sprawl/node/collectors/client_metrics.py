@@ -1,8 +1,8 @@
-"""Shows the metrics that clients push (KIP-714) at `/metrics`, as far as there is room.
+"""Exposes the metrics that clients push (KIP-714) at `/metrics`, within cardinality limits.
 
-Names follow OpenTelemetry's rule for Prometheus: `org.apache.kafka.consumer.poll.idle.ratio.avg` becomes
-`org_apache_kafka_consumer_poll_idle_ratio_avg`. Clients choose names and labels, so this file limits both, as well as
-the number of clients and series. `sprawl_client_metrics_left_out_total` counts points beyond a limit, by reason.
+Names follow OpenTelemetry's Prometheus mapping: `org.apache.kafka.consumer.poll.idle.ratio.avg` becomes
+`org_apache_kafka_consumer_poll_idle_ratio_avg`. Clients choose names and labels, so this module limits both, as well as
+the number of clients and series. `sprawl_client_metrics_left_out_total` counts dropped points by reason.
 """
 
 from __future__ import annotations

@@ -1,8 +1,8 @@
-"""Forwards the metrics that clients push (KIP-714) to OpenTelemetry, where the node's own metrics go, too.
+"""Forwards the metrics that clients push (KIP-714) to the broker's OpenTelemetry endpoint.
 
-Each client is a resource, described by its own attributes and by the broker. Names, attributes and temporality stay as
-the client sent them. Metrics wait in memory for about a second; a separate thread sends them. The SDK retries for as
-long as its timeout allows. What is lost is counted in `sprawl_client_metrics_left_out_total`.
+Each client is a resource, with its own attributes and the broker's. Names, attributes and temporality are unchanged.
+Metrics are buffered for about a second and sent from a separate thread, and the SDK retries until its timeout.
+`sprawl_client_metrics_left_out_total` counts dropped points.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
-"""Metrics of the cluster and its metadata quorum, as one node sees them.
+"""Metrics of the cluster and its metadata quorum, from one broker's view.
 
-Values for the whole cluster come only from the active controller, so that sums over all nodes are correct.
+Only the active controller reports cluster-wide values, so that sums over all brokers are correct.
 """
 
 from __future__ import annotations

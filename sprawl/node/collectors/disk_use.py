@@ -1,4 +1,4 @@
-"""Describes the logs whose size retention limits, for the forecast of the disk."""
+"""Describes the logs whose size is bounded by retention, for the disk usage forecast."""
 
 from __future__ import annotations
 

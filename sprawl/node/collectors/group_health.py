@@ -1,4 +1,4 @@
-"""Judges the groups that this node coordinates, and reports the verdicts as metrics and events."""
+"""Diagnoses the groups that this broker coordinates, and reports the results as metrics and events."""
 
 from __future__ import annotations
 

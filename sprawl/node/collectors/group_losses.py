@@ -1,4 +1,4 @@
-"""Writes an event for each loss of a group, and finds the losses that leave no offset behind to judge."""
+"""Writes an event whenever a group loses unread records, including losses that leave no committed offset to check."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
-"""Metrics of groups and transactions that this node coordinates, such as consumer lag in records and in seconds.
+"""Metrics of the groups and transactions that this broker coordinates, such as lag in records and in seconds.
 
-The lag in seconds is the age of the next record that the group reads. For a share group, it is the age of the oldest
-record that is not finished. Share groups have further metrics of deliveries, from the leaders of their partitions.
+Lag in seconds is the age of the group's next record or, for a share group, of its oldest unacknowledged record.
+Partition leaders report additional delivery metrics for share groups.
 """
 
 from __future__ import annotations

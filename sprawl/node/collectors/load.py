@@ -1,4 +1,4 @@
-"""Measures how full and how busy this node is, its latencies, and its costliest producers."""
+"""Measures a broker's utilization, its latencies, and its most expensive producers."""
 
 from __future__ import annotations
 

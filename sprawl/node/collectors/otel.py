@@ -1,8 +1,8 @@
-"""Exports metrics by OpenTelemetry's protocol (OTLP), configured by its `OTEL_*` variables.
+"""Exports metrics over OTLP, configured by the `OTEL_*` environment variables.
 
-The samples are read on the event loop. A separate thread sends them, and a stop does not wait for it, because a
-collector may hang. The SDK is loaded only if a variable enables it. It is the extra `otel`. Metrics have
-the same names as for Prometheus, also after a collector has passed them on to it.
+Samples are read on the event loop and sent from a separate thread. Shutdown does not wait for that thread, because a
+collector may hang. The SDK, from the `otel` extra, is loaded only if a variable enables it. Metrics have the same names
+as in Prometheus, even after a collector has forwarded them there.
 """
 
 from __future__ import annotations

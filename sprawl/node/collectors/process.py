@@ -1,7 +1,7 @@
-"""Metrics of the process: CPU, memory, open files, and the lag and busy time of the event loop.
+"""Process metrics: CPU, memory, open files, and event loop lag and busy time.
 
-The gauges are read on demand. A timer measures how late the event loop runs. `counts` supplies the load that gossip
-sends to other nodes.
+Gauges are read on demand, and a timer measures event loop lag. `counts` supplies the load that is gossiped to other
+brokers.
 """
 
 from __future__ import annotations

@@ -1,12 +1,12 @@
 """Counts client traffic per topic and per API.
 
-`count` wraps the request handlers; partitions count their appends themselves. A request is counted by the node that the
-client is connected to, even if another node answers it. Produced records are counted by the partition's leader, as in
-Kafka. Fetches by followers are counted separately. One request in 32 is timed. So are the first Produce and
-OffsetCommit requests after each measurement, because a quiet node has latencies, too.
+`count` wraps the request handlers, and partitions count their own appends. A request is counted by the broker that the
+client is connected to, even if it is forwarded. As in Kafka, produced records are counted by the partition's leader,
+and follower fetches are counted separately. One request in 32 is timed, as are the first Produce and OffsetCommit
+requests after each sample, so that a quiet broker also reports latencies.
 
-The hot path pays one call and one addition per request, and three additions per partition of a Produce request.
-`python -m tools.bench.lockstep --by module` measures the cost.
+The hot path costs one call and one addition per request, and three additions per partition of a Produce request.
+`python -m tools.bench.lockstep --by module` measures it.
 """
 
 from __future__ import annotations

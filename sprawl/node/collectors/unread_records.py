@@ -1,7 +1,6 @@
-"""Asks the leaders of partitions about records that groups have not read, and remembers the answers.
+"""Queries partition leaders about the records that groups have not read, and caches the results.
 
-Each look asks a bounded number of questions, those with the oldest answer first. So a thousand groups that are behind
-cost a node no more than a few.
+Each poll sends a bounded number of queries, stalest first, so a thousand lagging groups cost no more than a few.
 """
 
 from __future__ import annotations

@@ -1,8 +1,8 @@
-"""Assembles the monitoring of one node: metrics, alerts, and a task that evaluates them every few seconds.
+"""Assembles a broker's monitoring: metrics, alerts, and a task that evaluates them every few seconds.
 
-`installed` registers the metrics and wraps the request handlers with counters. `start` and `stop` control the task.
-Before them, `watch_start` raises an alert if the node does not finish its start. A failure here costs measurements, but
-never stops the node.
+`installed` registers the metrics and wraps the request handlers with counters, and `start` and `stop` control the task.
+Until then, `watch_start` raises an alert if startup does not finish. A failure here loses measurements, but never stops
+the broker.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
-"""Tells the coordinators of groups this node's journal of clients, and the positions from which consumers fetch.
+"""Provides group coordinators with this broker's client history, and with consumers' fetch positions.
 
-The positions are read from the fetch sessions at each question, so that a fetch does no work for them.
+Positions are read from the fetch sessions on demand, so that they add no work to a fetch.
 """
 
 from __future__ import annotations

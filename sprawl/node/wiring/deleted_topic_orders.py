@@ -1,10 +1,10 @@
-"""Lists, undeletes and purges deleted topics on the active controller, and gives them up when their time is over.
+"""Lists, undeletes, purges and expires deleted topics, on the active controller.
 
-An undeletion has three steps, so that no node frees a log that it has confirmed:
+An undelete has three steps, so that no broker frees a log that it has confirmed:
 
-1. Mark the topic as returning in the metadata.
-2. Ask all active nodes for their kept logs. A node answers once it knows the mark.
-3. Commit the topic, if the mark is still that of this attempt. Otherwise remove the mark.
+1. Mark the topic as being restored in the metadata.
+2. Ask all active brokers for their retained logs. A broker responds once it has applied the mark.
+3. Commit the topic if the mark still belongs to this attempt. Otherwise remove the mark.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Deleted topics that can be brought back: their logs on this node, and the controller's orders about them."""
+"""Restorable deleted topics: their logs on this broker, and the controller's requests about them."""
 
 from __future__ import annotations
 

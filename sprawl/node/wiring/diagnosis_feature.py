@@ -1,4 +1,4 @@
-"""Tells other nodes the alerts that fire on this node, and the verdicts on the groups that it coordinates."""
+"""Provides other brokers with this broker's active alerts, and with the diagnoses of the groups that it coordinates."""
 
 from __future__ import annotations
 

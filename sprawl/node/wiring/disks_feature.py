@@ -1,10 +1,11 @@
-"""Measures this node's disk, and lets nodes with slow disks step aside.
+"""Measures the broker's disk, and moves leadership away from brokers with slow disks.
 
-Each second a node samples its sync time (`cluster/gossip/sync_times.py`), and compares it with the times in the digests
-of the others. A node without syncs of its own syncs a small file, so that an idle node has a time, too. The active
-controller notes the slow nodes in the metadata, and takes their partitions (`cluster/controller/slow_disks.py`).
+Every second, a broker samples its fsync latency (`cluster/gossip/sync_times.py`) and compares it with its peers' gossip
+digests. An idle broker fsyncs a small file to get a sample. The active controller marks slow brokers in the metadata,
+and moves their partitions (`cluster/controller/slow_disks.py`).
 
-A slow node must keep its event loop running, because only its answers send waiting producers to the new leaders.
+A slow broker must keep its event loop running, because only its responses redirect waiting producers to the new
+leaders.
 """
 
 from __future__ import annotations

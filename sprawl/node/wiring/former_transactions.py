@@ -1,8 +1,8 @@
-"""Aborts the transactions from before a recovery that no coordinator knows.
+"""Aborts transactions that predate a recovery and that no coordinator has a record of.
 
-The surviving log of a coordinator may be older than a partition, or lost. Such a transaction would stay open for ever,
-and stop all readers with `read_committed`. Coordinators begin no transaction with a former producer id. So once all of
-them have finished those that they know, the leader of a partition can abort the rest.
+A coordinator's surviving log may be older than a partition, or lost. Such a transaction would stay open forever and
+block all `read_committed` consumers. Coordinators never start a transaction with a pre-recovery producer ID, so once
+they have all completed their own, a partition's leader can abort the rest.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Answers the calls that pause, move and resume the groups of this coordinator: access, older nodes and events."""
+"""Handles requests to pause, reset and resume this coordinator's groups: authorization, older brokers and events."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Groups of all kinds (classic, consumer, share, streams): their coordinator, their offsets and their lag."""
+"""Classic, consumer, share and streams groups: their coordinator, offsets and lag."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
-"""Refuses more partitions for a topic while that would break a promise about its keys.
+"""Rejects adding partitions to a topic while that would break one of its per-key guarantees.
 
-Producers choose a partition by the key and the number of partitions. After a change of that number, the next record of
-a key may go to another partition than the earlier ones. There it cannot cancel them, and does not wait for them.
+Producers choose a partition from the key and the partition count. After the count changes, a key's next record may go
+to a different partition, where it cannot cancel the earlier records and is not ordered after them.
 """
 
 from __future__ import annotations

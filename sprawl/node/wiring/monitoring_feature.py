@@ -1,4 +1,4 @@
-"""Facts that other nodes, the HTTP API and the monitoring ask this node for, and the metrics of its clients."""
+"""Serves this broker's status to other brokers, the HTTP API and monitoring, and receives client metrics."""
 
 from __future__ import annotations
 

@@ -1,12 +1,12 @@
-"""Keeps clients served while the network fails between nodes that go on running.
+"""Keeps serving clients during network partitions between running brokers.
 
-- A node that has long had no lease doubts the leaderships whose followers are silent, and sends clients on
-  (`broker/routing/isolation.py`).
-- A node probes each broker that has not answered a request, with large packets in both directions. It tells the
-  controller which brokers do not answer its probes.
-- The controller moves leaderships away from one side of each cut (`cluster/controller/network_cuts.py`).
+- A broker that has been without a lease for a long time stops trusting the leaderships whose followers are silent, and
+  redirects clients (`broker/routing/isolation.py`).
+- A broker probes each peer that has not responded to a request, with large packets in both directions, and reports
+  unreachable peers to the controller.
+- The controller moves leaderships away from one side of each partition (`cluster/controller/network_cuts.py`).
 
-A healthy cluster sends no probes and no reports.
+A healthy cluster sends no probes or reports.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Quotas on requests, bytes and changes of clients, and limits on their connections."""
+"""Client quotas on requests, bytes and controller mutations, and connection limits."""
 
 from __future__ import annotations
 

@@ -1,6 +1,6 @@
-"""Partitions and their records: produce, fetch, replication, repair and clean-up.
+"""Partitions and their records: produce, fetch, replication, repair and cleanup.
 
-The broker's registration is here too, because its heartbeats report which roles the partitions have taken.
+Broker registration is also here, because heartbeats report the roles that the partitions have assumed.
 """
 
 from __future__ import annotations

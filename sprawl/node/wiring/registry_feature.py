@@ -1,4 +1,4 @@
-"""The schema registry: answers on this node, or asks the one that leads its topic."""
+"""The schema registry, which responds locally or forwards to the leader of its topic."""
 
 from __future__ import annotations
 

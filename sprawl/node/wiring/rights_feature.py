@@ -1,10 +1,10 @@
-"""Finds out whether this node's ACLs are current (`broker/routing/old_rights.py`).
+"""Determines whether this broker's ACLs are current (`broker/routing/old_rights.py`).
 
-They are current for three seconds after either of these:
+They are current for three seconds after either of these was true:
 
-- the node had all metadata that the controller had committed;
-- no other node had newer metadata, and the silent voters were too few to commit any. A voter whose machine refuses the
-  connection counts as stopped. So a cluster without a controller goes on.
+- The broker had all metadata that the controller had committed.
+- No other broker had newer metadata, and the unresponsive voters were too few to commit any. A voter whose host refuses
+  the connection counts as stopped, so a cluster without a controller keeps serving.
 
 A healthy cluster sends no requests for this.
 """

@@ -1,6 +1,6 @@
-"""Follows the file of the cluster's secret while the node runs (`base/security/cluster_secrets.py` has the rules).
+"""Reloads the cluster secret file while the broker runs (`base/security/cluster_secrets.py` has the rules).
 
-A node with one secret only reads its file, and sends nothing.
+A broker with a single secret only reads its file, and sends nothing.
 """
 
 from __future__ import annotations

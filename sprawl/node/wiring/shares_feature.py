@@ -1,4 +1,4 @@
-"""Share groups (KIP-932): the share coordinator, and the share partitions whose records this node hands out.
+"""Share groups (KIP-932): the share coordinator, and the share partitions that this broker leads.
 
 The groups themselves are in `groups_feature.py`.
 """

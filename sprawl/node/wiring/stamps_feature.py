@@ -1,7 +1,7 @@
-"""Shows the stamps of this data directory to other nodes, and keeps theirs (`base/contract/stamps.py`).
+"""Exchanges data directory stamps with other brokers, and stores theirs (`base/contract/stamps.py`).
 
-The handshake between nodes compares the stamps (`node/recovery_guard.py`). So an old copy exchanges neither votes nor
-records with a node that knows better. The bucket is the other witness (`broker/tiers/bucket/fence.py`).
+The inter-broker handshake compares the stamps (`node/recovery_guard.py`), so a stale copy exchanges neither votes nor
+records with a broker that has seen a newer stamp. The bucket is the second witness (`broker/tiers/bucket/fence.py`).
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
-"""Tells probes and `sprawl prepare-stop` whether this node's host may stop, and lets the host leave for good.
+"""Reports to probes and `sprawl prepare-stop` whether this host can stop safely, and decommissions the host.
 
-`stops.py`, `stop_grants.py` and `departures.py` of the controller decide. Nothing is computed until a probe asks.
+The controller decides, in `stops.py`, `stop_grants.py` and `departures.py`. Nothing is computed until a probe asks.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Answers calls about the topics on this node: their size, traffic, clients and segments."""
+"""Handles queries about the topics on this broker: their size, traffic, clients and segments."""
 
 from __future__ import annotations
 

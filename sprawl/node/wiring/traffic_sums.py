@@ -1,6 +1,6 @@
-"""Sums the traffic of all nodes, and keeps the sums of the last hour, because a node that stops loses its history.
+"""Sums the traffic of all brokers, and keeps the last hour of sums, because a broker's history is lost when it stops.
 
-Each node keeps the sums of the whole cluster, and of the topics whose charts it has shown last.
+Each broker keeps the sums for the whole cluster, and for the topics that it charted most recently.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Transactions and idempotent producers: the transaction coordinator, and the check of transactional records."""
+"""Transactions and idempotent producers: the transaction coordinator, and verification of transactional records."""
 
 from __future__ import annotations
 

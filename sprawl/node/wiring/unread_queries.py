@@ -1,6 +1,6 @@
-"""Tells the coordinators of groups about records that a group has not read, and about open transactions.
+"""Answers group coordinators' queries about a group's unread records, and about open transactions.
 
-Only nodes ask, and only about groups that are behind.
+Only brokers send these queries, and only for lagging groups.
 """
 
 from __future__ import annotations

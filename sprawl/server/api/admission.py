@@ -1,6 +1,6 @@
-"""Decides which people of an identity provider may use the console.
+"""Decides which users of an identity provider may use the console.
 
-An account at the provider is not enough, because Google and others have accounts for everybody.
+Having an account is not enough, because anyone can get one from a public provider such as Google.
 """
 
 from __future__ import annotations

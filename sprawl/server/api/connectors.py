@@ -1,7 +1,7 @@
-"""Shows and controls the connectors of a Kafka Connect cluster (`sprawl.connect.url`) by its REST API.
+"""Shows and controls the connectors of a Kafka Connect cluster (`sprawl.connect.url`) through its REST API.
 
-Connect has no users of its own as a rule. So the node's access control decides: who may describe the cluster sees
-connectors, and who may alter it changes them. Values of settings that look like secrets are hidden.
+Connect usually has no users of its own, so the broker's ACLs apply: DESCRIBE on the cluster to see connectors, and
+ALTER to change them. Values of settings that appear to be secrets are redacted.
 """
 
 from __future__ import annotations

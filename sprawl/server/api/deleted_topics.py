@@ -1,4 +1,4 @@
-"""Lists, undeletes and purges deleted topics over HTTP. The active controller answers."""
+"""Lists, undeletes and purges deleted topics over HTTP. The active controller responds."""
 
 from __future__ import annotations
 

@@ -1,6 +1,6 @@
-"""Tells over HTTP what is wrong: the checks of `sprawl-admin cluster doctor`, incidents, alerts and events.
+"""HTTP routes for the checks of `sprawl-admin cluster doctor`, incidents, alerts and events.
 
-An incident joins the findings of one cause. All checks have the permissions of the caller.
+An incident groups the issues that share a cause. All checks run with the caller's permissions.
 """
 
 from __future__ import annotations

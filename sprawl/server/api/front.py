@@ -1,8 +1,8 @@
-"""Guards all services of an HTTP address, such as the API and the schema registry.
+"""Request checks shared by all services of an HTTP listener, such as the API and the schema registry.
 
-Two checks protect against requests that other sites make through a browser. A change must not come from a page of
-another site. A node that listens only on this machine must be addressed by a name of this machine. A third
-check rejects URLs that are not UTF-8, so that no service has to guess what they mean.
+Two checks protect against cross-site requests: a change must not originate from another site's page, and a broker that
+listens only on loopback must be addressed by a local host name. A third rejects URLs that are not UTF-8, so that no
+service has to guess their meaning.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Shows recent traffic and lag over HTTP, for charts. All nodes are asked, because each knows its own part."""
+"""Serves recent traffic and lag for charts. It queries all brokers, because each has only its own share."""
 
 from __future__ import annotations
 

@@ -1,10 +1,11 @@
-"""Logs callers of the HTTP API in, as the users that they are for Kafka.
+"""Authenticates HTTP API callers as Kafka principals.
 
-A caller shows a client certificate, a user name and a password (HTTP basic, RFC 7617), or what a password has opened:
-the cookie of a session, or a bearer token. The password is checked against the users of PLAIN and against SCRAM
-credentials, as far as a Kafka listener accepts these mechanisms. Callers without a login are `User:ANONYMOUS` where
-`required` is False, and refused otherwise. The cluster's secret signs cookies and tokens, so that each node accepts
-them, also after a restart. They are never signed again with a newer secret, because the older one may have leaked.
+A caller presents a client certificate, HTTP basic credentials (RFC 7617), or a session cookie or bearer token that was
+issued for a password. Passwords are checked against PLAIN users and SCRAM credentials, if a Kafka listener enables
+those mechanisms. Unauthenticated callers are `User:ANONYMOUS` if `required` is False, and are rejected otherwise.
+
+Cookies and tokens are signed with the cluster secret, so every broker accepts them, even after a restart. They are
+never re-signed with a newer secret, because the older one may have leaked.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Describes the load and the disk of each node over HTTP, the findings of its gossip, and the age of the backup."""
+"""HTTP routes for each broker's load, disk and gossip state, and for the age of the backup."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Describes the node that answers, and returns the newest entries of its log, over HTTP."""
+"""HTTP routes that describe the responding broker, and return its latest log entries."""
 
 from __future__ import annotations
 

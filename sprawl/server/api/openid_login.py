@@ -1,7 +1,7 @@
-"""Connects the console's sessions with an identity provider.
+"""Connects console sessions to an OpenID Connect provider.
 
-A login begins with a random `state`, which the browser keeps in a cookie. Nonce and PKCE verifier follow from that text
-and the cluster's secret. So nodes keep nothing, and any node of the cluster can end a login that another one began.
+A login starts with a random `state`, which the browser stores in a cookie. The nonce and PKCE verifier are derived from
+it and the cluster secret, so brokers are stateless, and any broker can complete a login that another started.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
-"""Turns a request that came through a proxy into the request that its client sent.
+"""Reconstructs the client's original request from one that came through a proxy.
 
-Any client can send the headers `X-Forwarded-*`, so they count only from the addresses of trusted proxies. A proxy on
-this machine may always say that it ends TLS, because that makes cookies stricter and allows nothing more.
+Any client can send `X-Forwarded-*` headers, so they are honored only from trusted proxies. A local proxy may always
+report that it terminates TLS, because that only makes cookies stricter.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Asks the leaders of partitions for the records of a share group, and acknowledges these, for workers over HTTP."""
+"""Fetches and acknowledges a share group's records at the partition leaders, on behalf of HTTP workers."""
 
 from __future__ import annotations
 

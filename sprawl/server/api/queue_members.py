@@ -1,7 +1,7 @@
-"""Keeps this node in a share group while workers receive the group's records over HTTP.
+"""Keeps this broker in a share group while workers receive the group's records over HTTP.
 
-One member stands for all workers of a user with the same topics. The coordinator then creates the group and the states
-of new partitions, and refuses to reset or delete the group. The member reads all partitions of its topics.
+One member represents all of a user's workers that have the same topics, and reads all their partitions. The coordinator
+then creates the group and the state of new partitions, and rejects attempts to reset or delete the group.
 """
 
 from __future__ import annotations

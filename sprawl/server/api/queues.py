@@ -1,7 +1,7 @@
-"""Queues over HTTP: workers receive the records of a share group, and acknowledge them by their receipts.
+"""Queues over HTTP: workers receive a share group's records, and acknowledge them by receipt.
 
-A worker needs no session, so each of its requests may go to another node. The leaders of the partitions keep the locks,
-as they do for Kafka's share consumers.
+Workers are stateless, so each request can go to a different broker. Partition leaders hold the record locks, as they do
+for Kafka's share consumers.
 """
 
 from __future__ import annotations

@@ -1,14 +1,16 @@
-"""Searches the records of a topic across its partitions, from the newest back or from the oldest on.
+"""Searches a topic's records across its partitions, newest first or oldest first.
 
-A search goes in rounds: each takes some records of the partitions that are behind the others in time. It ends with
-enough matches, at the end of all partitions, or after a short time. Its answer has the positions for the next search.
+A search proceeds in rounds, each of which reads from the partitions that lag the others in time. It stops when it has
+enough matches, reaches the end of all partitions, or runs out of time, and returns the positions from which to
+continue.
 
-A match is returned once no partition can have an earlier one in the order of the search. So the answers of consecutive
-searches are in order of time, as far as each partition is.
+A match is returned only once no partition can have one that sorts before it. Consecutive searches are therefore in
+timestamp order, to the extent that each partition is.
 
-Batches are read whole, because a part of one costs as much. So each is read once, in both directions.
+Batches are read whole, because reading part of one costs the same, so each batch is read once in either direction.
 
-`unavailable` names partitions whose leader does not answer. Their positions stay, so that later searches go on there.
+`unavailable` lists partitions whose leader does not respond. Their positions are kept, so that later searches resume
+there.
 """
 
 from __future__ import annotations

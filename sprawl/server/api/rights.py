@@ -1,4 +1,4 @@
-"""Tells what the caller may do, so that the console offers only what the cluster would allow."""
+"""Reports the caller's permissions, so that the console offers only the actions that the cluster would allow."""
 
 from __future__ import annotations
 

@@ -1,7 +1,6 @@
-"""Handles HTTP requests of the API: identifies the caller, finds the operation, validates the request, returns the
-answer.
+"""Handles API requests: authenticates the caller, routes and validates the request, and returns the response.
 
-`front.py` guards it. A body must also be declared as JSON, which pages of other sites cannot do through a browser.
+`front.py` checks each request first. A body must also be declared as JSON, which a cross-site form cannot do.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Manages topics and their partitions over HTTP, and tells their segments and schemas."""
+"""Manages topics and their partitions over HTTP, and lists their segments and schemas."""
 
 from __future__ import annotations
 

@@ -1,9 +1,8 @@
-"""Explains access for `sprawl-admin acl explain` and the screen `security`: the decision, and the entry behind it.
+"""Explains an authorization decision, and the ACL behind it, for `sprawl-admin acl explain` and the TUI.
 
-Asks the brokers for their entries (DescribeAcls) and for the settings that count, and decides by the rules of
-Kafka's authorizer. Changes nothing. Kafka does not reveal `super.users` and `allow.everyone.if.no.acl.found`. If the
-decision depends on them, the answer says so. It also names delay topics, through which a user reaches a topic
-without a right on it.
+It reads the ACLs (DescribeAcls) and the relevant broker settings, and applies the rules of Kafka's authorizer. Apache
+Kafka does not expose `super.users` and `allow.everyone.if.no.acl.found`, so the result states when it depends on them.
+It also lists delay topics through which a user can write to a topic without permission on it.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
-"""Reads and changes access control lists.
+"""Reads and changes ACLs.
 
-The words are Kafka's own, in lower case: `read`, `describe-configs`, `topic`, `prefixed`, `deny`.
+Values use Kafka's terms in lower case, such as `read`, `describe-configs`, `topic`, `prefixed` and `deny`.
 """
 
 from __future__ import annotations

@@ -1,8 +1,8 @@
-"""Lists, silences and remembers the alerts of all nodes.
+"""Lists and silences the alerts of all brokers, and reads their history.
 
-Each node evaluates its own alerts (`sprawl.node.alerts`). Their changes are events of the cluster, so their
-history survives restarts. Silences are a setting of all brokers. A silenced alert is still listed, but not sent to the
-webhook, and no problem for the doctor.
+Each broker evaluates its own alerts (`sprawl.node.alerts`), and records their changes as cluster events, so the history
+survives restarts. Silences are a cluster-wide setting. A silenced alert is still listed, but it is not sent to the
+webhook, and the doctor does not count it as a problem.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Tells the age of the cluster's backup, and the topics that it leaves out, as `GET /v1/backup` does."""
+"""Reports the age of the cluster's backup and the topics that it excludes, as `GET /v1/backup` does."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
-"""Describes and drains brokers for `sprawl-admin broker`.
+"""Describes and drains brokers, for `sprawl-admin broker`.
 
-A drain sets the broker's `sprawl.weight` to 0. The cluster then moves all replicas, whether a command watches or
-not. The drain ends when the weight is set back, or the broker is unregistered.
+A drain sets the broker's `sprawl.weight` to 0. The cluster then moves all its replicas, even if the command has exited.
+The drain ends when the weight is restored or the broker is unregistered.
 """
 
 from __future__ import annotations

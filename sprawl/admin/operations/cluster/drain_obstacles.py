@@ -1,6 +1,6 @@
-"""Finds out why a drain has stopped moving replicas: a broker is down, there are too few, or disks have no room.
+"""Determines why a drain has stalled: a broker is offline, there are too few brokers, or disks are full.
 
-`obstacle` decides from facts. `obstacle_of` collects them from the brokers, and asks each of them once.
+`obstacle` decides from facts, which `obstacle_of` collects with one request per broker.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
-"""Reads the event topic of a Sprawl cluster for `sprawl-admin event`.
+"""Reads the event topic of a Sprawl cluster, for `sprawl-admin event`.
 
-The first event creates the topic, so a new cluster has none. Apache Kafka never has it, and is recognised by its
-brokers' settings.
+The first event creates the topic, so a new cluster has none. Apache Kafka never has it, and is recognized by its broker
+settings.
 """
 
 from __future__ import annotations

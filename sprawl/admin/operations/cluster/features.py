@@ -1,6 +1,6 @@
-"""Lists the features that the cluster has agreed on, and changes their levels (KIP-584).
+"""Lists the cluster's finalized features, and changes their levels (KIP-584).
 
-A level rises only after all brokers are upgraded, because older ones do not know it.
+A level can only be raised after all brokers are upgraded, because older brokers do not support it.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Joins what the gossip of all nodes has found."""
+"""Merges the gossip events that all brokers have observed."""
 
 from __future__ import annotations
 

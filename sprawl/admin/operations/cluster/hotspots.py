@@ -1,4 +1,4 @@
-"""Presents hotspots as text, for commands and screens."""
+"""Formats hotspots as text, for the commands and the TUI."""
 
 from __future__ import annotations
 

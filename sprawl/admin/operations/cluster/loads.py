@@ -1,4 +1,4 @@
-"""Lists the load of each node, and which producers cost it most. The rows are those of `GET /v1/load`."""
+"""Lists the load of each broker and its most expensive producers, as `GET /v1/load` does."""
 
 from __future__ import annotations
 

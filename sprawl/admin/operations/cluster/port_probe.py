@@ -1,4 +1,4 @@
-"""Tells a stopped broker from one that hangs or is cut off."""
+"""Distinguishes a stopped broker from one that hangs or is cut off, by probing its port."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Reads and changes the metadata quorum for `sprawl-admin quorum`. Directory ids are spelled as Kafka spells them."""
+"""Describes and changes the metadata quorum, for `sprawl-admin quorum`. Directory IDs have Kafka's format."""
 
 from __future__ import annotations
 

@@ -1,5 +1,5 @@
-"""Makes topics, groups' settings, ACLs and quotas what files declare, and writes such a file from a cluster.
+"""Applies topics, group settings, ACLs and quotas from files to a cluster, and exports them to such a file.
 
-`state.py` is what both a file and a cluster have. Read it first, then `plan.py`, which compares the two.
-`folders.py` reads the files, and `applying.py` carries a plan out.
+Start with `state.py`, which represents both a file and a cluster, and `plan.py`, which compares the two. `folders.py`
+reads the files, and `applying.py` executes a plan.
 """

@@ -1,4 +1,4 @@
-"""Lets the cluster check each step of a plan, describes the steps, and carries them out."""
+"""Validates each step of a plan with the cluster, describes the steps, and executes them."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
-"""Sorts the documents of real folders: Sprawl's own, Strimzi's, and neighbours such as `kustomization.yaml`.
+"""Classifies the documents in a folder as Sprawl's, Strimzi's, or unrelated, such as `kustomization.yaml`.
 
-A mistake in a document of ours is an error. A neighbour is skipped and named. If it might list topics or users, the
-files are incomplete, and their claims delete no such thing.
+A mistake in one of Sprawl's documents is an error, while an unrelated document is skipped and reported. If a skipped
+document might list topics or users, the files count as incomplete, and no such resources are deleted.
 """
 
 from __future__ import annotations

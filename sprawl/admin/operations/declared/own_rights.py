@@ -1,7 +1,8 @@
-"""Orders the steps of a plan so that its caller has the right for each, and finds the rights that the plan ends.
+"""Orders a plan so that its caller is authorized for each step, and finds the permissions that the caller would lose.
 
-ACLs change in few requests, because a cluster checks the caller once for each. The first entry about a resource closes
-it to all others, so the entries about the cluster, which decide who may change ACLs, always go together.
+ACLs are changed in few requests, because the cluster authorizes the caller once per request. The first ACL on a
+resource denies it to everyone else, so the ACLs on the cluster, which control who may change ACLs, are always sent
+together.
 """
 
 from __future__ import annotations

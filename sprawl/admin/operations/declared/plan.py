@@ -1,7 +1,7 @@
-"""Compares files with a cluster, and lists the steps that make the cluster what the files declare. No I/O.
+"""Compares files with a cluster, and lists the steps that reconcile the cluster. It does no I/O.
 
-A step that takes something away is a removal. A setting that a declared thing has beyond its file is one, too, because
-the default that replaces it may delete records.
+A step that takes something away is a removal. Resetting a setting that the file does not declare is a removal too,
+because the default that replaces it may delete records.
 """
 
 from __future__ import annotations

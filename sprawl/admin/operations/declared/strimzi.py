@@ -1,7 +1,7 @@
-"""Reads Strimzi's `KafkaTopic` and `KafkaUser`, as Git has them or as `kubectl get -o yaml` prints them.
+"""Reads Strimzi's `KafkaTopic` and `KafkaUser` resources, from Git or from `kubectl get -o yaml`.
 
-They mean what they mean to Strimzi's operators. A resource that is paused, not managed, being deleted or labelled for
-another cluster changes nothing, and no claim deletes what it names.
+They have the same meaning as for Strimzi's operators. A resource that is paused, unmanaged, being deleted or labeled
+for another cluster changes nothing, and its topic or user is never pruned.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Reads YAML so that each value knows its line, and stays the text that was typed: `no` and `007` are names."""
+"""Parses YAML so that each value has its line number and keeps its original text. `no` and `007` stay names."""
 
 from __future__ import annotations
 

@@ -1,5 +1,5 @@
-"""The doctor: finds the problems of a cluster, each with its next step.
+"""The doctor, which checks a cluster's health and suggests a fix for each problem.
 
-`examination.py` collects the `Facts`. `checks.py` runs the checks of the other modules on them, without asking a
-broker. `incidents.py` puts each finding below the finding that explains it.
+`examination.py` collects the `Facts`, and `checks.py` runs the checks on them without any I/O. `incidents.py` groups
+results by their cause, and `summary.py` sums them up.
 """

@@ -1,4 +1,4 @@
-"""Runs all checks of the doctor on the facts of a cluster. Facts that are missing become findings, too."""
+"""Runs all of the doctor's checks on the facts of a cluster. A check whose facts are missing is reported as unknown."""
 
 from __future__ import annotations
 

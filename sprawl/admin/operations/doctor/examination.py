@@ -1,4 +1,4 @@
-"""Collects the facts for the doctor, in `sprawl-admin` and in the HTTP API. Notes which of them cannot be had."""
+"""Collects the facts for the doctor, and records which of them are unavailable."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Finds rules by client address that a load balancer defeats, because all its clients have its address."""
+"""Detects rules by client address that have no effect, because all clients have a load balancer's address."""
 
 from __future__ import annotations
 

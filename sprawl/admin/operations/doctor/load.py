@@ -1,4 +1,4 @@
-"""Describes the load of each node, and drops of traffic. A node's alert decides whether it is overloaded."""
+"""Reports each broker's load, and drops in traffic. A broker's own alert decides whether it is overloaded."""
 
 from __future__ import annotations
 

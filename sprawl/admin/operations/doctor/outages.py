@@ -1,4 +1,4 @@
-"""Computes what stops if some brokers go together, from voters, replicas and `min.insync.replicas`. Asks no broker."""
+"""Computes what becomes unavailable if a set of brokers fails, from voters, replicas and `min.insync.replicas`."""
 
 from __future__ import annotations
 

@@ -1,6 +1,6 @@
-"""Plans the cures that verdicts offer, carries them out, and checks that the group moves.
+"""Plans and executes the fixes that lag diagnoses offer, and checks that the group then makes progress.
 
-A plan comes from the present offsets, members and settings, because the verdict may be hours old.
+A plan uses the current offsets, members and settings, because the diagnosis may be hours old.
 """
 
 from __future__ import annotations

@@ -1,8 +1,7 @@
-"""Lists all groups with their lag, by few questions: some to each broker for its groups, some to each leader for its
-log offsets.
+"""Lists all groups with their lag, using a few requests per broker for its groups and its log offsets.
 
-Deleted records do not count, nor do the transaction markers that the verdicts name. Partitions without a commit count
-from where the group would begin (`sprawl.broker.groups.health.consumer_lag`).
+Deleted records do not count as lag, and neither do the transaction markers that lag diagnoses report. A partition
+without a commit counts from where the group would start (`sprawl.broker.groups.health.consumer_lag`).
 """
 
 from __future__ import annotations

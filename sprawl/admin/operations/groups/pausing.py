@@ -1,4 +1,4 @@
-"""Pauses and resumes a running group, and moves its offsets live: pause, move, resume."""
+"""Pauses and resumes a running group, and resets its offsets live by pausing, seeking and resuming."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
-"""Turns the backed-up records of `__consumer_offsets` into those of a restored cluster. Pure.
+"""Converts the backed-up records of `__consumer_offsets` for a restored cluster. It does no I/O.
 
-No group has members afterwards. Offsets expire as if they had been committed now. They return to the moment of the
-restore (`broker/tiers/restore/restore_moment.py`), and never lie behind the end of their log.
+Restored groups have no members, and their offsets expire as if they had just been committed. Offsets are rewound to the
+restore point (`broker/tiers/restore/restore_moment.py`), and never exceed the log end offset.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
-"""Plans and commits new offsets for a group without members, or with `live` for a paused one, and deletes offsets.
+"""Resets or deletes the offsets of a group that has no members or, with `live`, is paused.
 
-A share group has start offsets instead of committed ones. Callers say which kind they mean (`share`), because the first
-offsets create a group.
+A share group has start offsets instead of committed offsets. Callers specify the kind (`share`), because committing the
+first offsets creates a group.
 """
 
 from __future__ import annotations

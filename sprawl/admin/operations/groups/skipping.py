@@ -1,6 +1,6 @@
-"""Moves a group past records that its consumers cannot handle, and keeps copies of them as dead letters.
+"""Moves a group past records that its consumers cannot process, and copies those records to a dead-letter topic.
 
-The copies are written first, so a failure in between loses nothing. The move is a seek, and `undo_seek` takes it back.
+The copies are written first, so a failure in between loses nothing. The move is a seek, which `undo_seek` reverts.
 """
 
 from __future__ import annotations

@@ -1,8 +1,8 @@
-"""Lists, describes and aborts transactions for `sprawl-admin txn`.
+"""Lists, describes and aborts transactions, for `sprawl-admin txn`.
 
-A transaction is aborted like by a successor of its producer: its transactional id gets a new epoch. A transaction
-that its coordinator has forgotten still blocks `read_committed` consumers. Only the partition's leader knows it, and
-a marker written there ends it.
+A transaction is aborted by bumping the epoch of its transactional ID, as a new producer instance would. A hanging
+transaction, which its coordinator no longer tracks, still blocks `read_committed` consumers. It is ended by writing a
+marker to the partition's leader.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
-"""Names the groups that have not read the records which a change of a topic deletes or reorders.
+"""Finds the groups that have not consumed the records that a change to a topic would delete or reorder.
 
-Commands, screens and `apply` files all use this check in their plans. `sprawl.broker.groups.health.losses` predicts
-the losses that occur over time, and reports each loss afterwards.
+The commands, the TUI and `apply` use this check in their plans. `sprawl.broker.groups.health.losses` predicts the
+losses that retention causes over time, and reports them.
 """
 
 from __future__ import annotations

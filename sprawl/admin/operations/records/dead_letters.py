@@ -1,8 +1,8 @@
 """Reads dead letters, and writes them back to their original topics.
 
-Dead letters are records that a consumer could not process and moved to a topic of their own.
-The headers of such a record tell its origin and the reason. Four writers are known, each with its own header names:
-share groups (KIP-1191), Kafka Connect, Kafka Streams (KIP-1034) and Spring for Apache Kafka.
+A dead letter is a record that a consumer could not process and moved to a separate topic. Its headers contain its
+origin and the reason. The header names of four sources are supported: share groups (KIP-1191), Kafka Connect, Kafka
+Streams (KIP-1034) and Spring for Apache Kafka.
 """
 
 from __future__ import annotations

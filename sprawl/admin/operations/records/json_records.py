@@ -1,4 +1,4 @@
-"""Finds records in JSON: one object on each line, objects over several lines, or a list of them.
+"""Parses records from JSON: one object per line, objects that span lines, or an array of objects.
 
 `topic consume --format json` prints the first form, `jq` the second, and many tools export the third.
 """

@@ -1,7 +1,8 @@
-"""Finds the records of one key, the newest first, by the rule in `broker/reading/key_order.py`.
+"""Finds the records of one key, newest first, in the order that `broker/reading/key_order.py` defines.
 
-Any partition may have the key, because partitions are added, and producers differ. The search begins at the ends of
-those that the usual producers choose. Once it has a record, it reads only as far back as others can be newer.
+Any partition may contain the key, because partitions are added and partitioners differ. The search starts at the ends
+of the partitions that common partitioners select. Once it has a record, it reads other partitions only as far back as
+they could hold a newer one.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Finds out whether a record goes to another partition than the earlier records of its key."""
+"""Detects when a record would go to a different partition than earlier records with the same key."""
 
 from __future__ import annotations
 

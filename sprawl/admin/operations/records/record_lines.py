@@ -1,11 +1,11 @@
-"""Records as lines of text, and lines as records: what `topic produce` takes and `topic consume` prints.
+"""The line formats that `topic produce` reads and `topic consume` prints.
 
-`value`: the value alone. `keyed`: key, separator, value. `json`: one object per line, which both commands understand.
-It encodes bytes that are not UTF-8 as `{"base64": ...}`, so nothing is lost. The other two formats replace such bytes.
-An empty line is a record in the format `value` only.
+`value` is the value alone, and `keyed` is the key, a separator and the value. `json` is one object per line, and is
+lossless, because it encodes bytes that are not UTF-8 as `{"base64": ...}`; the other two formats replace such bytes. An
+empty line is a record only in the `value` format.
 
-A key or value that was decoded by a schema has its JSON in the line. In the format `json`, `key_schema` and
-`value_schema` name the schema, so that `topic produce` can encode it again.
+A key or value that was decoded with a schema appears as JSON. In the `json` format, `key_schema` and `value_schema`
+identify the schema, so that `topic produce` can encode it again.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
-"""Reads the records of topics one by one, from a start position up to the present ends or without an end.
+"""Reads the records of topics one by one, from a start position up to the current log ends or indefinitely.
 
-Reads each partition from its leader, and continues after a leader change. Control batches are left out, and, unless
-asked for, so are records of transactions that were aborted or are still open.
+Each partition is read from its leader, across leader changes. Control batches are skipped, and so by default are the
+records of aborted and open transactions.
 """
 
 from __future__ import annotations

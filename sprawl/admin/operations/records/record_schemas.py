@@ -1,4 +1,4 @@
-"""Keys and values of records by their schemas, for commands, screens and the HTTP API."""
+"""Decodes and encodes record keys and values with their schemas, for the commands, the TUI and the HTTP API."""
 
 from __future__ import annotations
 

@@ -1,8 +1,7 @@
-"""Writes records to a topic: selects their partitions and sends them to the leaders.
+"""Produces records to a topic: selects their partitions, and sends them to the leaders.
 
-Records with a key go to the partition that Java's producer selects. Records without key and partition go to one
-partition per batch, in turn, beginning with a random one. Otherwise single records would all go to the first
-partition.
+A keyed record goes to the partition that the Java producer would select. Other records are distributed round-robin by
+batch. The first partition is random, because single records would otherwise all go to partition 0.
 """
 
 from __future__ import annotations

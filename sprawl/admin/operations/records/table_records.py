@@ -1,10 +1,11 @@
-"""Finds records in CSV, as the console's downloads and spreadsheets have it.
+"""Parses records from CSV, as the console and spreadsheets export it.
 
-The columns `key`, `value`, `value.FIELD`, `headers.NAME`, `partition` and `time` are parts of a record. A table that is
-not made of these has the fields of one object in each row. Whatever is left out is named in a warning.
+The columns `key`, `value`, `value.FIELD`, `headers.NAME`, `partition` and `time` are the parts of a record. In a table
+with other columns, each row holds the fields of one object. Anything that is ignored is reported in a warning.
 
-Downloads have an additional column `record` with the exact record, because a cell does not show whether `15` is a
-number or text. It counts wherever the other cells were not changed. For other tables, a schema can tell the types.
+The console's exports have an extra `record` column with the exact record, because a cell does not show whether `15` is
+a number or text. That column is used wherever the other cells are unchanged. For other tables, a schema can supply the
+types.
 """
 
 from __future__ import annotations

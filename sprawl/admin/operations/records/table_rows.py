@@ -1,4 +1,4 @@
-"""Finds the titles and the rows in CSV: guesses the separator, and tells headings above the table from its rows."""
+"""Finds the header and the rows of a CSV file. It detects the separator, and skips headings above the table."""
 
 from __future__ import annotations
 

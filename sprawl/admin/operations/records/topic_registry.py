@@ -1,5 +1,5 @@
-"""The schemas of a cluster's records, found without an address: in its topic `_schemas`, or by its nodes if
-`sprawl.schema.registry.url` names another registry."""
+"""Finds a cluster's schemas without a registry URL: in its `_schemas` topic or, if `sprawl.schema.registry.url` refers
+to an external registry, through its brokers."""
 
 from __future__ import annotations
 

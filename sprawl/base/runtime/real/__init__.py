@@ -1,7 +1,7 @@
-"""The runtime of a node in production: the machine's clock, sockets, disk, RocksDB and SQLite, on uvloop.
+"""The production `Runtime`: the host's clock, sockets and disk, with RocksDB and SQLite, on uvloop.
 
-In: `run(main)` and `RealRuntime()`. Out: every part of `sprawl.base.runtime.interface`, backed by the operating system.
-Never: a decision. What goes wrong outside comes back as `OSError`; what to do about it is the caller's business.
+`RealRuntime` implements `sprawl.base.runtime.interface`, and `run(main)` starts the event loop. This package makes no
+decisions. It reports failures as `OSError`, and leaves their handling to the caller.
 """
 
 from sprawl.base.runtime.real.runtime import RealRuntime, loop_factory, run

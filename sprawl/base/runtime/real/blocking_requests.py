@@ -1,7 +1,7 @@
-"""Runs calls of the library `requests` in threads, and ends a call when its caller is cancelled.
+"""Runs calls of the `requests` library in threads, and aborts a call when its caller is cancelled.
 
-A thread cannot be cancelled, so its socket is shut down. Otherwise requests to a stalled store would keep all threads
-until their own timeouts, long after the store is back.
+A thread cannot be cancelled, so its socket is shut down. Otherwise, requests to a stalled store would occupy all
+threads until their own timeouts, long after the store has recovered.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
-"""UDP endpoints over asyncio-dgram.
+"""UDP endpoints, based on asyncio-dgram.
 
-In: datagrams from anyone. Out: the same, in order of arrival. Never an unbounded queue: what arrives while `LIMIT`
-datagrams wait is dropped, as the kernel would do; never an error for a datagram that got lost.
+Datagrams are delivered in order of arrival. The queue is bounded: while `LIMIT` datagrams are waiting, new ones are
+dropped, as the kernel would do. A lost datagram is not an error.
 """
 
 from __future__ import annotations

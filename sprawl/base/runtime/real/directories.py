@@ -1,6 +1,6 @@
-"""The file system: opening files, naming and removing them, small files whole, locks.
+"""File system operations: opening, renaming, removing and locking files, and reading or writing small files whole.
 
-In: paths. Out: `RealFile`s and names. Never leaves a small file half written: `write_atomic` renames a synced copy.
+A small file is never left half written, because `write_atomic` renames a synced copy.
 """
 
 from __future__ import annotations

@@ -1,8 +1,8 @@
-"""Sends parts of files over plain TCP connections without reading them.
+"""Sends ranges of files over plain TCP connections without copying them through user space.
 
-The system hands the pages of the file to the socket (`sendfile`), which takes a quarter of the CPU time of reading them
-into memory and sending them from there. `RealFile.part` makes the parts, for bytes that are in the page cache.
-`SendfileTransport` stands between a connection and its transport, and sends answers that have such parts in them.
+`sendfile` takes a quarter of the CPU time of reading the bytes and then sending them. `RealFile.part` creates a range
+for bytes that are in the page cache. `SendfileTransport` wraps a connection's transport, and sends responses that
+contain such ranges.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
-"""One file: gathered writes at its end, reads that do not block the loop, syncs off the loop.
+"""An open file, with vectored appends, reads that do not block the event loop, and asynchronous fsync.
 
-In: buffers. Out: the same bytes. Never a partial append (it is cut back), never an operation on a file descriptor
-that close() has already given back: the descriptor lives until the last sync or read in a thread has returned.
+A partial append is truncated away. The file descriptor stays open until the last fsync or threaded read has returned,
+so no operation can use a descriptor that `close` has released.
 """
 
 from __future__ import annotations

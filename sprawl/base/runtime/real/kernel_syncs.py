@@ -1,7 +1,7 @@
-"""Syncs files in threads of the kernel (Linux AIO, `io_submit(2)`), which wake the event loop through an eventfd.
+"""Runs fsync in kernel threads (Linux AIO, `io_submit(2)`), which wake the event loop through an eventfd.
 
-In: file descriptors. Out: futures. A sync in a thread of Python takes 0.1 ms more CPU time, because the thread and the
-event loop wake each other and compete for the interpreter.
+An fsync in a Python thread takes 0.1 ms more CPU time, because the thread and the event loop wake each other and
+compete for the GIL.
 """
 
 from __future__ import annotations

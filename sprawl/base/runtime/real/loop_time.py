@@ -1,8 +1,9 @@
-"""Measures the time in which the event loop does not wait for events.
+"""Measures how long the event loop is busy, as opposed to waiting for events.
 
-CPU time is not enough: a loop that waits for a core, for a disk or for the interpreter is busy, too. libuv counts the
-time inside its poll, as it does for Node.js. That time includes the wait for a core after a wake-up, which only the
-kernel's scheduler counts. Each source misses something, so the larger result holds (docs/decisions/0048-busy-time.md).
+CPU time is not sufficient, because a loop that waits for a core, a disk or the GIL is busy too. libuv measures the time
+spent in its poll, as it does for Node.js. That time includes the wait for a core after a wake-up, which only the
+kernel's scheduler measures. Each source misses something, so the larger result is used
+(docs/decisions/0048-busy-time.md).
 """
 
 from __future__ import annotations

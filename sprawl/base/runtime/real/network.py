@@ -1,7 +1,4 @@
-"""TCP by way of the running event loop, and messages to the service manager.
-
-In: protocol factories and addresses. Out: listeners and transports. Never reads a payload.
-"""
+"""Opens TCP listeners and connections on the running event loop, and sends messages to the service manager."""
 
 from __future__ import annotations
 

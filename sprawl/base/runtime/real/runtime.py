@@ -1,7 +1,7 @@
-"""The parts of the real runtime in one hand, with the threads they need.
+"""`RealRuntime`, which combines the parts of the production runtime and owns their thread pools.
 
-In: nothing. Out: a `Runtime`. Threads are for what may block only: a few for syncs, a few for reads that miss the
-page cache, a few for CPU-heavy work; none of them runs code that touches a node's state.
+There are small separate pools for fsync, for reads that miss the page cache, and for CPU-heavy work. No thread runs
+code that touches a broker's state.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
-"""Threads for work that would block the event loop.
+"""A thread pool for work that would block the event loop.
 
-In: functions. Out: futures of the event loop that asked. `concurrent.futures` needs 90 calls for each piece of work,
-which were a tenth of all that a node did for a replicated record; this takes 10.
+`concurrent.futures` makes 90 function calls per task, which was a tenth of a broker's work for a replicated record.
+This pool makes 10.
 """
 
 from __future__ import annotations

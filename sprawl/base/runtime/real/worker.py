@@ -1,9 +1,8 @@
 """Calls a function in a worker process. `worker_process.py` is the worker's side.
 
-A call returns the worker's answer, or raises `OSError` if the worker has ended. The worker ends when its standard input
-closes, so it never outlives this process. Each message begins with its length in four bytes. A thread sends and
-receives the messages, because a pipe takes only 64 KB at a time, and the event loop would need many turns for each
-message.
+A call returns the worker's result, or raises `OSError` if the worker has exited. The worker exits when its standard
+input closes, so it never outlives this process. Each message has a four-byte length prefix. A thread sends and receives
+the messages, because a pipe holds only 64 KB, and the event loop would need many iterations per message.
 """
 
 from __future__ import annotations

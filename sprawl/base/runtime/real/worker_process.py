@@ -1,9 +1,9 @@
-"""Runs a function from bytes to bytes as a process.
+"""Runs a function from bytes to bytes as a process with a memory limit.
 
     python -m sprawl.base.runtime.real.worker_process module:name MEMORY
 
-Questions come from standard input and answers go to standard output, each with its length in front. The process has
-a limit of memory. It ends as soon as its standard input does, because its parent is gone then.
+Requests arrive on standard input and results go to standard output, each with a length prefix. The process exits when
+its standard input closes, which means that its parent has exited.
 """
 
 from __future__ import annotations

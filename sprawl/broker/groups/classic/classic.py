@@ -1,15 +1,15 @@
-"""A classic consumer group: members share partitions by an assignment that one member makes (KIP-134, 345, 394, 814).
+"""A classic consumer group, in which one member computes the assignment (KIP-134, 345, 394, 814).
 
-Input: requests of members (`join`, `sync`, `heartbeat`, `leave`, `check_commit`), passing time (`tick`), results of log
-writes (`written`), and the end of the group on this node (`end`). Output: `Decisions`, which are answers to tickets and
-records to write. The class has no clock, randomness or I/O: callers pass `now` and fresh member ids, and the asyncio
-shell arms one timer at `wake_at_ms`.
+Its inputs are the members' requests (`join`, `sync`, `heartbeat`, `leave`, `check_commit`), time (`tick`), the results
+of log writes (`written`), and the loss of coordination (`end`). Its output is `Decisions`: responses to tickets, and
+records to write. It has no clock, randomness or I/O, so callers pass `now` and new member IDs, and the asyncio shell
+sets one timer for `wake_at_ms`.
 
-This file checks requests against the group's state. `rebalance.py` moves the group from state to state, and
-`static_members.py` handles returning static members.
+This module validates requests against the group's state. `rebalance.py` makes the state transitions, and
+`static_members.py` handles static members that rejoin.
 
-Invariants, asserted or tested: every ticket is answered exactly once. The leader is a member. Members of one generation
-share a protocol. An assignment is sent only after it is in the log. States follow `TRANSITIONS`.
+These invariants are asserted or tested: every ticket gets exactly one response; the leader is a member; the members of
+a generation share a protocol; an assignment is sent only after it is in the log; and states follow `TRANSITIONS`.
 """
 
 from __future__ import annotations

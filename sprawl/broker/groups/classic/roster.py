@@ -1,7 +1,7 @@
-"""The members of a classic group: current and pending members, the leader, and the protocols that all support.
+"""The members of a classic group: current and pending members, the leader, and their common protocols.
 
-The roster also parks the JoinGroup tickets of members. It elects the leader and the assignment protocol. It knows
-neither group states nor time.
+The roster also holds the members' pending JoinGroup tickets, and elects the leader and the assignment protocol. It is
+independent of group states and time.
 """
 
 from __future__ import annotations

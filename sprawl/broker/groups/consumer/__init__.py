@@ -1,8 +1,6 @@
-"""Consumer groups of the new protocol (KIP-848): the coordinator assigns partitions, and members heartbeat.
+"""Consumer groups of the KIP-848 protocol, in which the coordinator assigns partitions through heartbeats.
 
-Read `group.py` first: it decides on heartbeats, after each of which a member may have another assignment. The rules
-for taking partitions from one member and giving them to another are in `reconciliation.py`. `assignors.py` computes the
-target assignment. All state is in `state.py`, which changes by records only (`records.py`), so that the next
-coordinator comes to the same state. Everything here is pure; `sprawl.broker.groups.coordinator.consumer_shell` does the
-I/O.
+Start with `group.py`, which handles heartbeats. `assignors.py` computes the target assignment, and `reconciliation.py`
+moves partitions between members. All state is in `state.py` and changes only through records (`records.py`), so that
+the next coordinator reaches the same state. `sprawl.broker.groups.coordinator.consumer_shell` does the I/O.
 """

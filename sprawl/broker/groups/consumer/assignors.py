@@ -1,7 +1,7 @@
-"""Computes the target assignment of a consumer group: the partitions that each member should have.
+"""Computes the target assignment of a consumer group.
 
-uniform   the same number of partitions for all members; moves as few as possible
-range     for each topic, a range of neighbouring partitions per member, so that topics are co-partitioned
+- `uniform` gives all members the same number of partitions, and moves as few as possible.
+- `range` gives each member a contiguous range of each topic, so that topics are co-partitioned.
 """
 
 from __future__ import annotations

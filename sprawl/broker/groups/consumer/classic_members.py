@@ -1,13 +1,13 @@
-"""Members of a consumer group that still use the classic protocol, while consumers move to the new one (KIP-848).
+"""Serves members of a consumer group that still use the classic protocol during a migration (KIP-848).
 
     request      effect
-    JoinGroup    adds the member, or moves it towards the target assignment: a heartbeat of the new protocol does this
+    JoinGroup    adds the member, or reconciles it toward the target assignment, like a KIP-848 heartbeat
     SyncGroup    returns the member's current assignment
-    Heartbeat    asks the member to join again if it has to give up partitions, or can get more
+    Heartbeat    asks the member to rejoin if it must revoke partitions, or can get more
     LeaveGroup   removes members
 
-The coordinator assigns all partitions, so no classic member is told that it leads. A member's generation is its epoch.
-Follows Kafka's `GroupMetadataManager`.
+The coordinator assigns all partitions, so no classic member is ever the leader. A member's generation is its epoch. The
+behavior follows Kafka's `GroupMetadataManager`.
 """
 
 from __future__ import annotations

@@ -1,8 +1,8 @@
-"""A consumer group of the new protocol (KIP-848): decides on heartbeats. Pure, after Kafka's `GroupMetadataManager`.
+"""Handles the heartbeats of a KIP-848 consumer group without I/O, following Kafka's `GroupMetadataManager`.
 
-`membership.py` changes members and assignments. `classic_members.py` serves members that still use the classic
-protocol. Each decision is a list of records, which are applied to the state at once. So decide on a `draft` of the
-group, and keep the draft once its records are written.
+`membership.py` changes members and assignments, and `classic_members.py` serves members of the classic protocol. Each
+decision is a list of records that is applied to the state immediately. Callers must therefore decide on a `draft` of
+the group, and keep the draft once its records are written.
 """
 
 from __future__ import annotations

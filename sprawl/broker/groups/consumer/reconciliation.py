@@ -1,13 +1,13 @@
-"""Moves a member from its current assignment towards the target assignment, one heartbeat at a time.
+"""Moves a member from its current assignment toward the target assignment, one heartbeat at a time.
 
-    state                    leaves it when
+    state                    ends when
     STABLE                   the target assignment has a newer epoch
     UNREVOKED_PARTITIONS     the member no longer reports the revoked partitions as owned
-    UNRELEASED_PARTITIONS    other members have given up the missing partitions
+    UNRELEASED_PARTITIONS    other members have released the missing partitions
 
-A member first gives up partitions and keeps its epoch. Then it gets the target's epoch and those new partitions that no
-other member has. So a partition never has two owners, and members without changes go on reading. Follows KIP-848 and
-Kafka's `CurrentAssignmentBuilder`.
+A member first revokes partitions and keeps its epoch. It then gets the target's epoch, and those new partitions that no
+other member owns. A partition therefore never has two owners, and unaffected members keep consuming. The behavior
+follows KIP-848 and Kafka's `CurrentAssignmentBuilder`.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
-"""The replicated state of a consumer group. It changes by records only: `apply` is the one place for that.
+"""The replicated state of a consumer group, which changes only through `apply`.
 
-A coordinator applies the records that it decides on, and the next coordinator applies the same ones from the log. What
-is not in a record (sessions, the time of the last heartbeat) is not here.
+A coordinator applies the records that it writes, and its successor applies the same records from the log. State that is
+not in a record, such as sessions and heartbeat times, is kept elsewhere.
 """
 
 from __future__ import annotations

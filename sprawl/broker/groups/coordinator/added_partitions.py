@@ -1,10 +1,10 @@
-"""Gives the groups that read a topic a position at the start of each partition that is added to it.
+"""Commits offset 0 for each partition that is added to a topic, in the groups that consume the topic.
 
-Producers may learn of a new partition minutes before consumers do. Without a position, a consumer with
-`auto.offset.reset=latest` passes over the records that were written meanwhile.
+Producers may discover a new partition minutes before consumers do. Without this offset, a consumer with
+`auto.offset.reset=latest` would skip the records written in between.
 
-Each node remembers recent additions, because it may become the coordinator of a group before the position is written.
-Share groups need nothing of this: `share/group.py` begins their added partitions at 0.
+Every broker tracks recent additions, because it may become a group's coordinator before the offset is written. Share
+groups do not need this, because `share/group.py` starts added partitions at 0.
 """
 
 from __future__ import annotations

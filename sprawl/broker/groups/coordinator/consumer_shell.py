@@ -1,8 +1,8 @@
-"""The asyncio shell of the consumer groups in one `__consumer_offsets` partition (KIP-848).
+"""The asyncio shell of the KIP-848 consumer groups in one `__consumer_offsets` partition.
 
-Most heartbeats change nothing and are answered at once. The others wait for their turn in the journal
-(`HeartbeatGroups`). By then the group may have changed from one protocol to the other (`GroupMigration`). Requests of
-classic members return None if it is a classic group.
+Most heartbeats change nothing, and get an immediate response. The others are queued for the next write
+(`HeartbeatGroups`), by which time the group may have changed its protocol (`GroupMigration`). Requests of classic
+members return None if the group is a classic one.
 """
 
 from __future__ import annotations

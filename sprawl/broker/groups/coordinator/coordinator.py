@@ -1,6 +1,6 @@
-"""The group coordinator that request handlers call: checks a request, finds the shard of its group, passes it on.
+"""The interface of the group coordinator for request handlers: validates a request, and passes it to its group's shard.
 
-Input: requests free of wire versions. Output: answers, or `ApiError` with the error for the client.
+Requests and responses are independent of wire versions, and errors are raised as `ApiError`.
 """
 
 from __future__ import annotations

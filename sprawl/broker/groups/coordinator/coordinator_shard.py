@@ -1,8 +1,8 @@
-"""The groups of one `__consumer_offsets` partition led by this node: their state, waiting requests and timers.
+"""The groups of one `__consumer_offsets` partition that a broker leads: their state, pending requests and timers.
 
-This is the asyncio shell around the pure classes. It reads the clock, arms one timer per group, and keeps a future per
-ticket. Callers await the answers, which come once the log holds the records that they depend on. When this node loses
-the leadership, every waiting request gets an error.
+This is the asyncio shell around the state machines. It reads the clock, sets one timer per group, and keeps a future
+per ticket. A response is sent once the log holds the records that it depends on. If the broker loses leadership, every
+pending request fails.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
-"""Runs groups whose members send heartbeats: decides on drafts, makes target assignments, and fences late members.
+"""Runs heartbeat-based groups: decides on drafts, computes target assignments, and fences expired members.
 
-All requests of a group that wait for the journal are decided together, in one round, on a draft of the group. So
-members that start together cost one write. The draft becomes the group once its records are committed.
+All of a group's requests that await a write are decided together on one draft, so members that start together cost one
+write. The draft replaces the group once its records are committed.
 """
 
 from __future__ import annotations

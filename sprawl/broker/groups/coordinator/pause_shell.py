@@ -1,9 +1,8 @@
-"""Stores the pauses of the groups in one `__consumer_offsets` partition, and makes the groups follow them.
+"""Stores the pauses of the groups in one `__consumer_offsets` partition, and applies them to the groups.
 
-This is the asyncio shell around `pauses.py`. Each group with a stored pause has one task, so a pause goes on when the
-request that began it is cancelled.
-
-The task also holds the group's start offsets (`start_offsets.py`), and outlives the pause until it has released them.
+This is the asyncio shell around `pauses.py`. Each paused group has its own task, so a pause continues if the request
+that started it is cancelled. The task also holds the group's start offsets (`start_offsets.py`), and outlives the pause
+until it has released them.
 """
 
 from __future__ import annotations

@@ -1,11 +1,11 @@
-"""The rules of a pause: the coordinator hands out empty assignments, so that running members stand still. No I/O.
+"""The rules of a pause, during which the coordinator gives running members empty assignments. It does no I/O.
 
-    state      members get      ends when
-    paused     no partitions    an operator resumes the group, or the pause's time is over
-    resuming   their partitions the group is stable with members again
+    state      members get        ends when
+    paused     no partitions      an operator resumes the group, or the pause expires
+    resuming   their partitions   the group is stable and has members again
 
-The state is a record of Sprawl's own kind in `__consumer_offsets`, which Kafka's tools and earlier versions skip. The
-record stays while the group resumes: a new coordinator then repeats the rebalance, and late commits are still refused.
+The state is a Sprawl-specific record in `__consumer_offsets`, which Kafka's tools and earlier versions skip. The record
+remains while the group resumes, so that a new coordinator repeats the rebalance, and late commits are still rejected.
 """
 
 from __future__ import annotations

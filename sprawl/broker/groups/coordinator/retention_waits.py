@@ -1,7 +1,7 @@
-"""Lets retention wait for the groups that a topic names in `sprawl.retention.wait.groups`.
+"""Makes retention wait for the groups that a topic lists in `sprawl.retention.wait.groups`.
 
-Each node asks the coordinators of these groups for their offsets, and tells its replicas the first unread one. An
-offset that is not known yet counts as 0. While the node's disk is nearly full, retention waits for no group.
+Each broker fetches the offsets of these groups from their coordinators, and passes the first unread offset to its
+replicas. An unknown offset counts as 0. While the broker's disk is nearly full, retention does not wait.
 """
 
 from __future__ import annotations

@@ -1,8 +1,8 @@
 """The asyncio shell of the share groups in one `__consumer_offsets` partition (KIP-932).
 
-Most heartbeats change nothing and are answered at once. The others wait for their turn in the journal
-(`HeartbeatGroups`). Partitions that are new to a group need a state at the share coordinator before members get them. A
-joining member waits for that, so that its first answer has partitions.
+Most heartbeats change nothing, and get an immediate response. The others are queued for the next write
+(`HeartbeatGroups`). A partition can only be assigned once the share coordinator has initialized its state. A joining
+member waits for that, so that its first response has partitions.
 """
 
 from __future__ import annotations

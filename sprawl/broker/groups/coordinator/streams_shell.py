@@ -1,8 +1,8 @@
 """The asyncio shell of the streams groups in one `__consumer_offsets` partition (KIP-1071).
 
-Most heartbeats change nothing and are answered at once. The others wait for their turn in the journal
-(`HeartbeatGroups`). A classic group without members becomes a streams group when the first one joins, and keeps its
-offsets. So an application changes its protocol while it is stopped.
+Most heartbeats change nothing, and get an immediate response. The others are queued for the next write
+(`HeartbeatGroups`). An empty classic group becomes a streams group when the first streams member joins, and keeps its
+offsets, so an application can change its protocol while it is stopped.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Collects the joins and leaves of members between two looks, and describes the present members of a group."""
+"""Collects the joins and departures of members between two samples, and describes a group's current members."""
 
 from __future__ import annotations
 

@@ -1,7 +1,8 @@
-"""Foresees how many records arrive in a partition during the next hours.
+"""Predicts how many records a partition will receive during the next hours.
 
-Traffic with a daily cycle repeats yesterday's hours. Other traffic goes on at the rate of the last hour. The forecasts
-of the balancer reach only half an hour. `python -m tools.forecast.countdown` measures the errors on real traces.
+Traffic with a daily cycle is assumed to repeat yesterday's hours, and other traffic to continue at the last hour's
+rate. The balancer's forecasts cover only 30 minutes. `python -m tools.forecast.countdown` measures the error on real
+traces.
 """
 
 from __future__ import annotations

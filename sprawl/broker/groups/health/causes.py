@@ -1,17 +1,17 @@
-"""Builds the verdict on one topic, with every cause that applies. The facts of `known_causes.py` come first.
+"""Builds the verdict on one topic, with every cause that applies. Those from `known_causes.py` come first.
 
     cause               evidence
-    open transaction    the group stands right before a transaction that has been open for minutes
-    slow poll           members leave after `max.poll.interval.ms`, and return
-    session expired     the coordinator removes members whose processes live on
-    crash loop          members come and go, and the offsets stay
-    retrying            a consumer goes back to one offset again and again, or its commits do
-    stalled partition   one partition stands still, while its member or the others keep up elsewhere;
-                        or the members have given it to no subscriber of its topic
-    stopped, paused     nothing moves: without members, with members
-    growing lag         a hot key, a hot partition, a slow member, too few consumers, or slow ones
+    open transaction    the group's offset is just before a transaction that has been open for minutes
+    slow poll           members leave after `max.poll.interval.ms`, and rejoin
+    session expired     the coordinator removes members whose processes are still running
+    crash loop          members keep joining and leaving, and the offsets do not advance
+    retrying            a consumer, or its commits, keep returning to the same offset
+    stalled partition   one partition makes no progress while its member or the others keep up elsewhere,
+                        or it is assigned to no subscriber of its topic
+    stopped, paused     no progress, without or with members
+    growing lag         a hot key, a hot partition, a slow member, too few consumers, or slow consumers
 
-No cause decides the level: a delay beyond its limit is a warning, and a cause within the limit is advice.
+Causes do not determine the level. A delay above its limit is a warning, and a cause within the limit is advice.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Sorts the journals and fetch positions of all nodes by group. Clients count by their id and host."""
+"""Indexes the client counters and fetch positions of all brokers by group. A client is its ID and host."""
 
 from __future__ import annotations
 

@@ -1,13 +1,13 @@
-"""Measures consumer lag: offsets of the groups coordinated by this node, and the log ends of their partitions.
+"""Measures consumer lag from the offsets of the groups that a broker coordinates, and the log end offsets.
 
-A share group has no committed offsets. Its offset is that of the oldest record that is not finished.
+A share group has no committed offsets, so its offset is that of the oldest unfinished record.
 
-A group also reads partitions for which it has committed nothing yet. Their lag counts from where the group would begin:
-for a share group, where `share.auto.offset.reset` says. Other groups do not tell brokers their `auto.offset.reset`, so
-their lag counts from the oldest record.
+In a partition without a commit, lag counts from where the group would start. For a share group,
+`share.auto.offset.reset` determines that. Other groups do not send their `auto.offset.reset` to brokers, so their lag
+counts from the oldest record.
 
-Log ends come from the partition leaders, by ListOffsets where another node leads. The log end of a partition is unknown
-if its leader does not answer. Each group is reported by its coordinator only.
+Log end offsets come from the partition leaders, and are unknown if a leader does not respond. Only a group's
+coordinator reports it.
 """
 
 from __future__ import annotations

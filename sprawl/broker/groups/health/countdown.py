@@ -1,7 +1,7 @@
-"""Foresees when retention deletes a record at the soonest, by time and by size.
+"""Predicts the earliest time at which retention can delete a record, by age or by size.
 
-Retention deletes whole segments (`sprawl.storage.cleanup.log_retention`). So a record stays until the newest record of
-its segment is too old, or until the later segments are large enough.
+Retention deletes whole segments (`sprawl.storage.cleanup.log_retention`), so a record remains until the newest record
+of its segment has expired, or until the later segments are large enough.
 """
 
 from __future__ import annotations

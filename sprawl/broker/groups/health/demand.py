@@ -1,8 +1,8 @@
-"""Computes how many consumers a group wants: its arrivals and its backlog, divided by the pace of one busy member.
+"""Computes how many consumers a group needs: its incoming rate and backlog, divided by the rate of one busy member.
 
-A member is busy while its commits leave old records unread. Only then do its records per second tell what it can do.
-If their age stays the same, it probably delays them on purpose, and is not busy.
-The figure is for the whole group, because a member divides its time among all topics.
+A member is busy while its commits leave old records unread, and only then does its rate show its capacity. If the age
+of those records stays constant, the member probably delays them on purpose, and is not busy. The result applies to the
+whole group, because a member divides its time among all topics.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
-"""Tells a young service that has failed from a tool that has finished. Both close their consumers cleanly.
+"""Distinguishes a new service that has failed from a job that has finished. Both close their consumers cleanly.
 
-A consumer that keeps up gets each record as it arrives. When it is stopped, it commits its last records and leaves.
-When it fails at a record, it leaves without a commit, although that record has reached it.
+A consumer that keeps up receives each record as it arrives. If it is stopped, it commits its last records and leaves.
+If it fails on a record, it leaves without committing a record that it has received.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""The facts of one look at a group: from its coordinator, and from the leaders of partitions in which it is behind."""
+"""One sample of a group's state, from its coordinator and from the leaders of the partitions in which it lags."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
-"""Decides the verdict on each topic of one group, from the facts of successive looks.
+"""Decides the verdict on each topic of one group, from successive samples.
 
-A delay beyond the limit is a warning, whatever its causes. `losses.py` then puts records that are lost, or about to be,
-before it.
+A delay above the limit is a warning, whatever its causes. Records that are lost or about to be lost (`losses.py`) take
+precedence over it.
 """
 
 from __future__ import annotations

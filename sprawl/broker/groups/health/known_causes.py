@@ -1,4 +1,4 @@
-"""Finds the causes that brokers know for certain, because they have refused or slowed the consumers themselves."""
+"""Finds the causes of lag that are certain, because the brokers themselves rejected or throttled the consumers."""
 
 from __future__ import annotations
 

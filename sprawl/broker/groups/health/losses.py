@@ -1,7 +1,7 @@
-"""Finds records of one topic that a group has lost, has skipped, or is about to lose. These come before any cause.
+"""Finds the records of one topic that a group has lost, has skipped, or is about to lose.
 
-Time takes records from a group in three ways: retention deletes them, compaction removes tombstones, or the group's
-offsets expire. The countdown is the earliest of these.
+A group loses records when retention deletes them, when compaction removes tombstones, or when its offsets expire. The
+countdown is to the earliest of these.
 """
 
 from __future__ import annotations

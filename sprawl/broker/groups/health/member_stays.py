@@ -1,7 +1,7 @@
-"""Remembers how members of a group came and went. A stay is the time from a member's join to its removal.
+"""Tracks how the members of a group joined and left. A stay lasts from a member's join to its removal.
 
-A process that exceeds `max.poll.interval.ms` leaves, and joins again over the same connection. A process that crashes
-comes back over a new one.
+A process that exceeds `max.poll.interval.ms` leaves, and rejoins over the same connection. A process that crashes
+rejoins over a new one.
 """
 
 from __future__ import annotations

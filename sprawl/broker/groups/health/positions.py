@@ -1,7 +1,7 @@
-"""Chooses the offsets by which a group is judged in one topic: its commits, or else its fetch positions.
+"""Selects the offsets by which a group's lag is measured in one topic: its commits, or else its fetch positions.
 
-Commits come first, because clients fetch far ahead of an application that is slow or hangs. So a group that is known to
-commit promptly is never judged by its fetches.
+Commits are preferred, because clients fetch far ahead of an application that is slow or hangs. Fetch positions are
+therefore never used for a group that is known to commit promptly.
 """
 
 from __future__ import annotations

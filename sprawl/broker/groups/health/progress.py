@@ -1,7 +1,7 @@
-"""Remembers how a group has moved through the partitions of one topic.
+"""Tracks a group's progress through the partitions of one topic.
 
-Lag jumps with each commit, and some consumers commit once in ten minutes. So rates and ages are compared only at looks
-that follow a commit.
+Lag drops with each commit, and some consumers commit only every ten minutes. Rates and ages are therefore compared only
+between samples that follow a commit.
 """
 
 from __future__ import annotations

@@ -1,7 +1,8 @@
-"""Chooses the groups that a measurement of lag leaves out, on a node with very many unused offsets. Pure.
+"""Selects the idle groups that a lag measurement skips, on a broker with very many unused offsets.
 
-A group without members or new commits rests while it has read everything and its topics get no records, because its
-lag cannot change. After an hour it rests also with lag. Resting groups take turns, so that each measurement has a few.
+A group without members or new commits is idle if it has consumed everything and its topics receive no records, because
+its lag cannot change. After an hour, it counts as idle even with lag. Each measurement still covers a few idle groups,
+in rotation.
 """
 
 from __future__ import annotations

@@ -1,11 +1,11 @@
-"""Measures the symptom that alerts: the delay of a group in one topic, against its limit.
+"""Compares a group's delay in one topic with its limit, which decides whether an alert fires.
 
-    delay     the age of the oldest unread record, but no more than the time for which the group has been behind
-    limit     the group's own setting; or else the node's, raised by a recurring delay
-    recurring a delay from which the group has lately recovered twice, without a fault
-    retired   no consumer is expected: the group ran briefly and closed cleanly, or has moved to other topics
+    delay      the age of the oldest unread record, but at most the time for which the group has been lagging
+    limit      the group's own setting, or else the broker's, raised by a recurring delay
+    recurring  a delay from which the group has recently recovered twice, without a fault
+    retired    no consumer is expected, because the group ran briefly and closed cleanly, or moved to other topics
 
-All that the next coordinator needs is in `history`.
+`history` holds everything that the next coordinator needs.
 """
 
 from __future__ import annotations

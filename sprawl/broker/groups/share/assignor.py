@@ -1,8 +1,7 @@
 """Computes the assignment of a share group, as Kafka's `simple` assignor does.
 
-Each partition has a member, and each member has a partition. Partitions are shared evenly, and members keep what they
-have where that allows it. A member that stands for workers over HTTP reads all partitions, so it takes none from
-others.
+Every partition gets a member, and every member a partition. Partitions are shared evenly, and members keep theirs where
+possible. A member that represents HTTP workers reads all partitions, so it does not take any from others.
 """
 
 from __future__ import annotations

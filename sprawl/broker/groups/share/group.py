@@ -1,14 +1,14 @@
-"""A share group: decides on heartbeats. Pure, after Kafka's `GroupMetadataManager`.
+"""Handles the heartbeats of a share group without I/O, following Kafka's `GroupMetadataManager`.
 
-    a heartbeat                               changes
-    of a new member, or another subscription  the group's epoch: a new target assignment is needed
-    while the group's epoch is newer          the target assignment, at most once per interval
-    of a member behind the target             its current assignment, at once
+    heartbeat                                  changes
+    of a new member, or a new subscription     the group's epoch, which requires a new target assignment
+    while the group's epoch is newer           the target assignment, at most once per interval
+    of a member with an outdated assignment    its current assignment, immediately
 
-Only partitions that have a state at the share coordinator are assigned. `wanted_states` returns those that need one.
+Only partitions that the share coordinator has initialized are assigned. `wanted_states` returns the others.
 
-Each decision is a list of records, which are applied to the state at once. So decide on a `draft` of the group, and
-keep the draft once its records are written.
+Each decision is a list of records that is applied to the state immediately. Callers must therefore decide on a `draft`
+of the group, and keep the draft once its records are written.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
-"""Streams groups (KIP-1071): the broker assigns the tasks of a Kafka Streams application to its members.
+"""Streams groups (KIP-1071), in which the broker assigns the tasks of a Kafka Streams application.
 
-Read `group.py` first: it decides on heartbeats. `topology.py` is the application as its members describe it, and
-`topic_plan.py` finds the number of its tasks and the internal topics that it needs. `assignor.py` gives tasks to
-members, and `reconciliation.py` moves them there. All replicated state is in `state.py`, which changes by records only
-(`records.py`). Everything here is pure; `sprawl.broker.groups.coordinator.streams_shell` does the I/O.
+Start with `group.py`, which handles heartbeats. `topology.py` is the application as its members describe it, and
+`topic_plan.py` derives its tasks and internal topics. `assignor.py` computes the target assignment, and
+`reconciliation.py` moves tasks between members. All replicated state is in `state.py`, and changes only through records
+(`records.py`). `sprawl.broker.groups.coordinator.streams_shell` does the I/O.
 """

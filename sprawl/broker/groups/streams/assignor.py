@@ -1,8 +1,8 @@
-"""Gives the tasks of an application to its members, as Kafka's `sticky` assignor does.
+"""Assigns the tasks of an application to its members, as Kafka's `sticky` assignor does.
 
-Each member gets as many tasks as the others, and keeps those that it has where that allows it. A task prefers members
-that have its state: first the one that runs it, then those with a standby copy, then those that report its offsets.
-A process never gets the same task twice, because its members share one directory for states.
+Members get equal numbers of tasks, and keep theirs where possible. A task prefers members that have its state: first
+the one that runs it, then those with a standby replica, and then those that report its offsets. A process never gets
+the same task twice, because its members share one state directory.
 """
 
 from __future__ import annotations

@@ -1,10 +1,10 @@
-"""A streams group: decides on heartbeats. Pure, after Kafka's `GroupMetadataManager`.
+"""Handles the heartbeats of a streams group without I/O, following Kafka's `GroupMetadataManager`.
 
-`membership.py` changes members and their tasks. An application whose topics are missing or do not fit together has no
-tasks. Its members stay, and their answers say what is wrong (`topic_plan.py`).
+`membership.py` changes members and their tasks. If an application's topics are missing or inconsistent, it has no
+tasks, and the responses to its members report the problem (`topic_plan.py`).
 
-Each decision is a list of records, which are applied to the state at once. So decide on a `draft` of the group, and
-keep the draft once its records are written.
+Each decision is a list of records that is applied to the state immediately. Callers must therefore decide on a `draft`
+of the group, and keep the draft once its records are written.
 """
 
 from __future__ import annotations

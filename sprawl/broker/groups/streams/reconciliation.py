@@ -1,15 +1,15 @@
-"""Moves a member from the tasks that it has towards its target, one heartbeat at a time.
+"""Moves a member from its current tasks toward its target, one heartbeat at a time.
 
-    state                    leaves it when
+    state                    ends when
     STABLE                   the target has a newer epoch
-    UNREVOKED_PARTITIONS     the member no longer reports the revoked tasks as its own
-    UNRELEASED_PARTITIONS    other members have given up the missing tasks
+    UNREVOKED_PARTITIONS     the member no longer reports the revoked tasks as owned
+    UNRELEASED_PARTITIONS    other members have released the missing tasks
 
-A member first gives up tasks and keeps its epoch. Then it gets the target's epoch and the tasks that are free. An
-active task is free if no other member runs it. No task is free while another member of the same process has it.
+A member first revokes tasks and keeps its epoch. It then gets the target's epoch and the tasks that are free. An active
+task is free if no other member runs it, and no task is free while another member of the same process has it.
 
-A task changes its role in place, so that the member keeps the state of the task. A standby task stays until the member
-runs the task. A member that must give up a task may keep a standby copy. Follows Kafka's `CurrentAssignmentBuilder`.
+A task changes its role in place, so that the member keeps its state. A standby task remains until the member runs it,
+and a member that revokes a task may keep it as a standby. The behavior follows Kafka's `CurrentAssignmentBuilder`.
 """
 
 from __future__ import annotations

@@ -1,8 +1,8 @@
-"""Finds how many tasks an application has, and the internal topics that it lacks.
+"""Derives the number of an application's tasks, and the internal topics that must be created.
 
-The number of partitions of a repartition topic follows from the source topics of the subtopology that writes it. These
-may be repartition topics too, so the numbers are found in rounds. Copartitioned topics then get the same number. A
-changelog has a partition for each task of its subtopology. Follows Kafka's `InternalTopicManager`.
+The partition count of a repartition topic follows from the source topics of the subtopology that writes it. Those may
+be repartition topics too, so the counts are resolved iteratively. Co-partitioned topics then get the same count, and a
+changelog gets one partition per task. The behavior follows Kafka's `InternalTopicManager`.
 """
 
 from __future__ import annotations

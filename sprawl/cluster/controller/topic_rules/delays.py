@@ -1,7 +1,7 @@
-"""Rules for delay topics, whose records get to another topic when they are due. `sprawl/features/delays` delivers them.
+"""Rules for delay topics, whose records `sprawl/features/delays` delivers to a target topic when they are due.
 
-A delay topic has as many partitions as its target, because a record keeps its partition. It keeps all records until
-they are delivered, whatever their age is. The due times of its records never change.
+A delay topic has as many partitions as its target, because a record keeps its partition. It retains all records until
+they are delivered, regardless of their age, and their due times never change.
 """
 
 from __future__ import annotations

@@ -1,8 +1,8 @@
-"""The one gate for each creation, change, growth, promotion, deletion, undelete and restore of a topic. Pure.
+"""Validates every creation, change, expansion, promotion, deletion, undelete and restore of a topic. It does no I/O.
 
-It judges the outcome by the settings in force, so that a new way in needs no checks of its own. It refuses only new
-violations: a topic that a changed default has made invalid still accepts unrelated changes. A repair is never refused.
-It adjusts the settings where that is safe, and reports each violation.
+It checks the resulting effective settings, so that a new code path needs no checks of its own. Only new violations are
+rejected: a topic that a changed default has made invalid still accepts unrelated changes. A repair is never rejected;
+it adjusts the settings where that is safe, and reports each violation.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Rules for topics that are Iceberg tables, too."""
+"""Rules for topics that are also Iceberg tables."""
 
 from __future__ import annotations
 

@@ -1,6 +1,6 @@
-"""Changes the home of a topic: the cluster that assigns its offsets.
+"""Changes a topic's home, which is the cluster that assigns its offsets.
 
-The active controller takes the operator's request (`orders.py`) and carries out a promotion, a return or a failover.
-It asks the leaders of the topic's partitions to hold producers first (`promoting_leader.py`, `returning_leader.py`).
-Read `topic_leaders.py` first.
+The active controller receives the operator's request (`orders.py`) and performs a promotion, a return or a failover. It
+first asks the partition leaders to hold produce requests (`promoting_leader.py`, `returning_leader.py`). Start with
+`topic_leaders.py`.
 """

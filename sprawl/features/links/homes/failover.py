@@ -1,6 +1,6 @@
-"""Makes mirrors ordinary topics although their source does not answer. Records that were not copied are lost.
+"""Turns mirrors into ordinary topics while their source is unreachable. Records that were not copied are lost.
 
-This also works after the link was deleted. So it does not need the nodes that followed the source.
+It does not need the brokers that followed the source, so it also works after the link has been deleted.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Aborts transactions of a source that are open in promoted topics, because no coordinator here knows them."""
+"""Aborts the source's open transactions in promoted topics, because no local coordinator owns them."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
-"""The requests of operators that change the home of topics: promote, failover, return. The active controller answers.
+"""Handles the operator requests that change a topic's home (promote, failover, return) on the active controller.
 
-Each returns a row for each topic, and changes nothing if only the plan is wanted. Each may be repeated.
-All raise `ApiError`, and a promotion also `ClientError`.
+Each returns one row per topic, supports a dry run, and is idempotent. All raise `ApiError`, and a promotion also raises
+`ClientError`.
 """
 
 from __future__ import annotations

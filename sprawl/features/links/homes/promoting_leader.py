@@ -1,11 +1,11 @@
-"""The leader's part in a promotion: holds new records of producers while the home of a partition changes.
+"""The leader's side of a promotion, which holds new produce requests while a partition's home changes.
 
-In: mirror partitions that this node leads. Out: where they end, once all in-sync replicas have everything that the
-source has; or the reason why not. The controller then writes the new home (`promotion.py`).
+For the mirror partitions that this broker leads, it returns their end offsets once all in-sync replicas have caught up
+with the source, or the reason why they have not. The controller then writes the new home (`promotion.py`).
 
-Producers wait only from the moment when the copy is up to date. The next leader epoch ends their wait, whatever becomes
-of the promotion: the controller changes the home only in the epoch in which they were held. So if it does not answer in
-time, this node asks for a new epoch, and may then pass the records on again.
+Producers wait only once the mirror has caught up. The next leader epoch releases them regardless of the outcome,
+because the controller changes the home only in the epoch in which they were held. If the controller does not respond in
+time, the broker requests a new epoch, after which it can safely resume forwarding.
 """
 
 from __future__ import annotations

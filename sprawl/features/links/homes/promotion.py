@@ -1,8 +1,7 @@
-"""Promotes mirrors: they become ordinary topics, whose offsets this cluster assigns.
+"""Promotes mirrors to ordinary topics, whose offsets this cluster assigns.
 
-The leaders hold new records of producers, and tell where their partitions end (`promoting_leader.py`). Then one change
-of the metadata makes the topic an ordinary one, with new leader epochs, in which the leaders append the held records
-(`topic_leaders.py`).
+The leaders hold new produce requests and report their end offsets (`promoting_leader.py`). A single metadata change
+then converts the topic and starts new leader epochs, in which the leaders append the held records (`topic_leaders.py`).
 """
 
 from __future__ import annotations

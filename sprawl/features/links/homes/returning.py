@@ -1,7 +1,7 @@
-"""Makes former sources the home of promoted topics again, while producers write to the topics here.
+"""Makes the former source the home of a promoted topic again, while producers keep writing to this cluster.
 
-The former sources have all records by then (`writes/back_writer.py`). The leaders hold new records of producers for a
-moment (`returning_leader.py`), and pass them on after the change.
+The former source already has all records (`writes/back_writer.py`). The leaders briefly hold new produce requests
+(`returning_leader.py`), and forward them after the change.
 """
 
 from __future__ import annotations

@@ -1,8 +1,8 @@
-"""The leader's part in a return: the former source becomes the home of a promoted partition again.
+"""The leader's side of a return, which makes the former source the home of a promoted partition again.
 
-In: promoted partitions that this node leads. Out: their leader epochs, once the former source has all of their records;
-or the reason why not. The controller then writes the new home. New records of producers wait only from the moment when
-the former source has nearly caught up.
+For the promoted partitions that this broker leads, it returns their leader epochs once the former source has all their
+records, or the reason why it does not. The controller then writes the new home. Produce requests are held only once the
+former source has nearly caught up.
 """
 
 from __future__ import annotations

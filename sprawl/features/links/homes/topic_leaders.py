@@ -1,7 +1,7 @@
-"""Asks the leaders of a topic to prepare a change of its home, and commits the change. For promotions and returns.
+"""Asks a topic's leaders to prepare a promotion or a return, and commits the change.
 
-The controller changes the home only if the partitions still have the leaders and epochs that have answered. Otherwise
-it begins new leader epochs. These end the wait of producers, whose records go on as before.
+The controller changes the home only if the partitions still have the leaders and epochs that responded. Otherwise it
+starts new leader epochs, which release the held produce requests to be handled as before.
 """
 
 from __future__ import annotations

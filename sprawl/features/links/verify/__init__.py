@@ -1,6 +1,6 @@
-"""`link verify`: an inventory of the source. Whatever the source has is the same here, or is named with a remedy.
+"""`link verify` checks that everything at the source is identical here, and reports each difference with a fix.
 
-Read `base/contract/link_findings.py` first.
-`inventory.py` reads both sides, `ranges.py` compares records, and `results.py` stores what
-must outlast a restart. `verifier.py` answers operators, and repeats the inventory for `link describe` and for alerts.
+Start with `base/contract/link_findings.py`. `inventory.py` reads both clusters, `ranges.py` compares records, and
+`results.py` stores what must survive a restart. `verifier.py` handles operator requests, and repeats the inventory for
+`link describe` and for alerts.
 """

@@ -1,4 +1,4 @@
-"""Compares the positions of one group on both sides, after the link has exchanged them. Pure."""
+"""Compares one group's offsets in both clusters, after the link has synced them. It does no I/O."""
 
 from __future__ import annotations
 

@@ -1,6 +1,7 @@
-"""Takes the inventory of a source, and compares it with this cluster.
+"""Takes an inventory of a source, and compares it with this cluster.
 
-Each part returns findings. A part that cannot be read is a finding, too, because unknown is not the same as equal.
+Each part returns a list of issues. A part that cannot be read is reported as an issue too, because unknown does not
+mean equal.
 """
 
 from __future__ import annotations

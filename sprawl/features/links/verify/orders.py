@@ -1,4 +1,4 @@
-"""Carries out the orders about verification, on the active controller. Orders raise `ApiError`."""
+"""Handles verification requests on the active controller. They raise `ApiError`."""
 
 from __future__ import annotations
 

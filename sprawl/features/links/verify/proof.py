@@ -1,7 +1,7 @@
-"""Compares the records of one link, in requests of a few seconds, and stores what they have shown (`results.py`).
+"""Compares the records of one link in requests of a few seconds each, and stores the results (`results.py`).
 
-A *run* is the comparison of all records that one inventory has listed. Its progress is stored until it ends, so that
-the next run can go on from there.
+A *run* compares all records that one inventory listed. Its progress is stored until it finishes, so that an interrupted
+run can resume.
 """
 
 from __future__ import annotations

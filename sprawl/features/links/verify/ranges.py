@@ -1,9 +1,10 @@
-"""Compares one range of offsets, from the answers of both sides to fetches. Pure.
+"""Compares one offset range, given the fetch responses of both clusters. It does no I/O.
 
-Batches with the same checksum are equal, and are not opened.
+Batches with the same checksum are equal and are not decoded.
 
-Both sides compact by themselves. So in a compacted topic, a record that only one side has is *unmatched* until a later
-record has its key. If none has, up to the end of both logs, readers of the two sides build different states.
+The clusters compact independently. In a compacted topic, a record that only one of them has is therefore *unmatched*
+until a later record has the same key. If none does before the end of both logs, consumers of the two clusters would
+build different states.
 """
 
 from __future__ import annotations

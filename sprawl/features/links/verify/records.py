@@ -1,4 +1,4 @@
-"""Reads the same offsets on both sides for a few seconds, and lets `ranges.py` compare them."""
+"""Fetches the same offsets from both clusters for a few seconds, and compares them with `ranges.py`."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
-"""Stores the results of verifications in the metadata, so that they outlast a restart and a change of the controller.
+"""Stores verification results in the metadata, so that they survive a restart or a controller failover.
 
-Pure. Stored are: the first differing record of each partition, the progress of an unfinished comparison, the end of the
-last complete one, and the findings that operators have accepted.
+They comprise each partition's first differing record, the progress of an unfinished comparison, the end of the last
+complete one, and the issues that operators have accepted.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
-"""Compares the settings of topics and brokers on both sides. Pure.
+"""Compares the topic and broker settings of both clusters. It does no I/O.
 
-A difference matters unless a rule here knows that clients do not notice it. So a setting that a later version adds
-matters from its first day.
+Every difference is reported unless a rule here marks it as invisible to clients, so settings added by later versions
+are covered automatically.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Compares the topics of both sides: their existence, and the bounds of their partitions. Pure."""
+"""Compares the topics of both clusters: their existence and their partitions' offset ranges. It does no I/O."""
 
 from __future__ import annotations
 

@@ -1,6 +1,6 @@
-"""Verifies links: when an operator asks, before each step of a move, and again and again for alerts.
+"""Verifies links on request, before each migration step, and periodically for alerts.
 
-The active controller does this. Each node compares the groups that it coordinates.
+It runs on the active controller, except that each broker compares the groups that it coordinates.
 """
 
 from __future__ import annotations

@@ -1,8 +1,7 @@
-"""Writes the records of promoted topics back to their former source, for one link on this node.
+"""Writes the records of promoted topics back to their former source, for one link on this broker.
 
-In: promoted partitions that this node leads. Out: their committed batches at the former source, at the same offsets.
-`way_back.py` decides. Each broker there gets one round at a time, for all of its partitions. Idle partitions only share
-a look at the ends there.
+Committed batches get the same offsets there; `way_back.py` makes the decisions. Each source broker has one round in
+flight, which covers all its partitions. Idle partitions only share a periodic check of the source's end offsets.
 """
 
 from __future__ import annotations

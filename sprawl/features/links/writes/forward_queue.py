@@ -1,15 +1,15 @@
-"""Decides when the batches of a producer go to one partition of the source, and what follows from each answer.
+"""Decides when a producer's batches are forwarded to one source partition, and how to handle each response.
 
-Pure. In: batches, the source's answers, the time. Out: the next batch to send, and refusals for the producer.
+It does no I/O. Many batches are in flight on one connection, so that round-trip time does not limit throughput. These
+rules preserve their order:
 
-Many batches are in flight on one connection, so that a round trip limits no producer. These rules keep their order:
-
-- At first, and after any error, one batch goes alone. So a broker that is not ready yet takes no later batch first.
-- An idempotent producer has one batch in flight until the source has confirmed one. From then on, the source's check of
-  sequence numbers refuses any batch behind a refused one.
-- Batches that the source has not taken go again, in their order, once all batches in flight are answered.
-- If an answer is lost, an idempotent batch goes again, and the source recognizes it. Other producers get a retriable
-  error, and may write twice, as with any broker.
+- Initially, and after any error, only one batch is in flight, so that a broker that is not ready yet cannot accept a
+  later batch first.
+- An idempotent producer has one batch in flight until the source has acknowledged one. After that, the source's
+  sequence number check rejects any batch that follows a rejected one.
+- Rejected batches are retried in order, once all in-flight batches have a response.
+- If a response is lost, an idempotent batch is retried, and the source deduplicates it. Other producers get a retriable
+  error and may write twice, as with any broker.
 """
 
 from __future__ import annotations

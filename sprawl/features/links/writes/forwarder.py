@@ -1,14 +1,14 @@
-"""Passes the records of producers on to the source of a link, which assigns their offsets.
+"""Forwards produced batches for mirror partitions to the link's source, which assigns their offsets.
 
-In: batches for mirror partitions that this node leads. Out: the source's answers. The records themselves come here with
-the next fetch, as all others do. `forward_queue.py` keeps the order, and `mirror_writes.py` answers the producers.
+The records themselves arrive with the next fetch, like all others. `forward_queue.py` preserves the order, and
+`mirror_writes.py` responds to the producers.
 
-Each producer has its own connection to a broker of the source, with its own client id: a *lane*. So the source applies
-quotas as it did before the producer moved, and a throttled producer holds up no other. Kafka carries out the requests
-of one connection one after the other, so lanes also let producers write side by side.
+Each producer has a *channel*: its own connection to a source broker, with its own client ID. The source therefore
+applies the same quotas as before the migration, and a throttled producer does not delay others. Because Kafka processes
+a connection's requests sequentially, channels also let producers write concurrently.
 
-The source's in-sync replicas must have each record, also for producers with acks=1. A promotion reads up to the
-source's high watermark, and must find all answered records below it.
+Batches are forwarded with acks=all, even for producers with acks=1, because a promotion reads up to the source's high
+watermark and must find every acknowledged record below it.
 """
 
 from __future__ import annotations

@@ -1,10 +1,11 @@
-"""The batches of producers for one mirror partition, from their arrival to their answer.
+"""Tracks produced batches for one mirror partition, from their arrival to their response.
 
-- If a batch is refused here, later ones of its producer are refused too, until it comes again (`rejected_batches.py`).
-- A producer gets its answer only while no other node can lead the partition. Another leader may have promoted the
-  partition, and would lack the record.
-- While the home of the partition changes, new batches are held. The next leader epoch here ends the hold: the batches
-  are appended here, or passed on as before.
+- If a batch is rejected locally, its producer's later batches are rejected too, until it is retried
+  (`rejected_batches.py`).
+- A producer gets a response only while this broker holds the leader lease, because another leader may have promoted the
+  partition without the record.
+- While the partition's home is changing, new batches are held. The next local leader epoch releases them, to be
+  appended locally or forwarded as before.
 """
 
 from __future__ import annotations

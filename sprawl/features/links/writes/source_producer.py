@@ -1,7 +1,7 @@
-"""One connection that produces to one broker of the source, under one client id.
+"""One connection that produces to one source broker, with one client ID.
 
-Requests reach the broker in the order of the calls. Only `open` replaces the connection, so the caller knows which
-requests share one. A broker that throttles the client id reads nothing from the connection for that time (KIP-219).
+Requests reach the broker in call order. Only `open` replaces the connection, so the caller can tell which requests
+share one. A broker that throttles the client ID stops reading from the connection for the throttle time (KIP-219).
 """
 
 from __future__ import annotations

@@ -1,15 +1,15 @@
-"""Decides how records go back to the former source of a promoted topic, so that its consumers there go on.
+"""Decides how records are written back to a promoted topic's former source, so that its consumers can continue.
 
-Pure. The former source gets the batches of each producer as this producer sent them. So it knows them when its topic
-becomes the home again, and stores a repeated batch once, whichever node sends it. Batches without a producer id get the
-id of a spare producer.
+The former source receives each producer's batches as the producer sent them. It therefore has the producer state when
+it becomes the home again, and deduplicates a batch regardless of which broker sends it. Batches without a producer ID
+get the ID of a spare producer.
 
-The former source must give each batch the offset that it has here. Writing back ends for a partition at the first batch
-for which that is impossible.
+The former source must assign each batch the offset that it has here. Writing back stops for a partition at the first
+batch for which that is impossible.
 
-Batches go in *rounds*, each of which takes one round trip. No batch may be stored behind a refused one, because it
-would take that batch's offset. So all batches of a round but the last are sent with acks=0: a broker that refuses such
-a batch closes the connection, and reads no further. The offset in the answer to the last batch confirms the round.
+Batches are sent in *rounds* of one round trip each. A batch must never be stored after a rejected one, because it would
+take that batch's offset. All batches of a round except the last are therefore sent with acks=0: a broker that rejects
+one closes the connection and reads no further. The offset in the response to the last batch confirms the round.
 """
 
 from __future__ import annotations

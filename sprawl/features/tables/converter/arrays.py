@@ -1,4 +1,4 @@
-"""Brings Arrow arrays into the form of a table's columns."""
+"""Casts Arrow arrays to the types of a table's columns."""
 
 from __future__ import annotations
 

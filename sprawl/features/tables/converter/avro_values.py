@@ -1,7 +1,7 @@
-"""Reads Avro values, and the columns that their schema describes.
+"""Decodes Avro values, and derives columns from their schema.
 
-fastavro reads them three times as fast as Sprawl's own codec. It cannot tell the branches of a union, and crashes on
-recursive schemas, so that the codec reads such schemas, and values that fastavro refuses.
+fastavro is three times as fast as Sprawl's codec, but does not report union branches and crashes on recursive schemas.
+Sprawl's codec handles those schemas, and any values that fastavro rejects.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
-"""Gives the columns of a full table to the commonest fields of JSON, so that one wide record cannot keep them all.
+"""Assigns the columns of a full table to the most common JSON fields, so that one wide record cannot take them all.
 
-A change writes the table's files again. So a field takes a column only if it has twice as many values as the field that
-loses the column, and a hundredth as many as the commonest field.
+A change rewrites the table's files, so a field takes over a column only if it has twice as many values as the field
+that it replaces, and at least 1% as many as the most common field.
 """
 
 from __future__ import annotations

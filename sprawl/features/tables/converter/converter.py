@@ -1,4 +1,4 @@
-"""Turns fetched record batches into Parquet files. It runs as a worker: from a message to its answer."""
+"""Converts fetched record batches to Parquet files. It runs in a worker process, one message at a time."""
 
 from __future__ import annotations
 

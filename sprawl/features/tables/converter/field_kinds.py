@@ -1,11 +1,12 @@
-"""Counts the kinds of values that each field of JSON has had, and decides the field's column from the counts.
+"""Counts the value types of each JSON field, and chooses the field's column type from the counts.
 
-So a column does not depend on the order of the records. A table stores the counts, and a query on it continues them.
+A column's type is therefore independent of record order. A table stores the counts, and a query on it continues from
+them.
 
-- Numbers, booleans, objects or lists have the column if they are more than half of the field's values.
-- Numbers and booleans also need all but ten of the values, or 99 in 100. Otherwise the column is text.
-- Null, `""`, `[]` and `{}` count for nothing.
-- Numbers in a column of times have one unit: the coarsest one in which most of them are before the year 2200.
+- Numbers, booleans, objects or lists determine the type if they are more than half of the field's values.
+- Numbers and booleans must also cover all but ten values, or 99%. Otherwise the column is text.
+- Null, `""`, `[]` and `{}` are ignored.
+- Numbers in a timestamp column share one unit: the coarsest in which most of them fall before the year 2200.
 """
 
 from __future__ import annotations

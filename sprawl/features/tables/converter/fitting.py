@@ -1,6 +1,6 @@
-"""Fits decoded values into columns, one by one. What does not fit is handed back.
+"""Fits decoded values into columns one at a time, and returns whatever does not fit.
 
-A `Fitter` takes a value as JSON has it. It returns the value for the column, and the part that has no place there.
+A `Fitter` takes a JSON value, and returns the column value and the remainder.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Reads JSON values with a schema, and the columns that the schema describes."""
+"""Decodes JSON Schema values, and derives columns from their schema."""
 
 from __future__ import annotations
 

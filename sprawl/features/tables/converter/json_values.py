@@ -1,8 +1,9 @@
-"""Columns for JSON values without a schema.
+"""Infers columns for schemaless JSON values.
 
-A new field gets a column by its first values, and numbers get a type that holds all of them. `field_kinds.py` corrects
-the column by all values. A value that does not fit its column is null there, and stays in the text column `rest`. Arrow
-reads thousands of usual values at once. `fitting.py` fits unusual ones one by one.
+A new field's column is inferred from its first values, and numbers get a type that can hold all of them.
+`field_kinds.py` later corrects the type using all values. A value that does not fit its column is null there, and is
+preserved in the text column `rest`. Arrow parses regular values in bulk, and `fitting.py` handles irregular ones
+individually.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Collects rows and writes them into Parquet files, with the smallest and largest offsets and times of each file."""
+"""Buffers rows and writes them to Parquet files, recording each file's minimum and maximum offsets and timestamps."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Reads Protobuf values, and the columns that their message type describes."""
+"""Decodes Protobuf values, and derives columns from their message type."""
 
 from __future__ import annotations
 

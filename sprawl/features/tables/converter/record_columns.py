@@ -1,4 +1,4 @@
-"""Reads the committed records of fetched batches as columns, without an object for each record."""
+"""Reads the committed records of fetched batches into columns, without creating an object per record."""
 
 from __future__ import annotations
 

@@ -1,6 +1,6 @@
-"""Fits rows that were written before into the present columns of their table.
+"""Migrates existing rows to their table's current columns.
 
-Values in `rest` move to their columns, if these have place for them now. Rows of a schema follow its newest version.
+Values in `rest` move to their columns if they now fit. Rows with a schema are resolved to its latest version.
 """
 
 from __future__ import annotations

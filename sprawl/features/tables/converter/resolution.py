@@ -1,8 +1,8 @@
-"""Reads a value of one version of a schema as another version sees it.
+"""Resolves a value written with one schema version to another version.
 
-This module has the rules for records, lists, maps and unions (Avro's "Schema Resolution", Protobuf's "Updating A
-Message Type"). Each format brings its rules for scalars. A field that the reader has removed keeps its value, and a
-field that the reader cannot read keeps the writer's type.
+This module has the rules for records, lists, maps and unions (Avro's "Schema Resolution" and Protobuf's "Updating A
+Message Type"), and each format supplies its rules for scalars. A field that the reader schema has removed keeps its
+value, and a field that it cannot read keeps the writer's type.
 """
 
 from __future__ import annotations

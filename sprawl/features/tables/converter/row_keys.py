@@ -1,4 +1,4 @@
-"""Returns the keys of a Parquet file's rows as batches, so that a node searches them like a log. Runs in a worker."""
+"""Returns the keys of a Parquet file's rows as batches, so that a broker can search them like a log."""
 
 from __future__ import annotations
 

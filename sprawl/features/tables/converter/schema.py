@@ -1,8 +1,8 @@
-"""The columns of a table, and the changes that they may go through.
+"""A table's columns, and the rules for evolving them.
 
-Arrow types describe what a source has. `extended` adds the missing columns, each with an id of its own.
-A type may only grow as Iceberg allows: int to long, float to double, and decimals with more digits. If the numbers of a
-JSON field need another type, the column is renewed: it gets another id, and all files must be written again.
+Arrow types describe the source data. `extended` adds missing columns, each with a new ID. Types are promoted only as
+Iceberg allows: int to long, float to double, and decimals to a higher precision. If a JSON field's numbers need any
+other type, the column gets a new ID, and all files must be rewritten.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
-"""Reads values that name a schema, as the newest version of that schema sees them.
+"""Decodes values that reference a schema, and resolves them to that schema's latest version.
 
-The writer asks the registry for schemas that are missing here. Each row names its schema in `kafka.schema`, and the
-table names the version that has read the rows of each schema. So rows can follow a later version.
+The writer fetches missing schemas from the registry. Each row records its schema in `kafka.schema`, and the table
+records the reader version used for each schema, so that rows can be migrated to a later version.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Finds the type of a column for texts, numbers and booleans of a JSON field, in whatever order they come."""
+"""Infers a column type from the strings, numbers and booleans of a JSON field, regardless of their order."""
 
 from __future__ import annotations
 

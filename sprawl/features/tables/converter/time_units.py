@@ -1,4 +1,4 @@
-"""Reads numbers of JSON as times, in the one unit that their column has."""
+"""Interprets JSON numbers as timestamps, in their column's unit."""
 
 from __future__ import annotations
 

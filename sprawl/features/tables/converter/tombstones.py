@@ -1,7 +1,7 @@
-"""Finds the tombstones in a table's files, and the rows that they erase. Runs in the converter.
+"""Finds the tombstones in a table's files, and the rows that they erase.
 
-A tombstone erases the older rows of its key in all partitions, by the rule in `broker/reading/key_order.py`. Otherwise
-a row in a former partition of the key would become current again when the tombstone leaves.
+A tombstone erases its key's older rows in all partitions, by the rule in `broker/reading/key_order.py`. Otherwise a row
+in the key's former partition would become current again once the tombstone is removed.
 """
 
 from __future__ import annotations

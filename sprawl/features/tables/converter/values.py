@@ -1,4 +1,4 @@
-"""Turns the values of records into columns, by the table's mode."""
+"""Converts record values to columns, according to the table's mode."""
 
 from __future__ import annotations
 

@@ -1,10 +1,10 @@
-"""One table in a store: finds its newest version, and adds the next one.
+"""One table in an object store: finds its latest version, and commits the next.
 
-A writer creates `metadata/v<N>.metadata.json` only if it does not exist. So of several writers one succeeds, and the
-others look at the new version before they try again. `version-hint.text` tells readers where to begin to look.
+A writer creates `metadata/v<N>.metadata.json` with a conditional put, so only one of several writers succeeds, and the
+others read the new version before they retry. `version-hint.text` gives readers a version to start from.
 
-Each version repeats all snapshots, which make up to a megabyte. So only the newest versions stay. A version is deleted
-only when the hint is far above it. By the hint, a writer that was slow knows that it took the place of a deleted one.
+Each version lists all snapshots, which take up to 1 MB, so only the latest versions are kept. A version is deleted only
+when the hint is far above it, which lets a slow writer detect from the hint that it recreated a deleted version.
 """
 
 from __future__ import annotations

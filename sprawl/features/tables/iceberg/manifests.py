@@ -1,6 +1,6 @@
-"""Writes and reads manifests and manifest lists, the Avro files by which a snapshot names its data files.
+"""Reads and writes manifests and manifest lists, the Avro files that list a snapshot's data files.
 
-Field names and numbers are those of the Iceberg specification, version 2.
+Field names and IDs follow version 2 of the Iceberg specification.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Encodes and decodes a table's metadata in short turns: thousands of snapshots would hold up the event loop."""
+"""Encodes and decodes table metadata incrementally, because thousands of snapshots would block the event loop."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
-"""Decides what the next version of a table contains. The newest version is the table: nothing else counts.
+"""Builds the next version of a table's metadata. The latest version is the only source of truth.
 
-Each snapshot has the offsets up to which the table has the topic's records. So rows and offsets change together, and a
-writer finds out whether its rows are still missing.
+Each snapshot records the topic offsets that the table covers. Rows and offsets therefore change atomically, and a
+writer can check whether its rows have already been committed.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
-"""Places for tables: a bucket, or a directory whose files have nothing but their content.
+"""Storage for tables: a bucket, or a directory of plain files.
 
-Directories of the cloud tier (`sprawl.base.objects.directory`) are no place for tables, because other programs cannot
-read their files: each ends with a trailer.
+The cloud tier's directory store (`sprawl.base.objects.directory`) is unsuitable, because its files end with a trailer
+that other programs cannot read.
 """
 
 from __future__ import annotations

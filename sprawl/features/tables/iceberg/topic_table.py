@@ -1,7 +1,7 @@
-"""The table of a topic, and the table of its invalid records beside it.
+"""A topic's table, together with the table of its invalid records.
 
-Each commit names its files with invalid records. This writer or the next one adds them to the table of invalid records,
-before it changes the topic's table again. So they are there exactly once, too.
+Each commit lists its files of invalid records. This writer or the next adds them to the second table before it changes
+the topic's table again, so they are also written exactly once.
 """
 
 from __future__ import annotations

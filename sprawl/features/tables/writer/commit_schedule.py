@@ -1,6 +1,6 @@
-"""Decides when a table writer commits the records that it has read, and which queries can go on then.
+"""Decides when a table writer commits its buffered records, and which waiting queries the commit releases.
 
-A commit costs a few objects in the store, so records wait for each other until the target lag has passed.
+A commit costs several objects, so records are batched until the target lag has passed.
 """
 
 from __future__ import annotations

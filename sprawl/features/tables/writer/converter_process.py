@@ -1,4 +1,4 @@
-"""A process that converts the records of several topics. It runs while they need it, with a low priority."""
+"""A low-priority process that converts the records of several topics, and runs only while they need it."""
 
 from __future__ import annotations
 

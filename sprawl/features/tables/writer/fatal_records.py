@@ -1,8 +1,8 @@
-"""Finds the record that ends the process which converts records, so that its topic can go on without it.
+"""Isolates a record that crashes the converter process, so that its topic can continue without it.
 
-The writer gives the same records to a second process, so that other topics go on. If that one ends, too, it gets
-smaller and smaller ranges of them, each with a commit of its own. In the end a range has one record: it belongs into
-the table of invalid records.
+The writer retries the records in a second process, so that other topics are unaffected. If that process crashes too,
+the writer bisects the range and commits each part separately. The single record that remains goes to the table of
+invalid records.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Gets schemas from the registry for a converter, which asks for them by name."""
+"""Fetches the schemas that a converter requests from the registry."""
 
 from __future__ import annotations
 

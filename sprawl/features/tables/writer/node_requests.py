@@ -1,4 +1,4 @@
-"""The cluster as tables need it on a node: requests go by the connections between nodes."""
+"""The cluster client for table writers inside a broker, which sends requests over inter-broker connections."""
 
 from __future__ import annotations
 

@@ -1,6 +1,6 @@
-"""Stores the files of the converter in tables, and rewrites those that are small or have rows of lost records.
+"""Adds the converter's files to tables, and rewrites files that are small or contain rows of lost records.
 
-Of the newest files, 16 of about the same size are merged. Merged files merge again later, so that each row is copied
+Sixteen recent files of similar size are merged at a time, and merged files are merged again later. Each row is copied
 about twice, and a day of commits leaves a few dozen files.
 """
 

@@ -1,7 +1,7 @@
-"""Writes a topic's records into its table, each exactly once, whatever crashes.
+"""Writes a topic's records to its table exactly once, despite crashes.
 
-Reads from the offsets of the table's newest snapshot on, and commits rows together with the next offsets. If another
-writer was quicker, the rows are discarded, and everything begins again at the table's new offsets.
+It reads from the offsets in the table's latest snapshot, and commits rows together with the next offsets. If another
+writer commits first, it discards its rows and restarts from the table's new offsets.
 """
 
 from __future__ import annotations

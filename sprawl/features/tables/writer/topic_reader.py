@@ -1,7 +1,7 @@
-"""Reads one topic as a `read_committed` consumer, whole batches at a time, from the leaders of its partitions.
+"""Reads whole batches of one topic from the partition leaders, with `read_committed` isolation.
 
-Like Kafka's consumers, it checks its positions after each change of a leader. So it notices if an unclean election
-removed records that it has read.
+Like Kafka's consumer, it validates its positions after each leader change, so it detects an unclean election that
+truncated records it has already read.
 """
 
 from __future__ import annotations
