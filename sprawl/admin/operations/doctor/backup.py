@@ -26,7 +26,7 @@ BACKUP_AGE: Final = ProblemKind(
     "backup-age", DoctorCheck.BACKUP, Level.UNKNOWN, "tiers.md#the-age-of-the-backup", "Backup age is unknown"
 )
 BACKUP_AT_RISK: Final = ProblemKind(
-    "backup-at-risk", DoctorCheck.BACKUP, Level.WARNING, "audits.md", "A restore from the bucket is at risk"
+    "backup-at-risk", DoctorCheck.BACKUP, Level.WARNING, "audits.md#findings", "A restore from the bucket is at risk"
 )
 NOT_BACKED_UP: Final = ProblemKind(
     "not-backed-up", DoctorCheck.BACKUP, Level.ADVICE, BACKUP_AGE.page, "No backup of {title}"
