@@ -96,7 +96,7 @@ def test_overdue_or_unknown_age_is_an_alert():
 
 async def test_doctor_names_a_store_that_fails_the_test_of_the_start(tmp_path):
     async def risks():
-        return [finding["message"] for finding in await api.get("/v1/doctor") if finding["kind"] == "backup-at-risk"]
+        return [finding["message"] for finding in await api.get("/v1/doctor") if finding["kind"] == "no-bucket"]
 
     url = (tmp_path / "unmounted/bucket").as_uri()
     async with asked(tmp_path, remote_log_storage_system_enable="true", sprawl_tier_url=url) as api:
