@@ -1,11 +1,11 @@
-"""All logs of one node: opened, kept within their limits, closed.
+"""Opens, maintains and closes all logs of a broker.
 
-Owns the data directory's partition directories, the write-ahead log, the index store and the memory budget. Tasks
-in the background check retention, roll segments that are old, sync what is due, and make checkpoints. They also look
-for room while the disk is full: until there is some, what may be deleted does not wait for its time. `failed` completes
-when the node must not go on: a write or sync went wrong in a way that nothing can repair.
+It owns the partition directories, the write-ahead log, the index store and the memory budget. Background tasks apply
+retention, roll old segments, run due fsyncs and write checkpoints. While the disk is full, they also poll for free
+space, and skip the deletion delay. `failed` completes when a write or fsync has failed irrecoverably and the broker
+must stop.
 
-Nothing waits for the disk on the event loop once the node has started (`files/disk_work.py`).
+After startup, nothing blocks on the disk in the event loop (`files/disk_work.py`).
 """
 
 from __future__ import annotations
@@ -86,7 +86,7 @@ _FIRST_RETENTION_SECONDS: Final = 30.0
 
 @dataclass(frozen=True, slots=True)
 class StorageSettings:
-    """Bytes and milliseconds."""
+    """Storage settings, in bytes and milliseconds."""
 
     memory_bytes: int
     disk_reserve_bytes: int
@@ -110,9 +110,9 @@ class LogManager:
         frames: ReusedMemory | None = None,
         keep_in_store: Callable[[Log], None] | None = None,
     ) -> None:
-        """`power_failed`: the machine was down since this directory was last in use; None if that is not known.
-        `frames` gets the memory of requests whose records are no longer held. `keep_in_store` is called with each open
-        log of the node itself, if the object store has these."""
+        """`power_failed` is True if the host has rebooted since this directory was last used, and None if that is
+        unknown. `frames` receives the request buffers whose records are no longer held. `keep_in_store` is called with
+        each of the broker's open internal logs, if those are kept in the object store."""
         self._runtime = runtime
         self._files = runtime.files
         self.directory = directory
@@ -154,7 +154,7 @@ class LogManager:
 
     @property
     def full(self) -> bool:
-        """True while logs refuse records because the disk is full."""
+        """True while logs reject records because the disk is full."""
         return self._short_of_room.is_set()
 
     async def until_full(self) -> None:
@@ -166,7 +166,7 @@ class LogManager:
         return list(self._logs.values())
 
     async def start(self) -> None:
-        """Raises `OSError` if the directory cannot be used."""
+        """Opens the data directory. Raises `OSError` if it is unusable."""
         self._files.make_dirs(self.directory)
         self._files.sync_dir(posixpath.dirname(self.directory.rstrip("/")) or ".")
         for name in self._files.list(self.directory):
@@ -182,7 +182,7 @@ class LogManager:
         self._background = restarting(self._tick_for_ever, "storage ticks")
 
     def _find_kept(self) -> None:
-        """Keeps the newest log of each partition. An older one is left from a failed removal. Raises `OSError`."""
+        """Keeps each partition's newest retained log. An older one is left from a failed removal. Raises `OSError`."""
         logs = find_kept_logs(self._files, self.directory)
         for path, kept in sorted(logs.items(), key=lambda item: item[1].end, reverse=True):
             if kept.partition in self.kept(kept.topic_id):
@@ -213,7 +213,7 @@ class LogManager:
         config: TopicConfig,
         may_use_reserve: Callable[[], bool] = lambda: False,
     ) -> Log:
-        """Creates a log, or recovers it, also a kept one. `may_use_reserve`: see `Log`. Raises `OSError`."""
+        """Creates or recovers a log, including a retained one. See `Log` for `may_use_reserve`. Raises `OSError`."""
         assert self._store is not None, "started"
         key = (topic_id, partition)
         if key in self._logs:
@@ -276,7 +276,7 @@ class LogManager:
         return log
 
     async def _replay(self, path: str) -> None:
-        """Replays a log that could not be written to at the start. It may use the reserve. Raises `OSError`."""
+        """Replays a log that was not writable at startup, using the reserve if necessary. Raises `OSError`."""
         try:
             await self._write_ahead.replay.finish(path)
         except OSError as error:
@@ -287,7 +287,7 @@ class LogManager:
     async def _recover(
         self, path: str, index: LogIndex, config: TopicConfig, place: str | None
     ) -> tuple[Recovered, int]:
-        """Returns the content of the files and the log's start. Raises `OSError`."""
+        """Returns the recovered state and the log start offset. Raises `OSError`."""
         clean_end = self._clean_ends.pop(posixpath.basename(path), None)
         unverified = self._power_failed is False and clean_end is None and config.durability is not Durability.FSYNC
         lost = lost_records(self._files, path)
@@ -322,12 +322,12 @@ class LogManager:
         return found, end
 
     def apply_config(self, log: Log, config: TopicConfig) -> None:
-        """Changes the settings of a log. Limits on the age of its segments hold within a second."""
+        """Changes a log's settings. Segment age limits take effect within a second."""
         log.apply_config(config)
         self._aging[log] = None
 
     async def delete(self, log: Log, *, may_return: bool = False) -> None:
-        """The topic is gone, or its replica has moved and `may_return`. The files go after `file.delete.delay.ms`."""
+        """Deletes the log of a deleted topic, or of a moved replica that `may_return`, after `file.delete.delay.ms`."""
         await self._close_log(log)
         log.index.forget()
         if may_return:
@@ -342,7 +342,7 @@ class LogManager:
         await log.until_closed()
 
     def _rename_deleted(self, log: Log) -> str | None:
-        """Returns None if another topic of the same name has the directory by now."""
+        """Renames the directory for deletion. Returns None if a new topic with the same name owns it by now."""
         if read_metadata(self._files, log.directory) not in (None, log.topic_id):
             return None
         return set_aside(self._files, log.directory, log.topic_id, DELETED)
@@ -350,8 +350,10 @@ class LogManager:
     # -- logs of deleted topics -----------------------------------------------------------------------------
 
     async def keep(self, log: Log) -> None:
-        """Closes the log of a deleted topic so that `open` can bring it back. Deletes it if the disk does not take its
-        newest records. Raises `OSError`."""
+        """Closes and retains a deleted topic's log, so that `open` can restore it. Raises `OSError`.
+
+        The log is deleted instead if its latest records cannot be written.
+        """
         try:
             await log.checkpoints.sync_and_store()
             await log.generation.void()
@@ -370,11 +372,11 @@ class LogManager:
         return tuple(self._kept)
 
     def kept(self, topic_id: UUID) -> Mapping[int, KeptLog]:
-        """Returns the kept logs of a topic by partition."""
+        """Returns a topic's retained logs by partition."""
         return {partition: kept for partition, (_, kept) in self._kept.get(topic_id, {}).items()}
 
     async def confirm_kept(self, topic_id: UUID) -> list[KeptLog]:
-        """Returns the kept logs of a topic that are still on the disk. An operator may have removed some."""
+        """Returns a topic's retained logs that are still on disk, because an operator may have removed some."""
         logs = list(self._kept.get(topic_id, {}).values())
         return await self._disk.run(lambda: [kept for path, kept in logs if is_whole(self._files, path)])
 
@@ -392,7 +394,7 @@ class LogManager:
             self._kept.pop(topic_id, None)
 
     async def free_kept(self, topic_id: UUID, partitions: Collection[int]) -> None:
-        """Deletes kept logs. They are missing in `kept` before any other task runs."""
+        """Deletes retained logs. They disappear from `kept` before any other task runs."""
         assert self._store is not None, "started"
         paths = [self._kept[topic_id][partition][0] for partition in partitions]
         for partition in partitions:
@@ -407,14 +409,14 @@ class LogManager:
             await self._store.flush()  # the partition may return from other replicas, and must not find a checkpoint
 
     def lacks_room(self) -> bool:
-        """Returns True if the disk is so full that kept logs must go."""
+        """Returns True if the disk is so full that retained logs must be deleted."""
         least = max(_SCARCE * self._files.total_bytes(self.directory), 2 * self._settings.disk_reserve_bytes)
         return self._files.free_bytes(self.directory) < least
 
     # -- other directories ----------------------------------------------------------------------------------
 
     async def begin_anew(self, log: Log, reason: str = "is damaged") -> Log:
-        """An empty log in the place of a damaged one, which is kept beside it for the operator. Raises `OSError`."""
+        """Replaces a damaged log with an empty one, and keeps the damaged one for the operator. Raises `OSError`."""
         await self._close_log(log)
         aside = await self._disk.run(lambda: set_aside(self._files, log.directory, log.topic_id, STRAY))
         log_.warning("%s %s; renamed to %s", log, reason, aside)
@@ -427,8 +429,10 @@ class LogManager:
         return await self._disk.run(lambda: partition_directories(self._files, self.directory))
 
     async def set_aside(self, directory: PartitionDirectory) -> None:
-        """Keeps the directory of a replica that was deleted or moved, under a name that tells it, for the operator to
-        remove. Nothing else is left of it: the replica may return to this node, and begins anew then."""
+        """Renames the directory of a deleted or moved replica as a stray, for the operator to remove.
+
+        No other state remains, so the replica starts empty if it returns to this broker.
+        """
         self._forget(directory)
         aside = await self._disk.run(lambda: set_aside(self._files, directory.path, directory.topic_id, STRAY))
         log_.warning(
@@ -436,7 +440,7 @@ class LogManager:
         )
 
     async def discard(self, directory: PartitionDirectory) -> None:
-        """Deletes a directory whose records are elsewhere, too."""
+        """Deletes a directory whose records also exist elsewhere."""
         self._forget(directory)
         await self._disk.run(lambda: self._files.remove_tree(directory.path))
 
@@ -446,7 +450,7 @@ class LogManager:
         self._write_ahead.replay.forget(directory.path)
 
     def _later(self, delay_ms: int, work: Callable[[], None]) -> None:
-        """Schedules work, or does it at once if the disk is full or nearly full."""
+        """Schedules work, or runs it immediately if the disk is full or nearly full."""
 
         async def remove() -> None:
             await set_within(self._scarce, delay_ms / 1000)
@@ -468,7 +472,7 @@ class LogManager:
     # -- background -----------------------------------------------------------------------------------------
 
     async def _tick_for_ever(self) -> None:
-        """Retention and checkpoints wait for the disk, so each has a task of its own."""
+        """Runs periodic maintenance. Retention and checkpoints wait for the disk, so each has its own task."""
         async with asyncio.TaskGroup() as group:
             group.create_task(self._watch_for_ever(), name="storage ticks")
             group.create_task(self._retain_for_ever(), name="retention")
@@ -534,7 +538,7 @@ class LogManager:
             await self.checkpoint(in_background=True)
 
     async def _each(self, logs: list[Log] | None = None) -> AsyncIterator[Log]:
-        """There may be thousands: others on the event loop are let in between."""
+        """Iterates over the logs, yielding to the event loop in between, because there may be thousands."""
         clock = self._runtime.clock
         began = clock.monotonic()
         for log in self.logs if logs is None else logs:
@@ -585,7 +589,7 @@ class LogManager:
         self._scarce.set()
 
     async def _hold_reserve(self) -> bool:
-        """Returns True if the reserve is held, or if the settings want none."""
+        """Returns True if the reserve exists, or is disabled."""
         least = self._settings.disk_reserve_bytes
         try:
             return not least or await self._disk.run(self._reserve.hold, least)
@@ -594,7 +598,7 @@ class LogManager:
             return not is_full(error)
 
     def _give_up_reserve(self) -> bool:
-        """Releases the reserve for work that frees space. No log accepts records from then on. Raises `OSError`."""
+        """Releases the reserve for work that frees space, after which no log accepts records. Raises `OSError`."""
         if not any([self._write_ahead.give_up_free_file(), self._reserve.give_up()]):
             return False
         least = self._settings.disk_reserve_bytes
@@ -605,9 +609,9 @@ class LogManager:
         return True
 
     async def checkpoint(self, *, in_background: bool = False) -> None:
-        """Makes the records of all logs stable, and notes that, so that a restart reads little.
+        """Fsyncs all logs and writes their checkpoints, so that a restart has little to read.
 
-        `in_background` it syncs one log at a time, so that the syncs of producers find the disk nearly idle.
+        With `in_background`, it syncs one log at a time, so that producers' fsyncs find the disk nearly idle.
         """
         assert self._store is not None
 
@@ -631,7 +635,7 @@ class LogManager:
         await self._write_ahead.overwrite()
 
     async def close(self) -> None:
-        """Close everything so that the next start has nothing to recover."""
+        """Closes everything cleanly, so that the next startup has nothing to recover."""
         await cancel_all([self._background])
         await self._disk.ended()
         await self._write_ahead.close()
@@ -663,7 +667,7 @@ class LogManager:
 async def logs_to_restore(
     runtime: Runtime, directory: str, *, power_failed: bool | None = False
 ) -> AsyncIterator[LogManager]:
-    """Opens the data directory of a node that does not run yet, to write its logs."""
+    """Opens the data directory of a broker that is not running yet, to write its logs."""
     logs = LogManager(runtime, directory, StorageSettings(64 * 1024 * 1024, 0, 2**31, 2**31), power_failed=power_failed)
     await logs.start()
     try:
@@ -674,7 +678,10 @@ async def logs_to_restore(
 
 
 def _take_ends(files: FileSystem, root: str) -> dict[str, int]:
-    """Returns the ends that the last shutdown stored, and removes them, because they count once. Raises `OSError`."""
+    """Returns and removes the log ends that the last shutdown stored, because they are valid only once.
+
+    Raises `OSError`.
+    """
     path = f"{root}/{_CLEAN_SHUTDOWN}"
     if not files.exists(path):
         return {}

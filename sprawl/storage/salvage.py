@@ -1,7 +1,7 @@
-"""Makes damaged logs without another replica sound again, at the price of the damaged records. The node must be down.
+"""Makes a damaged log with no other replica usable again by discarding its damaged records, while the broker is down.
 
-Every intact batch keeps its offsets. An empty batch takes the place of the lost ones, as after a compaction, so that
-consumers go on behind them. Offsets that are known to have been used are not used again.
+Every intact batch keeps its offsets. An empty batch replaces the lost ones, as after compaction, so that consumers skip
+past them. Offsets that are known to have been used are never reused.
 """
 
 from __future__ import annotations
@@ -37,7 +37,7 @@ class LogLoss:
 
 
 async def salvage_logs(runtime: Runtime, directory: str, *, dry_run: bool) -> list[LogLoss]:
-    """Mends the logs that the node has found damaged, and that have no other replica. Raises `OSError`."""
+    """Salvages the logs that the broker has marked as damaged and that have no other replica. Raises `OSError`."""
     files = runtime.files
     epochs = {
         log: epoch
@@ -126,7 +126,7 @@ class _LogSalvage:
     def _is_in_place(
         self, header: BatchHeader, behind: BatchHeader | None, following: int | None, *, is_after_damage: bool
     ) -> bool:
-        """Returns whether the neighbours agree with a batch's offset and leader epoch, which no checksum covers."""
+        """Returns whether a batch's offset and leader epoch, which no checksum covers, agree with its neighbors."""
         epoch = header.partition_leader_epoch
         if not self._epoch <= epoch <= self._newest_epoch:
             return False
@@ -150,7 +150,7 @@ class _LogSalvage:
 
 
 def _intact_batches(data: bytes) -> Iterator[tuple[int, BatchHeader]]:
-    """Yields position and header of each batch whose checksum is right."""
+    """Yields the position and header of each batch with a valid checksum."""
     view = memoryview(data)
     position = 0
     while (magic_at := data.find(MAGIC, position + _MAGIC_AT)) >= 0:

@@ -1,5 +1,5 @@
-"""Listeners and connections with pipelining and backpressure, and the client for requests between nodes.
+"""The network layer: listeners, pipelined connections with backpressure, and the inter-broker client.
 
-This package knows frames and headers, but no topics or groups. A listener has connections (`connection.py`). The
-pipeline of each (`pipeline.py`) passes its requests to the `Dispatcher`.
+This package handles frames and headers, but not topics or groups. A listener owns connections (`connection.py`), and
+each connection's pipeline (`pipeline.py`) passes its requests to the `Dispatcher`.
 """

@@ -1,15 +1,15 @@
-"""Decides which connections a node takes, for all of its listeners together.
+"""Decides which connections a broker accepts, across all its listeners.
 
-    situation                                        decision
-    too many connections from one address            closed (`max.connections.per.ip`)
-    an address connects too often                    gets no answer for the excess time, then closed (KIP-612)
-    too many connections in all, or on a listener    waits until another one ends (`max.connections`)
-    the node or listener takes too many per second   waits for the excess time (`max.connection.creation.rate`)
-    too many connections without a login             the oldest of them are closed
+    condition                                    decision
+    too many connections from one address        close (`max.connections.per.ip`)
+    one address connects too often               delay for the excess time, then close (KIP-612)
+    too many connections, total or per listener  wait until another one closes (`max.connections`)
+    too many new connections per second          delay for the excess time (`max.connection.creation.rate`)
+    too many unauthenticated connections         close the oldest
 
-Other nodes of the cluster always get in. So a few connections that are closed otherwise may first prove that they are
-nodes. A client that waits sees the same as in the backlog of a full Kafka broker: it is connected and gets no answer.
-The log and an alert say so.
+Other brokers are always admitted, so a few connections that would otherwise be closed may first authenticate as
+brokers. A waiting client is connected but gets no response, as in the backlog of a full Kafka broker. The log and an
+alert report this.
 """
 
 from __future__ import annotations
@@ -42,19 +42,18 @@ takes 0.05 ms."""
 
 
 class AdmissionRules(Protocol):
-    """Limits that may change while the node runs. Each `excess` counts a connection, and returns the seconds by which
-    connections come too early."""
+    """Dynamic connection limits. Each `excess` method counts a connection, and returns the required delay in seconds."""
 
     @property
     def total(self) -> float: ...
 
     @property
     def total_source(self) -> str:
-        """The setting or limit that `total` comes from."""
+        """The setting or system limit that determines `total`."""
 
     @property
     def pace(self) -> object:
-        """The limits of new connections per second, to find out if one has changed."""
+        """The connection rate limits, for detecting changes."""
 
     def of_listener(self, listener: str) -> float: ...
 
@@ -63,7 +62,7 @@ class AdmissionRules(Protocol):
     def excess_of_address(self, address: str) -> float: ...
 
     def excess_of_listener(self, listener: str) -> float:
-        """Counts the connection for the whole node, too."""
+        """Also counts the connection against the broker-wide rate."""
 
 
 class Unlimited:
@@ -106,16 +105,16 @@ class Admission:
 
     @property
     def waiting(self) -> int:
-        """Number of clients that wait until another one disconnects."""
+        """The number of clients waiting for another one to disconnect."""
         return sum(self._outside.values())
 
     @property
     def full(self) -> str:
-        """Returns the reason why clients wait for a place; empty if none does."""
+        """Returns the reason why clients are waiting for a slot, or an empty string if none are."""
         return self._full if self.waiting else ""
 
     def enter(self, connection: Connection) -> bool:
-        """Counts a new connection. Returns False if it must be closed at once."""
+        """Counts a new connection. Returns False if it must be closed immediately."""
         rules, address = self._rules(), connection.client_host
         most = rules.of_address(address)
         if self._by_address[address] >= most:
@@ -152,7 +151,7 @@ class Admission:
         self.let_in()
 
     def let_in(self) -> None:
-        """Serves connections that wait, oldest first, as far as the present limits allow."""
+        """Admits waiting connections, oldest first, up to the current limits."""
         if self._slowed and self._rules().pace != self._pace:
             for connection in list(self._slowed):  # the next ones are measured by the new limits
                 self._slowed.pop(connection).cancel()
@@ -191,7 +190,7 @@ class Admission:
         self._without_login[connection] = None
 
     def _slow_down(self, connection: Connection, rules: AdmissionRules) -> None:
-        """A connection that waits for a place does not wait for its turn as well."""
+        """Applies the rate limit, except to a connection that is already waiting for a slot."""
         if excess := rules.excess_of_address(connection.client_host):
             end = _end
         elif (excess := rules.excess_of_listener(connection.listener)) and not connection.queued:
@@ -221,7 +220,7 @@ def _admit(connection: Connection) -> None:
 
 @dataclass(frozen=True, slots=True)
 class ConnectionLimits:
-    """Limits of what the clients of one listener may use. Sizes in bytes, times in seconds."""
+    """Resource limits for the clients of one listener. Sizes are in bytes, and times in seconds."""
 
     max_frame: int = 100 * 1024 * 1024
     """Kafka's socket.request.max.bytes."""
@@ -243,6 +242,6 @@ class ConnectionLimits:
     """Time for the login."""
 
     def with_login(self, max_frame: int, seconds: float) -> ConnectionLimits:
-        """Returns the limits of a listener that needs a login. Before it, a client has one request at a time."""
+        """Returns the limits for a listener with authentication, which allows one request at a time until it succeeds."""
         strict = replace(self, max_frame=min(max_frame, self.max_frame), max_pipelined=1)
         return replace(self, before_login=strict, login_seconds=seconds)

@@ -1,7 +1,7 @@
-"""The certificates of a node's listeners: read at the start, and again when their files change.
+"""Loads the listeners' certificates at startup, and reloads them when their files change.
 
-A new certificate that cannot be used changes nothing: the listener keeps the present one, and the log tells the reason.
-Where nodes check each other's certificates, a node first tries new stores on the other nodes.
+If a new certificate is unusable, the listener keeps the current one and logs the reason. Where brokers verify each
+other's certificates, a broker tests new stores against its peers before it uses them.
 """
 
 from __future__ import annotations
@@ -44,7 +44,7 @@ class Certificates:
         self._log_limiter = LogLimiter()
 
     def of_listener(self, name: str, client_auth: str) -> ListenerTls:
-        """Reads the certificate of a listener. `client_auth` is its `ssl.client.auth`. Raises `ConfigError`."""
+        """Loads a listener's certificate. `client_auth` is its `ssl.client.auth`. Raises `ConfigError`."""
 
         def failed(reason: str) -> None:
             if times := self._log_limiter.due((name, reason), self._runtime.clock.monotonic()):
@@ -56,7 +56,7 @@ class Certificates:
         return found
 
     async def run(self) -> None:
-        """Looks for new certificates until the node stops."""
+        """Polls for new certificates until the broker stops."""
         while True:
             seen = self.present()
             for _ in range(_LOOKS):
@@ -66,7 +66,7 @@ class Certificates:
             await self.renew()
 
     async def renew(self) -> None:
-        """Reads all certificates once, and uses those that have changed."""
+        """Reloads all certificates once, and applies those that have changed."""
         for listener in self._listeners:
             try:
                 listener.configure(self.present().for_listener(listener.name))
@@ -80,10 +80,11 @@ class Certificates:
                     log.error("new certificate refused, still using the present one: %s", problem)
 
     async def _approach(self, listener: ListenerTls, wanted: TlsStores) -> None:
-        """Takes as much of the new stores as the other nodes allow. Raises `ConfigError` unless that is all.
+        """Applies as much of the new stores as the peers accept. Raises `ConfigError` unless that is everything.
 
-        So nodes that get a new authority all at once first trust both, then show the new certificate, and then drop the
-        old authority."""
+        Brokers that all get a new CA simultaneously therefore first trust both CAs, then present the new certificate,
+        and finally drop the old CA.
+        """
         nodes = await self._try_stores(listener, wanted)
         if not nodes:
             return
@@ -100,7 +101,7 @@ class Certificates:
         )
 
     async def _try_stores(self, listener: ListenerTls, stores: TlsStores) -> list[int]:
-        """Uses the stores, or returns the nodes that they would cut off. Raises `ConfigError`."""
+        """Applies the stores, or returns the brokers that they would disconnect. Raises `ConfigError`."""
         context = await self._runtime.in_thread(partial(listener.checked_context, stores, self._now()))
         peers = self.peers() if listener.checks_nodes else {}
         cut_off = [
@@ -115,7 +116,7 @@ class Certificates:
         return cut_off
 
     async def _connects(self, stores: TlsStores, address: tuple[str, int]) -> bool:
-        """Returns True if the node there and a node with these stores accept each other's certificates."""
+        """Returns True if the peer and a broker with these stores accept each other's certificates."""
         tls = await self._runtime.in_thread(stores.verifying_context)
         client = KafkaClient(self._runtime, client_id="certificate-check", timeout=CONNECT_SECONDS, tls=tls)
         try:
@@ -138,12 +139,12 @@ class Certificates:
             yield f"listener {name} keeps its certificate and refuses the new one: {problem}"
 
     def seconds_left(self) -> dict[str, float]:
-        """Returns the time until the certificate of each listener, or an authority that it needs, expires."""
+        """Returns the time until each listener's certificate, or a CA that it depends on, expires."""
         now = self._runtime.clock.wall_ms() / 1000
         return {each.name: end_of(each.first_to_expire(self._started_at)).timestamp() - now for each in self._listeners}
 
     def limiting_authorities(self) -> dict[str, str]:
-        """Returns the name of the authority that expires first, for listeners whose own certificate lasts longer."""
+        """Returns the name of the CA that expires first, for listeners whose own certificate outlasts it."""
         return {
             listener.name: first.subject.rfc4514_string()
             for listener in self._listeners

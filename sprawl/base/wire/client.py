@@ -1,9 +1,9 @@
-"""One connection to a Kafka broker, as its client: the admin command's, and a node's to another node.
+"""A client connection to one Kafka broker, used by the CLI and between brokers.
 
-In: requests. Out: their responses, or a `ClientError` that says whether the broker may have acted. On connecting, the
-client may prove who it is; then the versions both sides know are settled by ApiVersions. Requests may overlap; answers
-come back in their order. When an answer is late the connection is closed, since every later answer would be too. It
-never sends a request twice.
+Each request returns its response, or raises a `ClientError` whose type indicates whether the broker may have processed
+it. On connecting, the client optionally authenticates, and negotiates versions with ApiVersions. Requests are
+pipelined, and responses arrive in order. A timeout closes the connection, because all later responses would be late
+too. The client never retries.
 """
 
 from __future__ import annotations
@@ -38,7 +38,7 @@ _SENT_AGAIN: Final = (FetchRequest, BrokerHeartbeatRequest)
 
 
 class ClientError(UnansweredError):
-    """Raised for a request without an answer."""
+    """A request got no response."""
 
 
 class NotConnectedError(ClientError):
@@ -48,25 +48,25 @@ class NotConnectedError(ClientError):
 
 
 class UntrustedBrokerError(NotConnectedError):
-    """This client refuses the broker's certificate."""
+    """The client rejected the broker's certificate."""
 
 
 class NotListeningError(NotConnectedError):
-    """The machine is there and nothing listens: the process that is meant is not running."""
+    """The connection was refused: the host is up, but the broker is not running."""
 
 
 class UnsupportedError(ClientError):
-    """The broker and this client know no common version of the request."""
+    """The broker and the client have no version of the request in common."""
 
     not_done = True
 
 
 class ConnectionLostError(ClientError):
-    """The request was sent; whether it was acted upon is unknown."""
+    """The request was sent, and may or may not have been processed."""
 
 
 class TimedOutError(ConnectionLostError):
-    """No answer in time; the connection was closed."""
+    """The request timed out, and the connection was closed."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -76,7 +76,7 @@ class VersionRange:
 
 
 class _PendingRequest:
-    """A request on its way."""
+    """An in-flight request."""
 
     __slots__ = ("answer", "asked", "correlation_id", "due")
 
@@ -88,8 +88,10 @@ class _PendingRequest:
 
 
 class _InFlight:
-    """Limits the requests in flight. Those beyond the limit wait in order. `asyncio.Semaphore` does the same with ten
-    calls for each request that need not wait."""
+    """Limits in-flight requests, and queues the rest in order.
+
+    `asyncio.Semaphore` would cost ten calls for each request, even if it does not have to wait.
+    """
 
     __slots__ = ("_waiting", "free")
 
@@ -121,7 +123,7 @@ class _InFlight:
 
 
 class KafkaClient:
-    """`connect`, then any number of `request`s, then `close`."""
+    """One connection to a broker. Call `connect`, then `request` any number of times, then `close`."""
 
     def __init__(
         self,
@@ -160,7 +162,7 @@ class KafkaClient:
     async def connect(
         self, host: str, port: int, authenticate: Callable[[], Awaitable[object]] | None = None
     ) -> KafkaClient:
-        """Connect, prove who this is if there is something to prove, and settle versions. Raises `ClientError`."""
+        """Connects, authenticates if configured to, and negotiates versions. Raises `ClientError`."""
         self.address = host, port
         self._peer = address(host, port)
         try:
@@ -187,7 +189,7 @@ class KafkaClient:
 
     @property
     def answered(self) -> bool:
-        """Returns True if the broker has answered any request."""
+        """Returns True if the broker has responded to any request."""
         return self._protocol is not None and self._protocol.answered
 
     @property
@@ -196,11 +198,11 @@ class KafkaClient:
 
     @property
     def certificate(self) -> bytes | None:
-        """The certificate that the broker has shown, in DER; None without TLS."""
+        """The broker's certificate in DER format, or None without TLS."""
         return None if self._protocol is None else self._protocol.certificate
 
     async def start_tls(self, context: ssl.SSLContext) -> None:
-        """Encrypts the connection from now on. No request may be on its way. Raises `ClientError`."""
+        """Upgrades the connection to TLS. No request may be in flight. Raises `ClientError`."""
         assert self._protocol is not None, "connect() comes first"
         try:
             await self._protocol.start_tls(context)
@@ -208,13 +210,13 @@ class KafkaClient:
             raise ConnectionLostError(f"{self._peer}: TLS failed: {problem}") from None
 
     async def close(self) -> None:
-        """Requests still on their way fail with `ConnectionLostError`."""
+        """Closes the connection. In-flight requests fail with `ConnectionLostError`."""
         if self._protocol is not None:
             self._protocol.close()
             await self._protocol.closed.wait()
 
     def abort(self) -> None:
-        """Closes at once, without sending the rest."""
+        """Closes the connection immediately, and discards unsent data."""
         if self._protocol is not None:
             self._protocol.abort()
 
@@ -224,7 +226,7 @@ class KafkaClient:
             self._protocol.reset_on_close()
 
     def limit_versions(self, highest: Mapping[int, int]) -> None:
-        """Keeps to the APIs and versions of another broker, to which this one passes requests on."""
+        """Restricts the client to the APIs and versions of another broker, to which this one forwards requests."""
         self.versions = {
             key: VersionRange(own.lowest, min(own.highest, highest[key]))
             for key, own in self.versions.items()
@@ -233,7 +235,7 @@ class KafkaClient:
         self._chosen.clear()
 
     def version_for(self, request: type[Request]) -> int:
-        """The newest version that both sides know. Raises `UnsupportedError`."""
+        """Returns the highest version that both sides support. Raises `UnsupportedError`."""
         known = self._chosen.get(request)
         if known is not None:
             return known
@@ -258,7 +260,7 @@ class KafkaClient:
         timeout: float | None = None,
         expect: type[R] | None = None,
     ) -> R:
-        """Send and await the answer; `expect` is the answer's type, for the type checker. Raises `ClientError`."""
+        """Sends a request and returns the response, whose type is `expect`. Raises `ClientError`."""
         chosen = self.version_for(type(message)) if version is None else version
         body = await self.request_bytes(message, chosen, timeout)
         try:
@@ -270,14 +272,14 @@ class KafkaClient:
         return cast("R", response)
 
     async def send(self, message: Request, version: int | None = None) -> None:
-        """Send what has no answer: Produce with acks=0. Raises `ClientError`."""
+        """Sends a request that has no response, that is, Produce with acks=0. Raises `ClientError`."""
         chosen = self.version_for(type(message)) if version is None else version
         async with self._turn:
             protocol = await self._writable()
             protocol.write(frame_request(self._correlation_id(), self._client_id, message, chosen))
 
     def write_frames(self, buffers: list[Buffer]) -> None:
-        """Sends requests whose answers go to `receive_frames`. Only while `connected`."""
+        """Sends requests whose responses go to `receive_frames`. The client must be `connected`."""
         assert self._protocol is not None, "connect() comes first"
         self._protocol.write(buffers)
 
@@ -290,12 +292,12 @@ class KafkaClient:
         return 0 if self._protocol is None else self._protocol.received_bytes
 
     async def until_writable(self) -> None:
-        """Also returns when the connection ends."""
+        """Waits until the connection is writable or closed."""
         assert self._protocol is not None, "connect() comes first"
         await self._protocol.room_to_write()
 
     async def receive_frames(self, receive: Callable[[Buffer], None]) -> None:
-        """Hands each answer to `receive`, in place of `request`. Returns when the connection ends."""
+        """Passes each response to `receive`, bypassing `request`, until the connection closes."""
         assert self._protocol is not None, "connect() comes first"
         self._protocol.receive = receive
         self._protocol.reader.trust_sizes()
@@ -308,7 +310,7 @@ class KafkaClient:
         self._latest_frame = b"".join(frame_request(0, self._client_id, message, version))
 
     async def request_bytes(self, message: Request, version: int, timeout: float | None) -> Buffer:
-        """Sends, and returns the answer as it came. Raises `ClientError`."""
+        """Sends a request and returns the response undecoded. Raises `ClientError`."""
         loop, seconds = asyncio.get_running_loop(), self._timeout if timeout is None else timeout
         due, protocol = loop.time() + seconds, self._protocol
         if protocol is None or not protocol.writable or self._queued or not self._in_flight.free:
@@ -332,7 +334,7 @@ class KafkaClient:
             self._in_flight.end()
 
     def _framed(self, correlation_id: int, message: Request, version: int) -> list[Buffer]:
-        """Encodes a request. If it is the same object as the request before, only the correlation id is new."""
+        """Encodes a request. If it is the same object as the previous one, only the correlation ID is replaced."""
         latest = self._latest
         if latest is None or latest[0] is not message or latest[1] != version:
             self._latest = (message, version) if message.__class__ in _SENT_AGAIN else None
@@ -344,7 +346,7 @@ class KafkaClient:
         return [frame[:8] + correlation_id.to_bytes(4, "big") + frame[12:]]
 
     async def _may_ask(self) -> _ClientProtocol:
-        """Returns once a request may be sent, which then counts as one on its way. Raises `NotConnectedError`."""
+        """Waits for an in-flight slot and takes it. Raises `NotConnectedError`."""
         self._queued += 1
         try:
             await self._in_flight.begin()
@@ -387,7 +389,7 @@ class KafkaClient:
 
 
 class _ClientProtocol(asyncio.BufferedProtocol):
-    """The transport's side: bytes to frames, frames to the requests they answer."""
+    """The asyncio protocol, which splits bytes into frames and matches them with their requests."""
 
     def __init__(self) -> None:
         self.reader = FrameReader(MAX_FRAME)
@@ -489,7 +491,7 @@ class _ClientProtocol(asyncio.BufferedProtocol):
         self._timer = None if due == inf else asyncio.get_running_loop().call_at(due, self._end_if_late)
 
     def _end_if_late(self) -> None:
-        """Ends the connection if an answer is late, because no later answer can pass it. Its caller may have gone."""
+        """Closes the connection if a response is overdue, even if its caller has left, because it blocks later ones."""
         late = [pending for pending in self._pending if pending.due <= self._timer_due]
         for pending in late:
             if not pending.answer.done():
@@ -506,7 +508,7 @@ class _ClientProtocol(asyncio.BufferedProtocol):
             self.closed.set()
 
     def abort(self) -> None:
-        """A request that was given up must not arrive later: a late EndTxn would end the next transaction."""
+        """Discards unsent data, because an abandoned EndTxn that arrived late would end the next transaction."""
         if self._transport is not None:
             reset_connection(self._transport)
 
@@ -536,7 +538,9 @@ class _ClientProtocol(asyncio.BufferedProtocol):
 
 @lru_cache(maxsize=16)
 def _offered_versions(body: bytes, version: int) -> tuple[int, Mapping[int, VersionRange]]:
-    """Returns the error code and the versions in an answer to ApiVersions. All nodes of a cluster answer the same, and
-    each connection begins with it. Raises `ProtocolError`."""
+    """Returns the error code and versions of an ApiVersions response. Raises `ProtocolError`.
+
+    Every connection starts with this response, and it is the same for all brokers of a cluster.
+    """
     answer = ApiVersionsResponse.parse(body, version)
     return answer.error_code, {one.api_key: VersionRange(one.min_version, one.max_version) for one in answer.api_keys}

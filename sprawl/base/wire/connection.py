@@ -1,8 +1,8 @@
-"""One client's socket: reads frames for its pipeline (`pipeline.py`), writes the answers, and sets the client's pace.
+"""One client's socket: reads frames for its pipeline (`pipeline.py`), writes responses, and applies backpressure.
 
-The connection stops reading while too many of its requests are unanswered, while the node's memory for requests is
-full, while it waits for its turn, or while the client does not read its answers. TCP then slows the client down. A
-request may arrive slowly, unless memory is short.
+The connection stops reading while it has too many in-flight requests, the broker's request memory is full, it is
+waiting for its share of the event loop, or the client is not reading its responses. TCP flow control then slows the
+client down. A request may arrive slowly, unless memory is low.
 """
 
 from __future__ import annotations
@@ -104,7 +104,7 @@ class Connection(asyncio.BufferedProtocol):
         with_files: Callable[[asyncio.Transport, asyncio.BaseProtocol], FileTransport | None] = lambda *_: None,
         turns: ProduceTurns | None = None,
     ) -> None:
-        """`with_files` is that of `Network`. All connections of a node share `turns`."""
+        """See `Network` for `with_files`. All connections of a broker share `turns`."""
         self.id = connection_id
         self.client_host = "unknown"
         self.client_port = 0
@@ -152,17 +152,17 @@ class Connection(asyncio.BufferedProtocol):
 
     @property
     def is_node(self) -> bool:
-        """True if the other end has proved to be another node of the cluster."""
+        """True if the peer has authenticated as another broker of the cluster."""
         return self.context.peer is not None
 
     @property
     def awaits_login(self) -> bool:
-        """True if the listener requires a login, and the client has not completed its first one."""
+        """True if the listener requires authentication, and the client has not yet completed it."""
         return self._gate is not None and self._gate.client is None
 
     @property
     def client_id(self) -> str:
-        """The client id of the latest request."""
+        """The client ID of the latest request."""
         return "" if self.context.latest is None else self.context.latest.client_id
 
     @property
@@ -178,14 +178,15 @@ class Connection(asyncio.BufferedProtocol):
         self.client_port = self.context.client_port = port
 
     def log_in(self, principal: Principal, certificate_hash: bytes) -> None:
-        """Carries out requests for the principal that TLS has found. `certificate_hash` is that of this node's own
-        certificate."""
+        """Sets the principal from the TLS handshake. `certificate_hash` is that of this broker's own certificate."""
         self.context.principal = principal
         self.context.certificate_hash = certificate_hash
 
     def _take_files(self) -> bool:
-        """Lets the answers that follow have parts of files, if the connection can send them. Few connections do, so
-        only these have the transport for it."""
+        """Allows later responses to contain file regions, if the connection can send them.
+
+        Few connections need this, so the transport for it is created on demand.
+        """
         if self._sends_files or self._transport is None:
             return self._sends_files
         if self.context.certificate_hash:
@@ -201,8 +202,10 @@ class Connection(asyncio.BufferedProtocol):
         return True
 
     def _start_tls(self, context: ServerContext) -> None:
-        """Encrypts the connection once the present request is answered. The client begins TLS as soon as it has the
-        answer, so nothing is read before this side is ready."""
+        """Upgrades to TLS after the current response.
+
+        The client starts its handshake as soon as it has the response, so reading pauses until this side is ready.
+        """
         if self._transport is not None and not self.context.certificate_hash:
             self.hold()
             asyncio.get_running_loop().call_soon(self._begin_tls, context)
@@ -266,9 +269,10 @@ class Connection(asyncio.BufferedProtocol):
             self._pipeline.start_what_may_start()
 
     def eof_received(self) -> bool:
-        """Carry out what came before, as Kafka does: a client may send its last commit and hang up.
+        """Processes the requests already received, as Kafka does, because a client may send a commit and disconnect.
 
-        It gets its answers if it has closed one direction only."""
+        A client that only half-closed the connection still gets its responses.
+        """
         self._ended = True
         busy = self._pipeline.has_effects_to_come
         if self._sends_files and not busy:
@@ -305,7 +309,7 @@ class Connection(asyncio.BufferedProtocol):
     # -- the listener's side --------------------------------------------------------------------------------
 
     def hold(self) -> None:
-        """Leave what the client sends in the socket until `release`."""
+        """Stops reading from the socket until `release`."""
         self._held = True
         self.pace_reading()
 
@@ -314,7 +318,7 @@ class Connection(asyncio.BufferedProtocol):
         self.pace_reading()
 
     def admit(self) -> None:
-        """Carries out the requests that have waited. The time for a login begins now."""
+        """Processes the waiting requests, and starts the authentication timeout."""
         self._last_activity = self._now()
         if self.awaits_login and self._gate is not None:
             self._gate.ends_at = self._last_activity + self._limits_after_login.login_seconds
@@ -322,9 +326,10 @@ class Connection(asyncio.BufferedProtocol):
         self._pipeline.start_what_may_start()
 
     def mute(self) -> None:
-        """Reads and carries out nothing for `mute_seconds`, because the client has used up a quota (KIP-219).
+        """Stops reading and processing for `mute_seconds`, because the client has exceeded a quota (KIP-219).
 
-        Requests that were under way may ask for a longer time, which then counts from their answers."""
+        In-flight requests may extend the time, which then counts from their responses.
+        """
         loop = asyncio.get_running_loop()
         until = loop.time() + self.context.mute_seconds
         self.context.mute_seconds = 0.0
@@ -336,7 +341,7 @@ class Connection(asyncio.BufferedProtocol):
         self.pace_reading()
 
     def end_throttling(self) -> None:
-        """Reads again, because the quota that a client waits for has changed."""
+        """Resumes reading, because the quota that throttled the client has changed."""
         if self._muted is not None:
             self._muted.cancel()
             self._unmute()
@@ -348,7 +353,7 @@ class Connection(asyncio.BufferedProtocol):
         self._pipeline.start_what_may_start()
 
     def drain(self) -> None:
-        """Take no further requests; close once those under way are answered."""
+        """Stops accepting requests, and closes once those in flight have their responses."""
         self._draining = True
         self._pipeline.drop_received()
         if self._pipeline.under_way:
@@ -372,8 +377,7 @@ class Connection(asyncio.BufferedProtocol):
             self._transport.abort()
 
     def check_deadlines(self, now: float) -> None:
-        """Closes idle connections, and those that hold scarce memory without progress. The listener calls it
-        regularly."""
+        """Closes the connection if it is idle, or stalled while holding scarce memory. The listener calls it regularly."""
         unread, arriving, login = self._unread, self._arriving, self.context.login
         if (
             now - self._last_activity <= self._limits.max_idle
@@ -420,7 +424,7 @@ class Connection(asyncio.BufferedProtocol):
     # -- the pipeline's side --------------------------------------------------------------------------------
 
     def may_start(self, api_key: int) -> bool:
-        """Returns False if the request must wait. Hangs up on a client that may not use the connection."""
+        """Returns False if the request must wait. Disconnects a client that may not use the connection."""
         if self._writing_paused or self._muted or self._is_full(len(self._pipeline.under_way)):
             return False
         if not (self.queued or self.refused) or self.context.peer is not None or api_key in _PROOF:
@@ -431,11 +435,11 @@ class Connection(asyncio.BufferedProtocol):
         return False
 
     def _is_full(self, requests: int) -> bool:
-        """A relay has no limit of its own, because the other node limits each of its clients."""
+        """Returns True at the in-flight limit. A relay has none, because the other broker limits each of its clients."""
         return requests >= self._limits.max_pipelined and self.context.relayed is None
 
     def dispatch(self, frame: Buffer) -> Pending:
-        """Raises as `Dispatcher.dispatch`. Requests that need a login are refused without being parsed."""
+        """Raises like `Dispatcher.dispatch`. Requests before the required authentication are rejected unparsed."""
         gate = self._gate
         if gate is None:
             return self._dispatcher.dispatch(frame, self.context)
@@ -463,7 +467,7 @@ class Connection(asyncio.BufferedProtocol):
             self.close()
 
     def pace_reading(self) -> None:
-        """Read only while there is room for what would be read."""
+        """Pauses or resumes reading, depending on whether there is room for more requests."""
         transport = self._transport
         if transport is None or self._ended:
             return
@@ -489,7 +493,7 @@ class Connection(asyncio.BufferedProtocol):
     # -- ending ---------------------------------------------------------------------------------------------
 
     def close_after_answer(self) -> None:
-        """Closes a little later, because some clients drop an answer that arrives together with the end."""
+        """Closes after a short delay, because some clients drop a response that arrives together with the EOF."""
         self._pipeline.drop_received()
         self.hold()
         asyncio.get_running_loop().call_later(self._limits.linger, self.close)
@@ -504,7 +508,7 @@ class Connection(asyncio.BufferedProtocol):
             self.abort()
 
     def refuse_relayed(self, correlation_id: int, problem: Exception) -> list[Buffer]:
-        """Returns an answer without a body, which fails one request of a relay and leaves the others alone."""
+        """Returns a response without a body, which fails one of a relay's requests without affecting the others."""
         if not isinstance(problem, ProtocolError | Hangup):
             log.error("%s: internal error in a relayed request, which is refused", self, exc_info=problem)
         elif self._log_limiter.due((self.client_host, "relayed"), self._now()):
@@ -512,9 +516,10 @@ class Connection(asyncio.BufferedProtocol):
         return [_RECEIPT[:4] + correlation_id.to_bytes(4, "big")]
 
     def _end_after_violation(self, reason: str) -> None:
-        """Closes the connection of a client that breaks the protocol.
+        """Closes the connection after a protocol violation.
 
-        A listener that requires logins waits a little, so that the client cannot come back a thousand times a second.
+        A listener with authentication delays the close, so that the client cannot reconnect a thousand times per
+        second.
         """
         if self.context.login is None or not self.context.login.required:
             self.hang_up(reason)
@@ -530,7 +535,7 @@ class Connection(asyncio.BufferedProtocol):
         self.abort()
 
     def _complain(self, reason: str) -> None:
-        """Logs once in a while for each host: health checks that speak HTTP or TLS come every few seconds."""
+        """Logs with a rate limit per host, because HTTP or TLS health checks arrive every few seconds."""
         times = self._log_limiter.due((self.client_host, reason.partition(":")[0]), self._now())
         again = f" ({times} times recently)" if times > 1 else ""
         log.log(logging.WARNING if times else logging.DEBUG, "%s %s; closing the connection%s", self, reason, again)

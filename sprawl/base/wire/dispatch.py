@@ -1,7 +1,7 @@
 """Turns a request frame into a response: parses the header, checks the version, calls the handler, and encodes.
 
-Returns a `Pending` with the handler's outcome. Never touches a socket. A malformed frame raises `ProtocolError`
-and costs the client its connection, as in Kafka, because such a frame leaves no field for an error code.
+It returns a `Pending` with the handler's result, and never touches a socket. As in Kafka, a malformed frame raises
+`ProtocolError` and closes the connection, because there is no field in which to return an error code.
 """
 
 from __future__ import annotations
@@ -38,7 +38,7 @@ _API_VERSIONS: Final = int(ApiKey.API_VERSIONS)
 
 @dataclass(slots=True)
 class RequestContext:
-    """One request's circumstances: what a handler knows besides the request's own fields."""
+    """What a handler receives besides the request itself, such as the principal, the listener and the version."""
 
     api_version: int
     client_id: str
@@ -104,13 +104,13 @@ class RequestContext:
 
     @property
     def is_from_a_node(self) -> bool:
-        """True if a node sent the request, for itself or for a client. It has chosen this node, which answers alone."""
+        """True if another broker sent the request, for itself or a client. Such a request is never forwarded again."""
         return self.passed_on or self.peer is not None
 
     def of_request(self, api_version: int, client_id: str) -> RequestContext:
-        """Returns the circumstances of a request that came by this connection.
+        """Returns the context of a request on this connection.
 
-        They are mostly those of the request before, which nothing changes: to make them takes 1.5 us.
+        Contexts are immutable and take 1.5 us to create, so the previous request's is reused when possible.
         """
         latest = self.latest
         if (
@@ -147,9 +147,10 @@ class RequestContext:
 
 
 class Later:
-    """An answer that a handler will have soon, handed over without a turn of the event loop in between.
+    """A future-like result that is delivered synchronously, without an extra event loop iteration.
 
-    It is settled with the response, or with further work that must be awaited for it."""
+    It is completed with the response, or with further work that must be awaited.
+    """
 
     __slots__ = ("_callback", "_change", "_result", "settled")
 
@@ -178,7 +179,7 @@ class Later:
             self._callback = callback
 
     def through(self, change: Callable[[Settled], Settled]) -> Later:
-        """Hands over what `change` makes of the result. Returns itself."""
+        """Applies `change` to the result before it is delivered. Returns itself."""
         before = self._change
         if self.settled:
             self._result = change(self._result)
@@ -187,7 +188,7 @@ class Later:
         return self
 
     def cancel(self) -> None:
-        """The client has gone, and gets no answer."""
+        """Abandons the response, because the client has disconnected."""
 
 
 Outcome = Response | Awaitable[Response | None] | Later | None
@@ -196,7 +197,7 @@ Handler = Callable[[RequestContext, Any], Outcome]
 
 
 class Hangup(Exception):
-    """Raised by a handler to close the connection: at once (Produce with acks=0 that failed), or after an answer."""
+    """Raised by a handler to close the connection, either immediately (a failed acks=0 produce) or after a response."""
 
     def __init__(self, reason: str, answer: Response | None = None) -> None:
         super().__init__(reason)
@@ -204,7 +205,7 @@ class Hangup(Exception):
 
 
 class Postponed(Exception):
-    """Raised before a request is carried out: it must wait for `RequestContext.mute_seconds`."""
+    """Raised before a request is processed, if it must wait for `RequestContext.mute_seconds`."""
 
 
 Interceptor = Callable[[RequestContext, Any, Handler], Outcome]
@@ -212,14 +213,14 @@ Interceptor = Callable[[RequestContext, Any, Handler], Outcome]
 
 
 class Throttle(Protocol):
-    """Charges clients for their requests."""
+    """Charges requests against client quotas."""
 
     def handle(self, handler: Handler, context: RequestContext, request: Any, size: int) -> Outcome:
-        """Calls the handler. `size` is that of the request in bytes. Raises `Postponed`."""
+        """Calls the handler. `size` is the request's size in bytes. Raises `Postponed`."""
 
 
 class _Intercepted(Mapping[int, Handler]):
-    """Routes that all lead past an interceptor. They may grow."""
+    """A view of the routes, including those added later, that passes every request through an interceptor."""
 
     def __init__(self, routes: Mapping[int, Handler], interceptor: Interceptor) -> None:
         self._routes = routes
@@ -237,7 +238,7 @@ class _Intercepted(Mapping[int, Handler]):
 
 
 class ServedVersion:
-    """One version of an API. Holds what compiled code would otherwise ask the classes of its messages each time."""
+    """One version of an API. It caches class attributes of the messages, which are slow to read from compiled code."""
 
     __slots__ = ("_framer", "_parser", "_response", "api_key", "version")
 
@@ -249,7 +250,7 @@ class ServedVersion:
         self._framer = request.RESPONSE.framer(version)
 
     def parse(self, frame: Buffer, body: int) -> Request:
-        """Ignores bytes behind the request, as Kafka does: librdkafka leaves three behind Metadata."""
+        """Parses a request and, like Kafka, ignores trailing bytes. librdkafka sends three after Metadata."""
         request: Request = self._parser(frame, body, len(frame))
         return request
 
@@ -260,7 +261,7 @@ class ServedVersion:
 
 
 class Dispatcher:
-    """Routes by API key. One per node; holds no state about requests."""
+    """Routes requests by API key. Each broker has one, and it holds no per-request state."""
 
     def __init__(
         self,
@@ -270,10 +271,11 @@ class Dispatcher:
         unauthenticated: Container[int] = (),
         controller_listeners: Container[str] = (),
     ) -> None:
-        """`routes` may grow. `closed`: until `open`, clients wait, and only other nodes are answered.
+        """`routes` may be extended later. If `closed`, only brokers are served until `open`, and clients wait.
 
-        `unauthenticated`: APIs that are always answered, because other nodes use them to log in.
-        `controller_listeners`: names of the listeners that serve only the APIs of controllers."""
+        `unauthenticated` lists the APIs that are always served, because brokers authenticate with them.
+        `controller_listeners` lists the listeners that serve only controller APIs.
+        """
         self._unauthenticated = unauthenticated
         self._controller_listeners = controller_listeners
         self._routes: Mapping[int, Handler] = cast("Mapping[int, Handler]", routes)
@@ -283,7 +285,7 @@ class Dispatcher:
         """By API key and version, from the first request on."""
 
     def throttle_clients(self, throttle: Throttle | None) -> None:
-        """Charges the requests of clients from now on. None: no quota exists, and requests cost no measurement."""
+        """Starts charging client requests against quotas. With None, requests are not measured at all."""
         self._throttle = throttle
 
     def open(self) -> None:
@@ -292,16 +294,16 @@ class Dispatcher:
             opened.set()
 
     def intercept(self, interceptor: Interceptor) -> None:
-        """Let `interceptor` stand before every handler: for fault injection. Costs nothing where it is not used."""
+        """Installs `interceptor` in front of every handler, for fault injection. It costs nothing when unused."""
         self._routes = _Intercepted(self._routes, interceptor)
 
     def context(self, *, client_host: str, listener: str, connection_id: int) -> RequestContext:
-        """The circumstances that stay the same for a whole connection, to be refined by each request."""
+        """Returns the per-connection part of the context, which each request extends."""
         to_controller = listener in self._controller_listeners
         return RequestContext(0, "", client_host, ANONYMOUS, listener, connection_id, to_controller=to_controller)
 
     def dispatch(self, frame: Buffer, connection: RequestContext) -> Pending:
-        """Raises `ProtocolError` if the frame cannot be read, `Hangup` if the handler says so, and `Postponed`."""
+        """Raises `ProtocolError` for a malformed frame, `Hangup` if the handler does, and `Postponed`."""
         header = parse_request_header(frame)
         api_key, correlation_id = header.api_key, header.correlation_id
         if connection.to_controller and api_key not in CONTROLLER_APIS:
@@ -338,7 +340,7 @@ class Dispatcher:
         return Pending(request, served, correlation_id, result)
 
     def _served_version(self, api_key: int, version: int) -> ServedVersion:
-        """Returns the version of the answer. Raises `ProtocolError`."""
+        """Returns the version of the response. Raises `ProtocolError`."""
         versions = self._served.get(api_key)
         if versions is not None and (served := versions.get(version)) is not None:
             return served
@@ -382,7 +384,7 @@ def _note_software(connection: RequestContext, request: ApiVersionsRequest) -> N
 
 
 async def answer_of(result: Outcome) -> Response | None:
-    """Waits for a handler's result of any kind."""
+    """Awaits a handler's result, whatever its type."""
     if isinstance(result, Later):
         later = result
         done: asyncio.Future[Settled] = asyncio.get_running_loop().create_future()
@@ -398,15 +400,15 @@ async def answer_of(result: Outcome) -> Response | None:
 
 
 def logged_failure(client: str, request: Request) -> ApiError:
-    """Logs the exception that a handler did not expect, and returns the error for its client."""
+    """Logs a handler's unexpected exception, and returns the error for its client."""
     log.exception("%s: %s failed; the client gets UNKNOWN_SERVER_ERROR", client, type(request).__name__)
     return ApiError(ErrorCode.UNKNOWN_SERVER_ERROR, "internal error: the broker's log has the reason")
 
 
 def close_unstarted(work: object) -> None:
-    """Closes a coroutine, or what has one, if its task was cancelled before it began.
+    """Closes a coroutine, or its wrapper, whose task was cancelled before it started.
 
-    Otherwise Python warns of a coroutine that was never awaited. A compiled coroutine must not be closed after its end.
+    Otherwise Python warns that it was never awaited. A compiled coroutine must not be closed after it has finished.
     """
     close = getattr(work, "close", None)
     if close is not None:
@@ -414,7 +416,7 @@ def close_unstarted(work: object) -> None:
 
 
 class Pending:
-    """One request, from the call of its handler until its answer is sent."""
+    """One request, from the call to its handler until its response is sent."""
 
     __slots__ = ("answer", "arrival", "correlation_id", "outcome", "request", "served", "size", "work")
 
@@ -432,26 +434,29 @@ class Pending:
         """None until the request has ended."""
 
     def encode(self, response: Response | None) -> list[Buffer]:
-        """Returns the buffers to send, length prefix included; none where the client expects no answer."""
+        """Returns the buffers to send, including the length prefix, or none if the client expects no response."""
         return [] if response is None else self.served.frame(response, self.correlation_id)
 
     def refusal(self, error: ApiError) -> Response:
-        """Raises `Hangup` where the API has no field that could carry the refusal."""
+        """Returns an error response. Raises `Hangup` if the API has no field for the error."""
         return _refusal(self.request, self.served.version, error)
 
 
 def _rejected_for_text(
     body: bytes, served: ServedVersion, correlation_id: int, overflow: ReplacementOverflowError
 ) -> Pending:
-    """Answers with INVALID_REQUEST, because a client would retry after a disconnect. The response may repeat the
-    string, so question marks replace it. Raises `ProtocolError` if another string overflows, too."""
+    """Responds with INVALID_REQUEST, because a client would retry after a disconnect.
+
+    The response may echo the string, so it is replaced with question marks. Raises `ProtocolError` if another string
+    also overflows.
+    """
     request = served.parse(body.replace(overflow.data, b"?" * len(overflow.data)), 0)
     error = ApiError(ErrorCode.INVALID_REQUEST, str(overflow))
     return Pending(request, served, correlation_id, _refusal(request, served.version, error))
 
 
 def _refusal(request: Request, version: int, error: ApiError) -> Response:
-    """Raises `Hangup` where the response has no field for an error."""
+    """Returns an error response. Raises `Hangup` if the response has no field for an error."""
     response = request.error_response(version, int(error.code), error.message)
     if response is None:
         raise Hangup(f"{type(request).__name__}: {error.code.name}: {error.message}")
@@ -475,9 +480,9 @@ class PendingToken(Pending):
 
 
 def dispatch_token(dispatcher: Dispatcher, frame: Buffer, connection: RequestContext) -> PendingToken:
-    """SASL tokens without request headers, as they follow SaslHandshake version 0 (KIP-43).
+    """Handles the raw SASL tokens that follow SaslHandshake version 0 (KIP-43).
 
-    Each frame is one token, and so is each answer. There is no room for an error: a refused client is disconnected.
+    Each frame and each response is one token. There is no error field, so a rejected client is disconnected.
     """
     request = SaslAuthenticateRequest(auth_bytes=frame)
     context = replace(connection, connection=connection)

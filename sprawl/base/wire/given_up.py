@@ -1,8 +1,8 @@
-"""Keeps nodes apart that have different histories since a run of `sprawl recover-quorum`.
+"""Separates brokers whose histories have diverged since `sprawl recover-quorum`.
 
-Such nodes share the cluster's id and secret, but not their metadata log. So no connection between them may pass the
-handshake. The server refuses a node that it has given up, with an error code of its own. Its last answer also tells its
-history, which the client compares with its own. Versions up to 0.4.0 send none, and read none.
+Such brokers share the cluster ID and secret but not the metadata log, so no connection between them may pass the
+handshake. The server rejects an excluded broker with a dedicated error code. Its final response also includes its
+history, which the client compares with its own. Versions up to 0.4.0 neither send nor read a history.
 """
 
 from __future__ import annotations
@@ -35,4 +35,4 @@ class GivenUpNodes(Protocol):
         """Raises `PeerGivenUp`."""
 
     def check_server(self, peer: PeerIdentity, history: bytes, *, gave_up_this_node: bool) -> None:
-        """Raises `PeerRefused`, and may stop this node for good."""
+        """Raises `PeerRefused`, and may stop this broker permanently."""

@@ -1,6 +1,6 @@
-"""A listening address and the connections that came in through it.
+"""A listening socket and its connections.
 
-`open` takes the address, so that its port is known, and lets clients wait; `serve` answers them.
+`open` binds the address, so that the port is known and clients queue. `serve` starts accepting them.
 """
 
 from __future__ import annotations
@@ -43,7 +43,10 @@ _SWEPT_TOGETHER = 200
 
 
 class KafkaListener:
-    """Serves Kafka clients on one address: `open`, `serve`, `drain`, `drained`, `stop`. Owns its connections."""
+    """Serves Kafka clients on one address, and owns their connections.
+
+    The lifecycle is `open`, `serve`, `drain`, `drained`, `stop`.
+    """
 
     def __init__(
         self,
@@ -64,8 +67,8 @@ class KafkaListener:
         harm: ClientHarm | None = None,
         proxies: Sequence[str] = (),
     ) -> None:
-        """Listeners of one node share `admission` and `turns`. Without `admission`, connections have no limit. `tls` is
-        None if clients speak plain text. `proxies` are the addresses that send a PROXY header."""
+        """A broker's listeners share `admission` and `turns`. Without `admission`, connections are unlimited. `tls` is
+        None for plaintext. `proxies` are the addresses that send a PROXY header."""
         self.name = name
         self.host = host
         self._port = port
@@ -93,7 +96,7 @@ class KafkaListener:
 
     @property
     def port(self) -> int:
-        """The real port, once open (port 0 asks the system for a free one)."""
+        """The bound port once open, which the system chooses if the configured port is 0."""
         return self._listener.port if self._listener is not None else self._port
 
     @property
@@ -101,7 +104,7 @@ class KafkaListener:
         return len(self._connections)
 
     async def open(self, *, shares_port: bool = False) -> None:
-        """`shares_port` leaves the other address family to another listener (KIP-797). Raises `OSError`."""
+        """Binds the address. `shares_port` leaves the other IP version to another listener (KIP-797). Raises `OSError`."""
         self._listener = await self._network.listen(
             self._accept if self.tls is None else self._accept_tls,
             self.host if shares_port else host_to_bind(self.host),
@@ -118,7 +121,7 @@ class KafkaListener:
             connection.release()
 
     def end_throttling(self) -> None:
-        """Call this when a quota has changed. Clients that still use too much are throttled again."""
+        """Unmutes all clients after a quota change. Those that still exceed their quota are throttled again."""
         for connection in list(self._connections):
             connection.end_throttling()
 
@@ -138,7 +141,7 @@ class KafkaListener:
             connection.drain()
 
     async def drained(self, timeout: float) -> None:
-        """Wait for the last connection to close, for `timeout` seconds at most."""
+        """Waits up to `timeout` seconds for the last connection to close."""
         if not await set_within(self._empty, timeout):
             log.info("%s: closing %d connections that did not finish in %.1f s", self.name, self.connections, timeout)
 

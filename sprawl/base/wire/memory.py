@@ -1,7 +1,7 @@
-"""The node's memory for requests that arrive or wait for their answers, and for answers that wait for their clients.
+"""Accounts for the memory of incoming and in-flight requests, and of responses that clients have not read yet.
 
-Plain bookkeeping: connections report sizes, and are told whether they may go on. Beyond all budgets, a connection may
-hold one read of `SCRATCH_BYTES`, so that small requests (heartbeats, commits, most fetches) always come in.
+Connections report sizes, and learn whether they may continue. Regardless of the budgets, a connection may hold one read
+of `SCRATCH_BYTES`, so that small requests (heartbeats, commits, most fetches) are never blocked.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ INITIAL_WINDOW: Final = 48 * 1024
 
 
 class ArrivingRequest:
-    """The memory that one connection holds for a request of which a part is still to come."""
+    """The memory that one connection holds for a partially received request."""
 
     __slots__ = ("_connection", "_memory", "granted", "held", "waits", "wanted")
 
@@ -45,25 +45,26 @@ class ArrivingRequest:
         return self._memory.grow(self, size)
 
     def release(self) -> None:
-        """The request has arrived whole, and was taken as such, or its connection is gone."""
+        """Releases the memory once the complete request has been accounted for, or its connection has closed."""
         self._memory.release(self)
 
 
 class RequestMemory:
-    """The budget for requests (Kafka's `queued.max.request.bytes`).
+    """The memory budget for requests (Kafka's `queued.max.request.bytes`).
 
-    A whole request is taken when it arrives and given back with its answer. Over budget, connections that have
-    requests under way pause reading until those are answered.
+    A complete request is charged on arrival, and released with its response. While the budget is exceeded, connections
+    with in-flight requests pause reading until those complete.
 
-    A request that arrives in pieces asks for memory as it grows. All arriving ones together may hold half the budget.
-    Those beyond wait in the order in which they came, except one: it may hold any amount, which counts once it has
-    arrived, so that a large request always finishes. The next one follows once the others are within the budget.
+    A partially received request asks for memory as it grows, and all such requests together may hold half the budget.
+    The others wait in arrival order, except for one that may hold any amount and is charged once complete, so that a
+    large request always finishes. The next one gets that privilege once the others are within the budget.
 
-    Requests of other nodes count, but never wait: nodes that wait for each other's memory would deadlock.
+    Inter-broker requests are charged but never wait, because brokers that waited for each other's memory would
+    deadlock.
     """
 
     def __init__(self, budget: int, allocate: Callable[[int], bytearray] = bytearray) -> None:
-        """`allocate` returns memory for at least so many bytes of a request."""
+        """`allocate` returns a request buffer of at least the given size."""
         self.allocate = allocate
         self._budget = budget
         self._whole = 0
@@ -83,7 +84,7 @@ class RequestMemory:
 
     @property
     def contended(self) -> bool:
-        """True if requests wait for memory that others hold."""
+        """True if any request is waiting for memory."""
         return bool(self._waiting)
 
     def take(self, size: int) -> None:
@@ -143,11 +144,11 @@ class RequestMemory:
 
 
 class AnswerMemory:
-    """The budget for answers: records read for fetches, and what clients have not taken off the connection yet.
+    """The memory budget for responses: records read for fetches, and data that clients have not read yet.
 
-    Fetches get less the more of it is in use. Once half of it is in use, large answers are sent from the files of their
-    records, which takes no memory, and clients that do not read their answers may be cut. Once all of it is in use,
-    fetches of large batches that are in no file wait for memory, in the order in which they came.
+    Fetches get less as usage grows. Above half the budget, large responses are sent directly from their files, which
+    takes no memory, and clients that do not read may be disconnected. When the budget is exhausted, fetches of large
+    batches that are not in a file wait for memory in arrival order.
     """
 
     def __init__(self, budget: int) -> None:
@@ -166,12 +167,12 @@ class AnswerMemory:
 
     @property
     def room(self) -> int:
-        """Returns the bytes that one more response may have: half of the rest, so that others get some too."""
+        """Returns the size limit for one more response, which is half the free memory so that others get a share."""
         return max(self.budget - self.taken, 0) // 2
 
     @property
     def spare(self) -> int:
-        """Returns the bytes that one request to another node may reserve. Such bytes never make the memory short."""
+        """Returns the bytes that one inter-broker request may reserve without causing memory pressure."""
         return 0 if self._waiting else max(self.budget // 2 - self.taken, 0) // 4
 
     def take(self, size: int) -> None:
@@ -184,9 +185,10 @@ class AnswerMemory:
             self._grant()
 
     async def reserve(self, size: int, seconds: float) -> int:
-        """Takes `size` bytes once they are free, and returns their number; 0 if they are not within `seconds`.
+        """Reserves `size` bytes once they are free, and returns that number, or 0 after a timeout of `seconds`.
 
-        A batch of more than half the budget reserves so much only, because it must have its turn, too."""
+        A reservation is capped at half the budget, so that even a larger batch is eventually served.
+        """
         size = min(size, self.budget // 2)
         if not self._waiting and self.taken + size <= self.budget:
             self.taken += size
@@ -217,9 +219,10 @@ class AnswerMemory:
 
 
 class AnswerRecords:
-    """The memory of the records that one fetch has read, until its answer is handed to the connection.
+    """The memory for the records that one fetch has read, until its response is handed to the connection.
 
-    It is given back with this object, because a fetch may end at any point."""
+    It is released together with this object, because a fetch can end at any point.
+    """
 
     __slots__ = ("_memory", "_reserved", "size")
 
@@ -229,14 +232,15 @@ class AnswerRecords:
         self._reserved = 0
 
     async def reserve(self, size: int, seconds: float) -> bool:
-        """Waits for memory for the next records, at most for `seconds`. Returns False if there is none.
+        """Waits up to `seconds` for memory for the next records. Returns False if none is available.
 
-        A fetch that holds records does not wait, because such fetches would wait for each other."""
+        A fetch that already holds records does not wait, because such fetches could deadlock.
+        """
         self._reserved = await self._memory.reserve(size, 0.0 if self.size else seconds)
         return self._reserved > 0
 
     def add(self, size: int) -> None:
-        """Counts records that were read. They take the place of the reservation."""
+        """Charges the records that were read, replacing the reservation."""
         self._memory.taken += size
         self.size += size
         if self._reserved:
@@ -258,7 +262,7 @@ class AnswerRecords:
 
 
 class Progress:
-    """Measures for how long a transfer has advanced by less than a tenth of its size."""
+    """Measures how long a transfer has advanced by less than 10% of its size."""
 
     __slots__ = ("_size", "since")
 
@@ -267,7 +271,7 @@ class Progress:
         self._size = 0
 
     def note(self, size: int, now: float) -> None:
-        """`size`: the received part of a request, or the unsent part of answers."""
+        """Records `size`, the received part of a request or the unsent part of the responses."""
         if self.since == math.inf or abs(size - self._size) * 10 >= self._size:
             self.since, self._size = now, size
 
@@ -276,10 +280,9 @@ class Progress:
 
 
 class UnreadAnswers:
-    """Holds memory for all answers until the client has read the last one, because none of it is free before that.
+    """Holds the memory of all responses until the client has read the last one, because none is freed earlier.
 
-    Parts of files take none. While memory is short, the connection closes if a transfer that holds some stands still
-    for too long.
+    File regions take no memory. Under memory pressure, the connection is closed if a transfer that holds memory stalls.
     """
 
     __slots__ = ("_held", "_memory", "_progress", "left", "size")
@@ -306,11 +309,11 @@ class UnreadAnswers:
         self._progress.end()
 
     def note_left(self, left: int, now: float) -> bool:
-        """Returns True if the client has read some bytes since the last call."""
+        """Returns True if the client has read any bytes since the last call."""
         reads, self.left = left < self.left, left
         self._progress.note(left, now)
         return reads
 
     def stalled(self, seconds: float, now: float) -> bool:
-        """Returns True if memory is short and the client has read next to nothing for so long."""
+        """Returns True if memory is low and the client has read almost nothing for the given time."""
         return self._held > 0 and self._memory.short and now - self._progress.since > seconds

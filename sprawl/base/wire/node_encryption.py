@@ -1,11 +1,11 @@
-"""Encrypts the connections between nodes by TLS.
+"""Encrypts inter-broker connections with TLS.
 
-Certificates prove nothing here, and no node verifies them. The peer handshake follows inside TLS. Its proofs cover the
-hash of the server's certificate (`tls-server-end-point`, RFC 5929). Someone between two nodes would have to show
-another certificate, so the proofs would fail. Where the listener speaks plain text, TLS begins when a node asks for it,
-with a key that the other node has made for its present run.
+Certificates are not verified here. Authentication is the peer handshake inside TLS, whose proofs cover the hash of the
+server's certificate (`tls-server-end-point`, RFC 5929). A man in the middle would have to present a different
+certificate, so the proofs would fail. On a plaintext listener, a broker upgrades to TLS on request, with an ephemeral
+key.
 
-Connections within one machine are not encrypted, because they do not leave its kernel.
+Connections within one host are not encrypted, because they never leave its kernel.
 """
 
 from __future__ import annotations
@@ -29,10 +29,10 @@ class NodeEncryption:
         expected: Callable[[str, int], bool] = lambda *_: False,
         stays_here: Callable[[str], bool] = is_loopback,
     ) -> None:
-        """`own` returns the TLS of this node's listener for nodes; None if it speaks plain text.
+        """`own` returns the TLS context of this broker's inter-broker listener, or None for plaintext.
 
-        `expected` tells if the listener at an address is thought to speak TLS. `stays_here` tells if connections to a
-        host stay within this machine.
+        `expected` returns whether the listener at an address is assumed to use TLS, and `stays_here` whether a host is
+        local.
         """
         self._own = own
         self._expected = expected
@@ -40,22 +40,24 @@ class NodeEncryption:
         self.stays_here = stays_here
 
     def speaks_tls(self, host: str, port: int) -> bool:
-        """Returns True if a connection to this listener begins with TLS."""
+        """Returns True if a connection to this listener starts with TLS."""
         found = self._found.get((host, port))
         return self._expected(host, port) if found is None else found
 
     def note_misunderstood(self, host: str, port: int, *, with_tls: bool) -> None:
-        """The listener closed the connection without an answer, so the next attempt begins in the other way. Listeners
-        change when a cluster gets TLS, and a node that was down does not know of that."""
+        """Switches between TLS and plaintext for the next attempt, after the listener closed without responding.
+
+        Listeners change when a cluster enables TLS, which a broker that was offline has missed.
+        """
         self._found[host, port] = not with_tls
 
     def note_gone(self, host: str, port: int) -> None:
-        """No process listens there. It may have closed its last connections because it died, not because of TLS."""
+        """Records a refused connection, which suggests that earlier closes were due to a crash rather than to TLS."""
         self._found.pop((host, port), None)
 
     @cached_property
     def server_context(self) -> ServerContext:
-        """Returns the TLS settings for connections from other nodes to a listener without TLS."""
+        """Returns the TLS context for inter-broker connections to a plaintext listener."""
         from cryptography import x509
         from cryptography.hazmat.primitives.asymmetric import ec
         from cryptography.hazmat.primitives.hashes import SHA256
@@ -80,7 +82,7 @@ class NodeEncryption:
         return server_context(KeyStore(pem, (certificate,)))
 
     def client_context(self) -> ssl.SSLContext:
-        """Shows the certificate of this node's own listener, because the other listener may ask for one."""
+        """Returns a context with this broker's listener certificate, because the peer may require a client certificate."""
         own = self._own()
         return self._anonymous if own is None else own.client_context
 

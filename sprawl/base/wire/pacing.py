@@ -1,13 +1,13 @@
-"""Moves the queue of a full node into its producers, where waiting records join larger batches.
+"""Moves a saturated broker's queue into its producers, where waiting records accumulate into larger batches.
 
-A record that waits in front of the node is a finished small batch. A record that waits in its producer costs the node
-almost nothing more. Like CoDel (RFC 8289), the pacer acts on a standing queue and leaves bursts alone. It measures only
-the wait until a request starts, so slow disks, replicas and object stores cause no pacing.
+A record that is queued at the broker is part of a small, finished batch, whereas one that waits in its producer adds
+almost no cost. Like CoDel (RFC 8289), the pacer acts on a standing queue and ignores bursts. It measures only the time
+until a request starts, so slow disks, replicas and object stores do not trigger it.
 
-Java's producers before 4.4 silently obey `throttle_time_ms` (KIP-219). They get evenly spread turns in a round.
-Other clients are only measured.
+Java producers before 4.4 honor `throttle_time_ms` silently (KIP-219), and get evenly spaced slots in a round. Other
+clients are only measured.
 
-docs/decisions/0061-pacing.md has the reasons for the constants.
+docs/decisions/0061-pacing.md explains the constants.
 """
 
 from __future__ import annotations
@@ -48,16 +48,16 @@ _VERSION: Final = re.compile(r"([0-9]{1,3})\.([0-9]{1,3})")
 
 
 def pauses_silently(software: str, version: str) -> bool:
-    """Returns True if the client obeys pauses. Java from 4.4 on and kafka-python would log a warning for each."""
+    """Returns True if the client honors pauses silently. Java 4.4 and later and kafka-python log a warning for each."""
     numbers = _VERSION.match(version)
     return software == _JAVA and numbers is not None and (int(numbers[1]), int(numbers[2])) < _JAVA_WARNS_SINCE
 
 
 class ProducerPace:
-    """One connection's requests in the present interval, and the pacer's decisions about the connection."""
+    """One connection's requests in the current interval, and the pacer's decisions about it."""
 
     def __init__(self, is_silent: bool, is_relay: bool, is_transactional: bool) -> None:
-        """`is_silent`: the client `pauses_silently`."""
+        """`is_silent` is the result of `pauses_silently` for the client."""
         self.is_relay = is_relay
         """The node at the other end pauses its clients."""
         self.takes_pauses = is_relay or (is_silent and not is_transactional)
@@ -87,7 +87,7 @@ class ProducerPace:
 
 @dataclass(frozen=True, slots=True)
 class ProduceDelay:
-    """Means over the produce requests of a period. Times are seconds."""
+    """Mean delays of the produce requests in one period, in seconds."""
 
     requests: int
     wait: float
@@ -113,7 +113,7 @@ class _DelaySums:
 
 
 class Pacer:
-    """One for each node."""
+    """Detects a standing produce queue, and assigns pauses to producers. Each broker has one."""
 
     def __init__(self) -> None:
         self.is_enabled: Callable[[], bool] = lambda: True
@@ -133,7 +133,7 @@ class Pacer:
         self._sums = _DelaySums()
 
     def starting(self, pace: ProducerPace, now: float, waited: float) -> None:
-        """Notes the start of a request. The caller then counts the request in `pace`."""
+        """Records the start of a request. The caller then counts the request in `pace`."""
         if now - self._began >= max(INTERVAL_SECONDS, self.round):
             self._end_interval(now)
         if not pace.requests:
@@ -144,9 +144,10 @@ class Pacer:
         self._sums.wait += waited
 
     def pause(self, pace: ProducerPace, arrival: float, now: float, leaders_round: float) -> float:
-        """Returns the seconds from an answer to the producer's next turn.
+        """Returns the seconds from a response to the producer's next slot.
 
-        The round counts from the request's arrival, so an answer that takes longer than a round has no pause."""
+        A round starts at the request's arrival, so a response that takes longer than a round has no pause.
+        """
         length = max(self.round, leaders_round)
         if not (length and pace.gathers and pace.takes_pauses):
             return 0.0
@@ -226,6 +227,6 @@ class Pacer:
 
 
 def _typical_cost(producers: list[ProducerPace]) -> float:
-    """Returns the mean cost of the clients, weighted by cost, so that many quiet ones do not lower it."""
+    """Returns the cost-weighted mean cost of the clients, so that many quiet clients do not lower it."""
     costs = [pace.cost for pace in producers if not pace.is_relay]
     return fsum(cost * cost for cost in costs) / fsum(costs) if any(costs) else 0.0

@@ -1,11 +1,11 @@
-"""Connections to the other nodes of the cluster: one for each node and lane, made when it is needed.
+"""Inter-broker connections, one per broker and channel, opened on demand.
 
-In: requests, for a node by number or for an address. Out: answers, or a `ClientError` that says whether the other node
-may have acted. Answers on one connection come in the order of the requests, so what may wait long goes in a lane of its
-own. Each connection begins with the proof that both ends are of this cluster (`sprawl.base.security.peers`), and that
-the other end is the node that is meant. Connections to other machines are encrypted
-(`sprawl.base.wire.node_encryption`). A request is never sent twice; what is lost with a connection fails, and the next
-request makes a new one.
+Requests go to a broker ID or an address, and return a response or raise a `ClientError` whose type indicates whether
+the peer may have processed them. Responses on a connection arrive in request order, so requests that may wait long use
+their own channel. Each connection starts by proving that both ends belong to this cluster
+(`sprawl.base.security.peers`), and that the peer is the intended broker. Connections to other hosts are encrypted
+(`sprawl.base.wire.node_encryption`). Requests are never retried: those lost with a connection fail, and the next one
+reconnects.
 """
 
 from __future__ import annotations
@@ -59,7 +59,7 @@ _IDLE_LANE_SECONDS: Final = 10.0
 
 
 class PeerRefusedError(NotConnectedError):
-    """Raised if the other end is not the expected node, or does not accept this one as a node of its cluster."""
+    """The peer is not the expected broker, or does not accept this broker as a member of its cluster."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -78,8 +78,7 @@ class PeerConnections:
         encryption: NodeEncryption | None = None,
         given_up: GivenUpNodes | None = None,
     ) -> None:
-        """`address_of` returns the present address of a node, if it is known. Without `encryption`, connections are
-        plain."""
+        """`address_of` returns a broker's current address, if known. Without `encryption`, connections are plaintext."""
         self._runtime = runtime
         self._me = me
         self._secrets = secrets
@@ -107,7 +106,7 @@ class PeerConnections:
 
     @contextmanager
     def cancellable_lane(self) -> Iterator[str]:
-        """Yields a lane for the exclusive use of one long request, so that no other request waits behind it.
+        """Yields an exclusive channel for one long request, so that it blocks no other request.
 
         A cancellation resets the connection. The other broker then cancels the request, even if it runs version 0.6.
         """
@@ -128,14 +127,14 @@ class PeerConnections:
         self.drop_lane(name)
 
     async def client_of(self, node_id: int, lane: str) -> KafkaClient:
-        """Returns the connection of a lane that has one user. Raises `ClientError`."""
+        """Returns the connection of a channel that has a single user. Raises `ClientError`."""
         address = self._address_of(node_id)
         if address is None:
             raise NotConnectedError(f"the address of node {node_id} is unknown")
         return (await self._lane(node_id, lane).connected(address)).client
 
     def prepare(self, node_id: int, message: Request, *, lane: str = "") -> None:
-        """Encodes the next `request` of a lane ahead, if there is a connection. Raises `ClientError`."""
+        """Encodes a channel's next `request` in advance, if it is connected. Raises `ClientError`."""
         found = self._lanes.get((node_id, lane))
         if found is not None:
             found.prepare(message)
@@ -143,24 +142,24 @@ class PeerConnections:
     async def request_at(
         self, host: str, port: int, message: Request, *, expect: type[R], timeout: float, lane: str = ""
     ) -> R:
-        """Sends a request to an address whose node id is unknown. Raises `ClientError`."""
+        """Sends a request to an address whose broker ID is unknown. Raises `ClientError`."""
         address = host, port
         return await self._ask(self._lane(address, lane), address, message, expect, timeout)
 
     async def identity_at(self, host: str, port: int) -> PeerIdentity:
-        """Returns the proven identity of the node at an address, with its cluster's id. Raises `ClientError`."""
+        """Returns the authenticated identity and cluster ID of the broker at an address. Raises `ClientError`."""
         address = host, port
         return (await self._lane(address, "").connected(address)).session.peer
 
     async def tls_to(self, host: str, port: int) -> ssl.SSLContext | None:
-        """Returns None if the listener there speaks plain text at first."""
+        """Returns the TLS context for an address, or None if its listener starts in plaintext."""
         encryption = self._encryption
         if encryption is None or not encryption.speaks_tls(host, port):
             return None
         return await self._runtime.in_thread(encryption.client_context)
 
     def drop(self, node_id: int, but: Container[str] = ()) -> None:
-        """Cuts the connections to a node, except the lanes in `but`. Requests under way there fail."""
+        """Closes the connections to a broker, except the channels in `but`. Their in-flight requests fail."""
         for (to, name), lane in self._lanes.items():
             if to == node_id and name not in but:
                 lane.cut()
@@ -169,18 +168,18 @@ class PeerConnections:
         return [session for lane in self._lanes.values() if (session := lane.session)]
 
     def end_revoked(self) -> None:
-        """Cuts the connections whose secret no longer counts."""
+        """Closes the connections that authenticated with a revoked secret."""
         for lane in self._lanes.values():
             if lane.session is not None and lane.session.secret not in self._secrets.accepted:
                 lane.cut()
 
     def drop_lane(self, name: str) -> None:
-        """Cut a lane to all nodes, and forget it: whom it was for is gone."""
+        """Closes a channel to all brokers and discards it, because its user is gone."""
         for key in [key for key in self._lanes if key[1] == name]:
             self._lanes.pop(key).cut()
 
     async def close(self) -> None:
-        """Closes all connections. Requests under way fail."""
+        """Closes all connections. In-flight requests fail."""
         self._closed = True
         while self._idle_lanes:
             self._idle_lanes.popitem()[1].cancel()
@@ -269,7 +268,7 @@ class PeerConnections:
         return _PeerConnection(client, handshake.session())
 
     async def _encrypted(self, client: KafkaClient, host: str) -> bool:
-        """Returns True if the peer handshake can begin inside TLS. Older nodes lack that. Raises `ClientError`."""
+        """Returns True if the peer handshake can run inside TLS, which older brokers lack. Raises `ClientError`."""
         encryption = self._encryption
         if encryption is None or (client.certificate is None and encryption.stays_here(host)):
             return False
@@ -297,7 +296,7 @@ class _Lane:
         self._closed = False
 
     def ready(self, address: Address) -> _PeerConnection | None:
-        """Returns the connection if it exists and no caller waits for it, because requests must stay in order."""
+        """Returns the connection if it exists and no caller is queued for it, because requests must stay in order."""
         return None if self._waiting else self._open(address)
 
     def prepare(self, message: Request) -> None:
@@ -368,7 +367,7 @@ class _Lane:
             raise failure
 
     def _failed(self) -> ClientError | None:
-        """The last failure, for one more to raise. Nothing was sent for it."""
+        """Returns the last failure for another caller to raise, whose request was not sent."""
         failure = self._failure
         if failure is None:
             return None
@@ -406,5 +405,5 @@ def _name(address: Address) -> str:
 
 
 def _readable(reason: str | None) -> str:
-    """Makes the text of an unknown sender safe for a log."""
+    """Sanitizes text from an unknown sender for the log."""
     return "".join(filter(str.isprintable, reason or ""))[:_LONGEST_REASON] or "refused without a reason"

@@ -1,10 +1,11 @@
-"""The requests of one connection, from their frames to their answers. Answers leave in request order.
+"""Processes one connection's requests, and sends the responses in request order.
 
-- Produce requests overlap. The broker appends their records in order of arrival, and waits for the disk and the
-  replicas of several requests at once. All connections share a budget of time for them (`produce_turns.py`).
-- Every other request runs alone, as in Kafka. So requests take effect in the order in which the client sent them,
-  for example a fetch and then a commit.
-- A relay has the requests of many clients (`broker/any_node/relay.py`). All overlap, and answers leave in any order.
+- Produce requests overlap. The broker appends their records in arrival order, and waits for the disk and the replicas
+  of several requests concurrently. All connections share a time budget for them (`produce_turns.py`).
+- Every other request runs alone, as in Kafka, so requests take effect in the order in which the client sent them, for
+  example a fetch followed by a commit.
+- A relay carries the requests of many clients (`broker/any_node/relay.py`). They all overlap, and responses are sent in
+  any order.
 """
 
 from __future__ import annotations
@@ -84,11 +85,11 @@ class Pipeline:
 
     @property
     def has_effects_to_come(self) -> bool:
-        """Returns True if a request is left that does more than to wait for news."""
+        """Returns True if any remaining request has side effects, rather than just waiting for data."""
         return bool(self.received) or any(pending.request.API_KEY not in _WAITING for pending in self.under_way)
 
     def receive(self, frames: list[Buffer], now: float, *, has_more: bool) -> None:
-        """`has_more`: the read has filled its buffer."""
+        """Accepts received frames. `has_more` is True if the read filled its buffer."""
         self._has_backlog = has_more and len(frames) > _WINDOW
         if not self.received:
             self._waiting_since = now
@@ -102,7 +103,7 @@ class Pipeline:
         self.received.clear()
 
     def close(self) -> None:
-        """Ends all requests, because the connection is lost."""
+        """Cancels all requests, because the connection is lost."""
         self._connection = None
         self.drop_received()
         for pending in self.under_way:
@@ -136,7 +137,7 @@ class Pipeline:
         connection.pace_reading()
 
     def restart_wait(self, now: float) -> None:
-        """Forgets the wait so far, because a quota, a limit or the client has caused it, and not the node's load."""
+        """Resets the measured wait, because a quota, a limit or the client caused it, rather than broker load."""
         self._waiting_since = now
         if self._pace is not None:
             self._pace.backlog_intervals = 0
@@ -196,7 +197,7 @@ class Pipeline:
     # -- answering ------------------------------------------------------------------------------------------
 
     def _follow(self, connection: Connection, pending: Pending, outcome: Outcome) -> None:
-        """Sends the answer in its turn, or waits for it."""
+        """Sends the response in order if it is ready, and otherwise waits for it."""
         if isinstance(outcome, Later):
             self._follow_later(pending, outcome)
         elif outcome is None or isinstance(outcome, Response):
@@ -239,7 +240,7 @@ class Pipeline:
         self._resume(pending, response)
 
     async def _response_to(self, pending: Pending, work: Awaitable[Response | None]) -> Response | None:
-        """Turns a failure into a refusal. Raises `Hangup`."""
+        """Converts a failure to an error response. Raises `Hangup`."""
         try:
             return await work
         except ApiError as error:
@@ -250,7 +251,7 @@ class Pipeline:
             return pending.refusal(logged_failure(str(self._connection or "a former client"), pending.request))
 
     def _answer(self, connection: Connection, pending: Pending, response: Response | None) -> None:
-        """Sends an answer in its order, together with others that may follow in this turn."""
+        """Sends a response in order, batched with any others that complete in this event loop iteration."""
         if type(response) is ProduceResponse and not response.throttle_time_ms:
             response.throttle_time_ms = self._pause_ms(connection.context, pending)
         try:
@@ -271,7 +272,7 @@ class Pipeline:
             asyncio.get_running_loop().call_soon(self._send_gathered)
 
     def _pause_ms(self, context: RequestContext, pending: Pending) -> int:
-        """Returns the producer's pause. A relay gets the negated round instead, which older nodes ignore."""
+        """Returns the producer's pause. A relay gets the negated round time instead, which older brokers ignore."""
         pacer = self._turns.pacer
         if context.relayed is not None:
             return -int(pacer.round * 1000)
@@ -288,7 +289,7 @@ class Pipeline:
             self.start_what_may_start()
 
     def _send_answers(self, connection: Connection) -> None:
-        """Sends all answers that are first in line; on a relay, all others too."""
+        """Sends the completed responses at the head of the queue or, on a relay, all completed responses."""
         under_way = self.under_way
         buffers: list[Buffer] = []
         while under_way and (answer := under_way[0].answer) is not None:

@@ -1,8 +1,8 @@
-"""Limits the time that produce requests take of one turn of the event loop, and shares it among their connections.
+"""Limits the time that produce requests take per event loop iteration, and shares it among connections.
 
-A turn serves every connection that has sent something. With a hundred busy producers it would last seconds, and
-heartbeats, commits, fetches and health checks would wait for it. So once the budget is used up, further producers wait
-in line, and their sockets are not read. Their batches grow meanwhile, which makes each record cheaper.
+An iteration serves every readable connection. With a hundred busy producers it would last seconds, delaying heartbeats,
+commits, fetches and health checks. Once the budget is spent, further producers are therefore queued, and their sockets
+are not read. Their batches grow meanwhile, which lowers the cost per record.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ offsets takes about twenty until followers have it. A turn without work takes so
 
 
 class ProduceTurns:
-    """One for each node. A connection starts a produce request only while `is_open`, and reports the time it took."""
+    """A broker's time budget. A connection starts a produce request only while `is_open`, and reports its duration."""
 
     def __init__(self) -> None:
         self.is_open = True
@@ -41,7 +41,7 @@ class ProduceTurns:
             loop.call_soon(self._next_turn, _TURNS_OF_OTHERS, loop.time() + _SECONDS_OF_OTHERS)
 
     def wait(self, resume: Callable[[], None]) -> None:
-        """Calls `resume` in a later turn, after all connections that wait already. Only while it is not open."""
+        """Calls `resume` in a later iteration, after all connections already queued. Call it only while not open."""
         self._waiting.append(resume)
 
     def _next_turn(self, left_to_others: int, deadline: float) -> None:

@@ -1,7 +1,7 @@
-"""Reads the header of the PROXY protocol, versions 1 and 2, with which a load balancer names its client.
+"""Parses PROXY protocol headers (versions 1 and 2), with which a load balancer passes on the client's address.
 
-The header comes before all other bytes, also before TLS. A listed address must send it, and no other address may,
-because the sender chooses the address that ACLs and limits see.
+The header precedes all other bytes, including TLS. A listed address must send it and no other address may, because the
+sender chooses the address that ACLs and limits apply to.
 """
 
 from __future__ import annotations
@@ -41,7 +41,7 @@ class ProxyGate:
         self._proxies = [ip_network(proxy, strict=False) for proxy in proxies]
 
     async def client_of(self, accepted: AcceptedSocket) -> tuple[str, int]:
-        """Takes the header from the socket, and no byte more. Raises `ProtocolError`, `OSError`."""
+        """Reads exactly the header from the socket. Raises `ProtocolError`, `OSError`."""
         if not self._is_proxy(accepted):
             return accepted.peer
         received = b""
@@ -58,9 +58,11 @@ class ProxyGate:
             raise ProtocolError(f"no whole PROXY header has arrived within {_HEADER_SECONDS:g} s") from None
 
     async def skip_header(self, accepted: AcceptedSocket) -> None:
-        """Drops the header of a health check on the HTTP port, if there is one. Raises `ProtocolError`, `OSError`.
+        """Discards a health check's header on the HTTP port, if there is one. Raises `ProtocolError`, `OSError`.
 
-        Its address does not count: the header is optional there, so a client of the balancer could have written it."""
+        Its address is ignored, because the header is optional there, so a client of the load balancer could have forged
+        it.
+        """
         if self._is_proxy(accepted):
             async with asyncio.timeout(_HEADER_SECONDS):
                 if await accepted.peek(4) in PROXY_STARTS:
@@ -72,7 +74,7 @@ class ProxyGate:
 
 
 async def refuse_header_before_tls(accepted: AcceptedSocket) -> None:
-    """Names an unexpected header, which would only fail the handshake. Raises `ProtocolError`, `OSError`."""
+    """Reports an unexpected header, which would otherwise be an obscure TLS error. Raises `ProtocolError`, `OSError`."""
     async with asyncio.timeout(_HEADER_SECONDS):
         if await accepted.peek(4) in PROXY_STARTS:
             raise ProtocolError(UNEXPECTED_PROXY_HEADER)
@@ -134,5 +136,5 @@ def _parse_v2(data: bytes) -> ProxyHeader | None:
 
 
 def _unmapped(address: IPv4Address | IPv6Address) -> IPv4Address | IPv6Address:
-    """Gives an IPv4 client one address, also if a socket for IPv6 has accepted it."""
+    """Converts an IPv4-mapped IPv6 address to IPv4, so that a client has the same address on either kind of socket."""
     return (address.ipv4_mapped or address) if isinstance(address, IPv6Address) else address

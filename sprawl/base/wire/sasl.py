@@ -1,8 +1,7 @@
-"""Logs a client in by SASL PLAIN (RFC 4616), SCRAM (RFC 5802, RFC 7677) or OAUTHBEARER (RFC 7628).
+"""The client side of SASL PLAIN (RFC 4616), SCRAM (RFC 5802, RFC 7677) and OAUTHBEARER (RFC 7628).
 
-`Scram` is a plain class: the server's messages go in, the client's come out. `prove` exchanges them over a
-connection. Exceptions contain no secrets. SCRAM also verifies the broker: one that does not know the password is
-refused.
+`Scram` computes the client's messages without I/O, and `prove` exchanges them over a connection. Exceptions contain no
+secrets. SCRAM also authenticates the broker, and rejects one that does not have the credential.
 """
 
 from __future__ import annotations
@@ -39,7 +38,7 @@ _DEFAULT_MECHANISM: Final = "GSSAPI"
 
 
 class SaslError(Exception):
-    """Not let in, or not by whom it should be."""
+    """Authentication failed, either of the client or of the broker."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -58,7 +57,7 @@ def jaas_options(given: Mapping[str, str]) -> dict[str, str]:
 
 
 def credentials_in(given: Mapping[str, str]) -> Credentials:
-    """Returns the login in the settings of a client. Raises `ValueError`."""
+    """Returns the credentials in a client's settings. Raises `ValueError`."""
     mechanism = given.get("sasl.mechanism", _DEFAULT_MECHANISM).upper()
     if mechanism not in MECHANISMS:
         raise ValueError(f"sasl.mechanism={mechanism}: Sprawl's clients know {', '.join(MECHANISMS)}")
@@ -74,7 +73,7 @@ def credentials_in(given: Mapping[str, str]) -> Credentials:
 
 
 class Scram:
-    """`first`, then `final` with the server's challenge, then `check` with its last word."""
+    """A SCRAM client. Call `first`, then `final` with the server's challenge, then `check` with its final message."""
 
     def __init__(self, credentials: Credentials, nonce: str) -> None:
         self._hash = SCRAM[credentials.mechanism]
@@ -121,7 +120,7 @@ class Scram:
 
 
 async def prove(client: KafkaClient, credentials: Credentials, random_bytes: bytes) -> int:
-    """Returns the lifetime of the login in milliseconds; 0: it does not end. Raises `SaslError`, `ClientError`."""
+    """Authenticates, and returns the session lifetime in ms, or 0 if unlimited. Raises `SaslError`, `ClientError`."""
     asked = SaslHandshakeRequest(mechanism=credentials.mechanism)
     hello = await client.request(asked, _VERSION, expect=SaslHandshakeResponse)
     if hello.error_code:

@@ -1,12 +1,12 @@
-"""Stands between asyncio's TLS transport and a Kafka connection, and hands answers over in small pieces.
+"""Sits between asyncio's TLS transport and a Kafka connection, and encrypts responses in small chunks.
 
-asyncio encrypts all that it is given at once, and then counts it as sent. A fetch answer of 55 MiB would hold the event
-loop for tens of milliseconds, and no budget would know of its encrypted copy. The channel encrypts `TURN_BYTES` in one
-turn of the loop at most, and only while the client reads. The rest stays where it is, and counts as unread. The channel
-reads parts of files (`FilePart`) piece by piece.
+asyncio encrypts everything that it is given immediately, and then counts it as sent. A 55 MiB fetch response would
+block the event loop for tens of milliseconds, and its encrypted copy would escape the memory budget. The channel
+encrypts at most `TURN_BYTES` per iteration, and only while the client is reading; the rest stays in place and counts as
+unread. File regions (`FilePart`) are read in chunks too.
 
-TLS knows no half-closed connections. A client that sends its last request and hangs up is served all the same: the
-connection ends once it has nothing left to do.
+TLS has no half-close. A client that sends its last request and disconnects is still served, and the connection closes
+once it has no work left.
 """
 
 from __future__ import annotations
@@ -39,7 +39,7 @@ Its next request would then wait for the 30 s in which asyncio keeps the socket 
 
 
 class TlsChannel(asyncio.BufferedProtocol):
-    """A protocol towards asyncio's transport, and a transport towards the connection."""
+    """Acts as a protocol toward asyncio's transport, and as a transport toward the connection."""
 
     def __init__(
         self,
@@ -49,7 +49,7 @@ class TlsChannel(asyncio.BufferedProtocol):
         below: asyncio.Transport | None = None,
     ) -> None:
         """`principal_of` returns the principal for a client's DER certificate, or raises `PrincipalRefused`. `below` is
-        the transport of a connection that began in plain text."""
+        the transport of a connection that started in plaintext."""
         self._connection = connection
         self._principal_of = principal_of
         self._transport: asyncio.Transport | None = None
@@ -89,7 +89,7 @@ class TlsChannel(asyncio.BufferedProtocol):
         self._connection.log_in(principal, tls.context.certificate_hash)
 
     async def start_tls(self, context: ServerContext) -> None:
-        """Encrypts a connection that began in plain text. Answers wait until that is done."""
+        """Upgrades a plaintext connection to TLS. Responses wait until the handshake is complete."""
         assert self._below is not None, "the connection began in plain text"
         problem: Exception | None = None
         transport: asyncio.Transport | None = None
@@ -178,7 +178,7 @@ class TlsChannel(asyncio.BufferedProtocol):
         return self._closing or self._lost
 
     def close(self) -> None:
-        """Closes once the client has everything."""
+        """Closes once all data has been sent."""
         if self._closing:
             return
         self._closing = True
@@ -240,9 +240,10 @@ class TlsChannel(asyncio.BufferedProtocol):
         self._write()
 
     def _next_piece(self) -> Buffer:
-        """Joins small buffers, because each piece becomes TLS records of its own.
+        """Returns the next chunk, joining small buffers because each chunk becomes separate TLS records.
 
-        Returns nothing if a part of a file must be loaded first. Raises `OSError`."""
+        It returns nothing if a file region must be loaded first. Raises `OSError`.
+        """
         parts: list[Buffer] = []
         room = PIECE_BYTES
         while self._backlog and room:

@@ -1,4 +1,4 @@
-"""Opens a tunnel to a broker through the connected node. `broker/any_node/tunnels.py` has the node's side."""
+"""Opens a tunnel to a broker through the connected one. `broker/any_node/tunnels.py` has the server side."""
 
 from __future__ import annotations
 
@@ -18,9 +18,9 @@ _NAMES_BROKER: Final = 5
 
 
 async def open_tunnel(client: KafkaClient, broker: int = -1, cluster_id: str | None = None) -> int | None:
-    """Leads a connection to a broker. Without a broker, the connection only gets to see the true brokers.
+    """Tunnels a connection to a broker or, without one, only makes Metadata return the real brokers.
 
-    Returns the id of the connected node; None if it offers no tunnels. Raises `ClientError`.
+    Returns the connected broker's ID, or None if it does not support tunnels. Raises `ClientError`.
     """
     if client.version_for(ApiVersionsRequest) < _NAMES_BROKER:
         return None

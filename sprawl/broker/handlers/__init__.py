@@ -1,6 +1,6 @@
-"""Answers Kafka's APIs. A module for each family checks access, calls a service, and shapes the answer.
+"""The Kafka API handlers. Each module authorizes a family of requests, calls a service, and builds the response.
 
-Each family is a class that is given its services and declares its APIs. Read `api.py` first. A handler gets a
-`RequestContext` and the parsed request, and returns the response or something that can be awaited for it. Requests
-that wait are in `sprawl.broker.pending`.
+A family is a class that receives its services and declares its APIs. Start with `api.py`. A handler takes a
+`RequestContext` and the parsed request, and returns the response or an awaitable for it. Delayed requests are in
+`sprawl.broker.pending`.
 """

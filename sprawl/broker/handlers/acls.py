@@ -1,6 +1,6 @@
 """Access control lists: DescribeAcls (29), CreateAcls (30), DeleteAcls (31).
 
-The controller changes them; every node answers what there is. Without an authorizer, all three answer
+The controller applies changes, and any broker can describe ACLs. Without an authorizer, all three return
 SECURITY_DISABLED.
 """
 

@@ -1,13 +1,13 @@
-"""Declares Kafka's APIs, each beside the method that answers it.
+"""Declares Kafka APIs as decorators on the methods that handle them.
 
     class ProducerHandlers(ApiHandlers):
         @api(ApiKey.DESCRIBE_PRODUCERS, served_by=PartitionLeaders(idempotent), access=Access.PER_ITEM)
         def describe_producers(self, context, request): ...
 
-A declaration names permitted callers, the required access, the node that answers, and the announced versions. Routing,
-access checks, ApiVersions, forwarding between nodes and docs/protocol.md derive from it. The error response for a whole
-request is declared beside its message (`sprawl_protocol.items`). "Adding an API" in docs/architecture.md has an
-example.
+A declaration specifies the permitted callers, the required access, the broker that serves the API, and the advertised
+versions. Routing, authorization, ApiVersions, forwarding and docs/protocol.md are derived from it. The error response
+for a whole request is declared with its message (`sprawl_protocol.items`). "Adding an API" in docs/architecture.md has
+an example.
 """
 
 from __future__ import annotations
@@ -41,7 +41,7 @@ class Callers(Enum):
 
 
 class Access(Enum):
-    """The access that an API needs, where it is no operation on the cluster."""
+    """The access that an API requires, other than an operation on the cluster resource."""
 
     PER_ITEM = auto()
     """The handler asks the authorizer for each item: topic, group, transactional id or resource."""
@@ -50,14 +50,14 @@ class Access(Enum):
 
 
 class ServedBy(Protocol):
-    """Selects the node that answers an API, and lets the others pass requests on."""
+    """Selects the broker that serves an API, and makes the other brokers forward requests to it."""
 
     def route(self, handler: Handler, forwarder: Forwarder) -> Handler:
-        """`handler` answers for this node alone; the result answers for the node that ought to."""
+        """Wraps `handler`, which serves requests locally, in a handler that routes them to the responsible broker."""
 
 
 class ThisNode:
-    """The node that is asked."""
+    """The broker that receives the request."""
 
     def route(self, handler: Handler, forwarder: Forwarder) -> Handler:
         return handler
@@ -65,7 +65,7 @@ class ThisNode:
 
 @dataclass(frozen=True, slots=True)
 class AdministrativeAct:
-    """An act that the audit records."""
+    """An action that the audit log records."""
 
     kind: str
     names: Callable[[Any, Any], Iterable[str]]
@@ -73,7 +73,7 @@ class AdministrativeAct:
 
 
 def succeeded(items: str, name: str = "name") -> Callable[[Any, Any], Iterator[str]]:
-    """Returns `AdministrativeAct.names` for a response whose list `items` has a name and an error code for each."""
+    """Returns `AdministrativeAct.names` for a response whose `items` each have a name and an error code."""
     return lambda _, answer: (getattr(item, name) for item in getattr(answer, items) if not item.error_code)
 
 
@@ -106,10 +106,11 @@ def api(
     access: Operation | Access | None = None,
     act: AdministrativeAct | None = None,
 ) -> Callable[[M], M]:
-    """Declares that a method answers an API. By default, the broker announces all versions of the message.
+    """Declares that a method handles an API. By default, the broker advertises all versions of the message.
 
-    `access`: an operation that clients must be allowed on the cluster, checked before the method is called; or
-    `Access.PER_ITEM` if the method itself asks the authorizer."""
+    `access` is either a cluster operation, which is authorized before the method is called, or `Access.PER_ITEM` if the
+    method calls the authorizer itself.
+    """
     assert key not in APIS, f"{key.name} has two handlers"
     declared = APIS[key] = Api(key, callers, served_by, announced_from, announced_to, access, act)
 
@@ -136,7 +137,7 @@ class ApiHandlers:
         )
 
     def routes(self) -> dict[ApiKey, Handler]:
-        """The handlers for this node alone."""
+        """The handlers that serve requests locally, without forwarding."""
         return {declared.key: self._checked(declared, getattr(self, name)) for name, declared in self.apis()}
 
     def _checked(self, declared: Api, handler: Handler) -> Handler:
@@ -145,9 +146,10 @@ class ApiHandlers:
         return for_callers(declared, handler)
 
     def routes_through(self, forwarder: Forwarder, wrapped: Callable[[Api, Handler], Handler]) -> dict[ApiKey, Handler]:
-        """Returns handlers that forward a request if another node must answer.
+        """Returns handlers that forward a request if another broker must serve it.
 
-        `wrapped` surrounds a handler on the node that answers, not on a node that forwards."""
+        `wrapped` is applied on the serving broker only, not on one that forwards.
+        """
         own = self.routes()
         return {
             declared.key: declared.served_by.route(wrapped(declared, own[declared.key]), forwarder)
@@ -181,7 +183,7 @@ def _for_permitted(authorizer: Authorizer, operation: Operation, handler: Handle
 
 
 def refused(context: RequestContext, request: Request, refusal: ApiError) -> Response:
-    """Raises the refusal where the response has no field for it."""
+    """Returns an error response, or raises the error if the response has no field for it."""
     answer = request.error_response(context.api_version, int(refusal.code), refusal.message)
     if answer is None:
         raise refusal
@@ -189,9 +191,7 @@ def refused(context: RequestContext, request: Request, refusal: ApiError) -> Res
 
 
 def audited(declared: Api, handler: Handler, audit: Audit) -> Handler:
-    """Reports successful requests to the audit, and only the parts that succeeded. Returns `handler` itself for an API
-    without an administrative act.
-    """
+    """Wraps `handler` to write the successful parts of requests to the audit log, if the API is administrative."""
     act = declared.act
     if act is None:
         return handler

@@ -1,7 +1,6 @@
-"""ApiVersions (18): the supported versions, and a check that the client has reached the intended node.
+"""ApiVersions (18): lists the supported APIs and the cluster's features, and detects misrouted clients.
 
-In: the client's name and version. Out: the APIs that are served here with their versions, and the features of the
-cluster. It lists only APIs with a handler.
+Only APIs that have a handler are listed.
 """
 
 from __future__ import annotations
@@ -34,7 +33,7 @@ _SOFTWARE: Final = re.compile(r"[a-zA-Z0-9](?:[a-zA-Z0-9.-]*[a-zA-Z0-9])?", re.A
 
 
 class _EncodedVersions(Response, api_key=ApiKey.API_VERSIONS):
-    """An encoded response that many connections get."""
+    """An encoded response that is shared by many connections."""
 
     frame: bytes = field(binary, default=b"")
 
@@ -52,8 +51,8 @@ class ApiVersionsHandlers(ApiHandlers):
         any_node_listeners: Container[str] = (),
         unfinished: bool = False,
     ) -> None:
-        """`served` returns the APIs for a client, by its software. On `any_node_listeners`, each node answers for
-        all. `unfinished`: announces versions, too, that Kafka calls unstable."""
+        """`served` returns the APIs for a client's software. On `any_node_listeners`, every broker serves all requests.
+        `unfinished` also advertises the versions that Kafka marks as unstable."""
         self._served = served
         self._image = image
         self._node_id = node_id
@@ -107,14 +106,14 @@ class ApiVersionsHandlers(ApiHandlers):
         )
 
     def _offered(self, context: RequestContext, software: str) -> Iterable[ApiKey]:
-        """Returns the announced APIs. Other nodes see all of them, because they may ask while this node is starting."""
+        """Returns the advertised APIs. Other brokers see all of them, because they may ask during startup."""
         if context.peer is not None:
             return REQUESTS
         served = (key for key in self._served(software) if APIS[key].callers is not Callers.NODES)
         return [key for key in served if not context.to_controller or key in CONTROLLER_APIS]
 
     def _misrouted(self, context: RequestContext, request: ApiVersionsRequest, image: MetadataImage) -> bool:
-        """Returns True if the client names another cluster or node than the one it has reached (KIP-1242)."""
+        """Returns True if the client expected a different cluster or broker (KIP-1242)."""
         if request.cluster_id is None:
             return False
         is_right_node = request.node_id == self._node_id or context.listener in self._any_node_listeners

@@ -1,6 +1,6 @@
-"""Requests of brokers to the controller (KIP-631, KIP-497, KIP-858).
+"""Broker-to-controller requests (KIP-631, KIP-497, KIP-858, KIP-730).
 
-BrokerRegistration, BrokerHeartbeat, AlterPartition, AssignReplicasToDirs, AllocateProducerIds (KIP-730).
+These are BrokerRegistration, BrokerHeartbeat, AlterPartition, AssignReplicasToDirs and AllocateProducerIds.
 """
 
 from __future__ import annotations
@@ -69,7 +69,7 @@ class BrokerHandlers(ApiHandlers):
     def heartbeat(
         self, context: RequestContext, request: BrokerHeartbeatRequest
     ) -> BrokerHeartbeatResponse | Awaitable[BrokerHeartbeatResponse]:
-        """Answers at once if the heartbeat changes nothing, as nearly all."""
+        """Responds immediately in the common case that the heartbeat changes nothing."""
         beat = Heartbeat(
             request.broker_id,
             request.broker_epoch,
@@ -89,7 +89,7 @@ class BrokerHandlers(ApiHandlers):
         return _heartbeat_response(outcome)
 
     def _watch_connection(self, connection: RequestContext | None, broker_id: int) -> None:
-        """Notices the death of a broker by its closed connection. A paused process keeps its connections open."""
+        """Detects a broker's death from its closed connection. A paused process keeps its connections open."""
         if connection is None or self._connections.get(broker_id) is connection:
             return
         self._connections[broker_id] = connection

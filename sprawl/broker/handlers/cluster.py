@@ -1,8 +1,8 @@
-"""The cluster and its metadata quorum: their description, members and features.
+"""APIs that describe and change the cluster, its metadata quorum and its features.
 
-For clients: DescribeCluster (60), DescribeQuorum (55), UpdateFeatures (57, KIP-584), UnregisterBroker (64),
-AddRaftVoter (80), RemoveRaftVoter (81) (KIP-853). The image and the quorum answer questions; the active controller
-makes changes. Between nodes: the quorum's own requests, and UpdateRaftVoter (82).
+Clients use DescribeCluster (60), DescribeQuorum (55), UpdateFeatures (57, KIP-584), UnregisterBroker (64), and
+AddRaftVoter (80) and RemoveRaftVoter (81) from KIP-853. Reads are served from the image and the quorum, and the active
+controller applies changes. Brokers also use the quorum's own requests, and UpdateRaftVoter (82).
 """
 
 from __future__ import annotations
@@ -84,7 +84,7 @@ class ClusterHandlers(ApiHandlers):
         *,
         listens_as_controller: bool = False,
     ) -> None:
-        """`listens_as_controller`: this node has a listener for clients with `bootstrap.controllers`."""
+        """`listens_as_controller` is True if this broker has a listener for clients with `bootstrap.controllers`."""
         self._quorum = quorum
         self._controller = controller
         self._endpoints = endpoints
@@ -95,8 +95,10 @@ class ClusterHandlers(ApiHandlers):
 
     @api(ApiKey.DESCRIBE_CLUSTER, access=Access.EVERYONE)
     def describe_cluster(self, context: RequestContext, request: DescribeClusterRequest) -> DescribeClusterResponse:
-        """Each node is an endpoint of brokers and, for clients with `bootstrap.controllers`, of controllers. These use
-        its controller listener if it has one."""
+        """Lists every node as a broker or, for clients with `bootstrap.controllers`, as a controller.
+
+        Controller endpoints use the node's controller listener, if it has one.
+        """
         if request.endpoint_type not in (_BROKERS, _CONTROLLERS):
             return DescribeClusterResponse(
                 error_code=ErrorCode.UNSUPPORTED_ENDPOINT_TYPE,
@@ -192,7 +194,7 @@ class ClusterHandlers(ApiHandlers):
         )
 
     def _quorum_nodes(self, image: MetadataImage) -> list[Node]:
-        """Returns the addresses of quorum nodes: as registered, or from the voters' record if a voter is no broker."""
+        """Returns the voters' registered addresses, or those in the voters record for a voter that is not a broker."""
         known = self._quorum.describe()
         nodes: list[Node] = []
         for replica in (*known.voters, *known.observers):
@@ -240,7 +242,7 @@ class ClusterHandlers(ApiHandlers):
     def unregister_controller(
         self, context: RequestContext, request: UnregisterControllerRequest
     ) -> UnregisterControllerResponse:
-        """Controllers are registered as voters only, so that RemoveRaftVoter leaves nothing to unregister."""
+        """Controllers are registered only as voters, so RemoveRaftVoter leaves nothing to unregister."""
         if request.controller_id in self._quorum.voters.ids:
             message = f"Controller {request.controller_id} is a voter: remove it from the voters first."
             return UnregisterControllerResponse(error_code=ErrorCode.INVALID_REQUEST, error_message=message)
@@ -312,7 +314,7 @@ def _change(version: int, update: FeatureUpdateKey) -> FeatureChange:
 
 
 def _address_in(listeners: Sequence[Listener]) -> Address | None:
-    """Returns the address of the listener for other nodes, or else of the first listener."""
+    """Returns the address of the inter-broker listener, or otherwise of the first listener."""
     matching = [listener for listener in listeners if listener.name == LISTENER] or list(listeners[:1])
     return Address(matching[0].host, matching[0].port) if matching and matching[0].host and matching[0].port else None
 
@@ -324,8 +326,9 @@ def _key(voter_id: int, directory_id: UUID) -> ReplicaKey:
 
 
 class QuorumHandlers(ApiHandlers):
-    """The metadata quorum's own requests (KIP-595, KIP-630): between nodes, answered by `QuorumService`, or, before
-    there is a cluster, by `Bootstrap`.
+    """The metadata quorum's own requests (KIP-595, KIP-630).
+
+    `QuorumService` handles them or, before the cluster exists, `Bootstrap`.
     """
 
     def __init__(self, service: QuorumService | Bootstrap) -> None:

@@ -1,7 +1,7 @@
 """Settings: DescribeConfigs (32), AlterConfigs (33), IncrementalAlterConfigs (44), ListConfigResources (74).
 
-Resources are topics, brokers, a broker's loggers, groups and client metrics subscriptions. Each resource of a request
-is judged by itself and answered by itself, in the order of the request.
+Resources are topics, brokers, broker loggers, groups and client metrics subscriptions. Each resource is validated
+independently, and results are in request order.
 """
 
 from __future__ import annotations
@@ -236,8 +236,7 @@ class ConfigHandlers(ApiHandlers):
         request: AlterConfigsRequest | IncrementalAlterConfigsRequest,
         alteration_of: Callable[[Any], W],
     ) -> tuple[dict[int, ApiError], dict[int, W]]:
-        """Returns resources that are refused at once, and the alterations of the others, by their places in the
-        request."""
+        """Returns the resources that are rejected immediately, and the alterations of the rest, by request index."""
         resources: Sequence[Any] = request.resources
         times = Counter((each.resource_type, each.resource_name) for each in resources)
         refusals: dict[int, ApiError] = {}
@@ -263,7 +262,7 @@ class ConfigHandlers(ApiHandlers):
     def list_config_resources(
         self, context: RequestContext, request: ListConfigResourcesRequest
     ) -> ListConfigResourcesResponse:
-        """Version 0 knows client metrics only; later ones list the kinds asked for, or all (KIP-1142)."""
+        """Version 0 lists only client metrics. Later versions list the requested types, or all (KIP-1142)."""
         image = self._image()
         if context.api_version < _LISTED_KINDS_SINCE:
             kinds: list[ConfigKind] = [ConfigKind.CLIENT_METRICS]
@@ -318,7 +317,7 @@ def _refused(alterations: dict[int, W], results: Sequence[object]) -> dict[int, 
 
 
 def _outcomes(resources: Iterable[Any], refusals: Mapping[int, ApiError]) -> list[AlterConfigsResourceResponse]:
-    """`refusals` has the refused resources by their places in the request."""
+    """Builds the results. `refusals` has the rejected resources by request index."""
     return [
         AlterConfigsResourceResponse(
             error_code=refusals[place].code if place in refusals else ErrorCode.NONE,
@@ -331,7 +330,7 @@ def _outcomes(resources: Iterable[Any], refusals: Mapping[int, ApiError]) -> lis
 
 
 def _warn_without_effect(changed: Iterable[tuple[ConfigTarget, Iterable[str]]]) -> None:
-    """The answer has no place for it: some clients take any message for a failure."""
+    """Logs the warning instead of returning it, because some clients treat any message as a failure."""
     for target, names in changed:
         for name, reason in without_effect(target, names).items():
             log.warning("%s %s: %s stored, but has no effect: %s", target.kind.name, target.name or "*", name, reason)
@@ -363,10 +362,10 @@ def _result_of(entry: ConfigEntry, request: DescribeConfigsRequest) -> DescribeC
 
 
 class EncodedConfigs(DescribeConfigsResponse):
-    """A response whose results are encoded for one version, in several turns of the event loop. They stay readable.
+    """A response whose results are encoded for one version over several event loop iterations, but remain readable.
 
-    Encoding a topic's settings takes 0.1 ms, and consoles ask for those of all topics at once. The bytes are those of
-    `DescribeConfigsResponse.build`: they are cut out of encoded responses with a few results.
+    Encoding one topic's settings takes 0.1 ms, and consoles request all topics at once. The bytes are identical to
+    those of `DescribeConfigsResponse.build`, because they are sliced from encoded responses with a few results each.
     """
 
     throttle_time_ms: int = field(int32, default=0)
@@ -387,7 +386,7 @@ class EncodedConfigs(DescribeConfigsResponse):
 
 
 def encode_results(results: Sequence[DescribeConfigsResult], version: int) -> bytes:
-    """Returns the bytes of up to 100 results within a response."""
+    """Returns up to 100 results, encoded as they appear in a response."""
     data = DescribeConfigsResponse(results=list(results)).encode(version)
     return (
         data[_THROTTLE_BYTES + 1 : -1] if DescribeConfigsResponse.is_flexible(version) else data[_THROTTLE_BYTES + 4 :]

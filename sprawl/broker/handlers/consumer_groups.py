@@ -82,7 +82,7 @@ class ConsumerGroupHandlers(ApiHandlers):
         )
 
     def _check(self, context: RequestContext, request: ConsumerGroupHeartbeatRequest) -> None:
-        """Raises `ApiError` if fields are missing that this kind of heartbeat needs."""
+        """Raises `ApiError` if the heartbeat lacks a field that its type requires."""
         epoch = request.member_epoch
         needs_member_id = context.api_version >= _MEMBER_ID_REQUIRED_SINCE or epoch > JOINING or epoch == LEAVING
         subscribes = request.subscribed_topic_names is not None or request.subscribed_topic_regex is not None
@@ -143,7 +143,7 @@ class ConsumerGroupHandlers(ApiHandlers):
         )
 
     def _must_see_topics(self, context: RequestContext, members: Iterable[Member]) -> None:
-        """Raises `ApiError` if a member has a topic that the client may not see."""
+        """Raises `ApiError` if a member has a topic that the client may not describe."""
         names = {
             partition.topic_name
             for member in members
@@ -164,7 +164,7 @@ def assignment_of(assigned: Iterable[TopicIdPartition] | None) -> Assignment | N
 
 
 def described_assignment(image: MetadataImage, partitions: Iterable[TopicIdPartition]) -> DescribedAssignment:
-    """Leaves out topics that were deleted."""
+    """Returns an assignment without its deleted topics."""
     topics = image.topics_by_id
     return DescribedAssignment(
         topic_partitions=[

@@ -1,4 +1,4 @@
-"""FindCoordinator (API 10): the node that coordinates a group or a transaction, and its address for the client."""
+"""FindCoordinator (10): returns the broker that coordinates a group or transaction, with its address for the client."""
 
 from __future__ import annotations
 
@@ -54,7 +54,7 @@ class CoordinatorHandlers(ApiHandlers):
         return Coordinator(key=key, node_id=node_id, host=at.host, port=at.port, error_message=None)
 
     def _locator(self, context: RequestContext, key_type: int, key: str) -> CoordinatorTopic[Any]:
-        """Raises `ApiError` if the client may not look for this coordinator, or if there is none of its kind."""
+        """Raises `ApiError` if the client is not authorized for this coordinator, or if its type is not available."""
         operation = Operation.DESCRIBE
         if key_type == CoordinatorKind.SHARE:
             if context.api_version < _SHARE_KEYS_SINCE:

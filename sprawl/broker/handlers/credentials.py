@@ -1,7 +1,7 @@
-"""Credentials of users: delegation tokens (KIP-48, KIP-373) and SCRAM passwords (KIP-554).
+"""User credentials: delegation tokens (KIP-48, KIP-373) and SCRAM passwords (KIP-554).
 
-CreateDelegationToken (38), Renew (39), Expire (40) and Describe (41); DescribeUserScramCredentials (50) and
-AlterUserScramCredentials (51).
+The APIs are CreateDelegationToken (38), Renew (39), Expire (40) and Describe (41), and DescribeUserScramCredentials
+(50) and AlterUserScramCredentials (51).
 """
 
 from __future__ import annotations
@@ -56,7 +56,7 @@ def _made_token(_: Any, answer: Any) -> Iterator[str]:
 
 
 class TokenHandlers(ApiHandlers):
-    """Delegation tokens. Only a client that has logged in by itself may ask, not one that has logged in by a token."""
+    """Delegation token APIs, which a client that authenticated with a token may not use."""
 
     def __init__(
         self,
@@ -176,7 +176,8 @@ class TokenHandlers(ApiHandlers):
         return DescribeDelegationTokenResponse(tokens=tokens)
 
     def _check_groups_unrestricted(self, owner: Principal) -> None:
-        """A token has no groups, so it would escape an ACL that denies something to a group. Raises `ApiError`."""
+        """Raises `ApiError` if an ACL denies something to the user's groups, because a token has none and would bypass
+        it."""
         for entry in self._image().security.acls.values() if owner.groups else ():
             if entry.permission is Permission.DENY and is_for_groups(entry, owner.groups):
                 message = f"{owner} gets no token, because an ACL denies something to {entry.principal}."
@@ -190,7 +191,7 @@ class TokenHandlers(ApiHandlers):
             )
 
     def _named(self, context: RequestContext, hmac: bytes) -> DelegationToken:
-        """Returns the token that a request names by its HMAC. Raises `ApiError`."""
+        """Returns the token with the request's HMAC. Raises `ApiError`."""
         _check_login(context)
         self._check_enabled()
         token = self._passwords.find(self._image().security.tokens, hmac)
@@ -209,7 +210,7 @@ class TokenHandlers(ApiHandlers):
 
 
 def _parties(token: DelegationToken) -> set[str]:
-    """Returns the principals that may describe a token without further rights."""
+    """Returns the principals that may describe a token without further permissions."""
     return {token.owner, token.requester, *token.renewers}
 
 

@@ -1,10 +1,8 @@
-"""Shares encoded parts of Metadata responses between clients.
+"""Caches encoded parts of Metadata responses, because a broker failure makes thousands of clients refresh at once.
 
-Returns the same bytes as `MetadataResponse.build`. A topic is encoded again only after a change, and the list of all
-topics is joined once per metadata image. When a broker fails, a thousand clients ask for everything at the same
-moment.
-
-The message stays declared in one place: the parts are cut out of encoded responses with a single item.
+The bytes are identical to those of `MetadataResponse.build`. A topic is re-encoded only after it changes, and the list
+of all topics is joined once per metadata image. The parts are sliced from encoded single-item responses, so the message
+is still declared in only one place.
 """
 
 from __future__ import annotations
@@ -37,7 +35,7 @@ _LISTS: Final = 10
 
 
 class EncodedMetadata(Response, api_key=ApiKey.METADATA, versions="0-13", flexible="9+"):
-    """An answer in the bytes of one version."""
+    """A response that is already encoded for one version."""
 
     version: int = field(int16, default=0)
     parts: list[Buffer] = field(binary, default_factory=list)
@@ -80,7 +78,7 @@ class _Layout:
         self._before_partition -= len(self._count(0))
 
     def answer(self, answer: MetadataResponse, topics: Sequence[Buffer], count: int) -> EncodedMetadata:
-        """`answer` has no topics of its own. `topics`: `count` encoded ones, in as many buffers as there may be."""
+        """Inserts `count` encoded `topics`, in any number of buffers, into `answer`, which has no topics."""
         data = answer.encode(self.version)
         end = len(data) - self._behind_topics
         head = data[: end - len(self._count(0))] + self._count(count)
@@ -88,7 +86,7 @@ class _Layout:
         return EncodedMetadata(version=self.version, parts=parts, throttle_time_ms=answer.throttle_time_ms)
 
     def topic(self, topic: MetadataResponseTopic) -> bytes:
-        """Returns the topic's bytes in a response."""
+        """Returns a topic, encoded as it appears in a response."""
         data = MetadataResponse(topics=[topic]).encode(self.version)
         return data[self._before_topic + len(self._count(1)) : len(data) - self._behind_topics]
 
@@ -97,7 +95,7 @@ class _Layout:
         return data[self._before_partition + len(self._count(len(partitions))) : len(data) - self._behind_partitions]
 
     def with_partitions(self, topic: bytes, partitions: Iterable[bytes], count: int) -> bytes:
-        """`topic`: without any."""
+        """Adds encoded partitions to `topic`, which has none."""
         end = len(topic) - self._behind_partitions
         return b"".join((topic[: end - len(self._count(0))], self._count(count), *partitions, topic[end:]))
 
@@ -117,7 +115,7 @@ class _TopicList:
 
 
 class EncodedTopics:
-    """The topics of one image after another, for clients of one kind."""
+    """Caches the encoded topics of successive images, for one kind of client."""
 
     def __init__(self, version: int) -> None:
         self.layout = _Layout(version)
@@ -146,7 +144,7 @@ class EncodedTopics:
         return encoded
 
     def forget_former(self, image: MetadataImage) -> None:
-        """Drops the encodings of deleted and changed topics, once they may be the majority."""
+        """Drops the encodings of deleted and changed topics, once they may make up most of the cache."""
         if len(self._known) > 2 * max(len(image.topics), self._kept) + _LOOKED_AT:
             self._known = {key: known for key, known in self._known.items() if image.topics.get(key[0]) is known[0]}
             self._kept = len(self._known)
@@ -154,7 +152,7 @@ class EncodedTopics:
     async def all(
         self, shown: ShowsTopics, image: MetadataImage, operations: int, scope: Scope = EVERYWHERE
     ) -> tuple[bytes, int]:
-        """Returns all topics of `image`, or of a later one, that are in `scope`: joined, and how many there are."""
+        """Returns the joined encodings and the count of all topics in `scope`, from `image` or a later one."""
         async with self._joining:  # requests that arrive in the meantime use this result
             known = self._lists.pop((operations, scope), None)
             if known is None or (known.image.topics is not image.topics and known.image.offset < image.offset):
@@ -181,5 +179,5 @@ class EncodedTopics:
 
 
 def plain(answer: Response | None) -> MetadataResponse:
-    """Returns a response with its topics as objects."""
+    """Returns a response with its topics decoded."""
     return answer.plain() if isinstance(answer, EncodedMetadata) else cast(MetadataResponse, answer)

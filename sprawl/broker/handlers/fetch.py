@@ -1,10 +1,11 @@
-"""Fetch (API 1): decides what consumers and followers may read. `pending_fetch.py` reads it, waits and answers.
+"""Fetch (1): decides what consumers and followers may read. `pending_fetch.py` reads, waits and responds.
 
-A consumer reads committed records of the topics that it may read. It may read from followers, up to the high watermark
-that the follower knows (KIP-392). Where `replica.selector.class` asks for it, a leader sends consumers to a replica in
-their rack, and tells its followers of a new high watermark at once.
+A consumer reads the committed records of topics that it is authorized for. It may read from a follower, up to that
+follower's high watermark (KIP-392). If `replica.selector.class` is set, a leader redirects consumers to a replica in
+their rack, and propagates a new high watermark to its followers immediately.
 
-A follower (another authenticated node) reads beyond the high watermark, and its offset tells the leader its progress.
+A follower, which must be an authenticated broker, reads past the high watermark, and its fetch offset reports its
+progress to the leader.
 """
 
 from __future__ import annotations
@@ -71,9 +72,9 @@ class FetchHandlers(ApiHandlers):
         memory: AnswerMemory | None = None,
         traffic: TrafficByTopic | None = None,
     ) -> None:
-        """`quorum` answers fetches of the metadata; `nearest` chooses among replicas for consumers; `hints` names the
-        new leader; `throttle` slows the copies of new replicas; `read_scheduler` lets producers go before cold reads;
-        `memory` limits unsent answers."""
+        """`quorum` serves metadata fetches, `nearest` selects replicas for consumers, and `hints` adds the new leader
+        to errors. `throttle` limits reassignment traffic, `read_scheduler` prioritizes producers over cold reads, and
+        `memory` limits unsent responses."""
         self._sessions = sessions
         self._quorum = quorum
         self.services = FetchServices(
@@ -93,7 +94,7 @@ class FetchHandlers(ApiHandlers):
 
     @api(ApiKey.FETCH, access=Access.PER_ITEM)
     def fetch(self, context: RequestContext, request: FetchRequest) -> FetchResponse | Awaitable[FetchResponse] | Later:
-        """Raises `ApiError`, also if a client claims to be a follower, or a node claims another node's id."""
+        """Raises `ApiError`, including if a client claims to be a follower, or a broker uses another broker's ID."""
         node, follower = self.services, replica_id_of(context, request)
         if follower < 0:
             nearest = None if context.passed_on else node.nearest
@@ -109,7 +110,7 @@ class FetchHandlers(ApiHandlers):
         return FollowerFetch(node, context, request, session, follower).begin()
 
     def session_of(self, context: RequestContext, request: FetchRequest) -> FetchSession:
-        """Returns the session with the partitions that a consumer wants. Raises `ApiError`."""
+        """Returns the session with a consumer's requested partitions. Raises `ApiError`."""
         now = self.services.clock.monotonic()
         epoch = request.session_epoch
         session = _session_of_connection(self._sessions, context, request, now) if epoch == FINAL_EPOCH else None
@@ -121,7 +122,7 @@ class FetchHandlers(ApiHandlers):
 
 
 def replica_id_of(context: RequestContext, request: FetchRequest) -> int:
-    """Returns a negative number for a consumer."""
+    """Returns the follower's broker ID, or a negative number for a consumer."""
     return request.replica_id if context.api_version < _REPLICA_STATE_SINCE else request.replica_state.replica_id
 
 
@@ -134,7 +135,7 @@ class ConsumerFetch(PendingFetch):
         session: FetchSession,
         nearest: NearestReplica | None,
     ) -> None:
-        """`nearest` is None for a consumer behind one address, because it cannot choose a replica."""
+        """`nearest` is None for a consumer that uses a single address, because it cannot choose a replica."""
         super().__init__(node, context, request, session)
         self.with_aborted = request.isolation_level == READ_COMMITTED
         self._nearest = nearest
@@ -143,7 +144,7 @@ class ConsumerFetch(PendingFetch):
         self._agree_on_terms()
 
     def _agree_on_terms(self) -> None:
-        """Tells the session all that answers depend on, beside its partitions. Any client may name any session."""
+        """Passes the session everything else that responses depend on, because any client can use any session ID."""
         node, context = self.node, self.context
         choice = int(node.clock.monotonic() / _CHOICE_SECONDS) if self._nearest and self.request.rack_id else 0
         client = context.principal, context.principal.groups, context.client_host, context.api_version
@@ -177,7 +178,7 @@ class ConsumerFetch(PendingFetch):
         return None
 
     def _admit(self, wanted: Wanted) -> Partition | None:
-        """Checks the consumer's rights and place. Returns None if the consumer must go elsewhere. Raises `ApiError`."""
+        """Authorizes the consumer and selects its replica. Returns None if it is redirected. Raises `ApiError`."""
         context, place, partition = self.context, wanted.place, wanted.partition
         wanted.leadership = UNCHECKED
         if partition is None or not partition.leading:
@@ -222,7 +223,7 @@ class ConsumerFetch(PendingFetch):
         super().refuse(wanted, error)
 
     def count_read(self, partition: Partition, size: int, *, is_first: bool) -> None:
-        """Leaves the nodes' own reads out of the partition's traffic, so that a query makes no hotspot."""
+        """Excludes internal reads from the partition's traffic, so that a query does not create a hotspot."""
         if self._is_client:
             partition.bytes_out += size
             partition.reads += is_first
@@ -307,7 +308,7 @@ class FollowerFetch(PendingFetch):
         return partition
 
     def count_slow_read(self, partition: Partition, size: int, *, is_first: bool) -> None:
-        """Leaves copies for replicas outside of the ISR out of the partition's load, because they end soon."""
+        """Excludes catch-up reads by replicas outside the ISR from the partition's load, because they are temporary."""
         insync = partition.replica.insync
         if insync is not None and self._follower in insync.isr:
             super().count_slow_read(partition, size, is_first=is_first)
@@ -319,10 +320,11 @@ class FollowerFetch(PendingFetch):
 
 
 def _diverged(fetch: PendingFetch, wanted: Wanted, partition: Partition) -> bool:
-    """Tells a reader where to truncate, if its last epoch ends earlier in this log (KIP-595).
+    """Returns the diverging epoch if the reader's last epoch ends earlier in this log (KIP-595).
 
-    Raises `ApiError` if the reader's epoch is newer than all epochs of this log, because its offset does not exist
-    here. A follower may lag behind the leader from which the consumer has read."""
+    Raises `ApiError` if the reader's epoch is newer than all epochs in this log, because its offset does not exist
+    here. That happens when a follower lags the leader from which the consumer last read.
+    """
     place = wanted.place
     epoch, end_offset = partition.whole_log.epoch_end(place.last_fetched_epoch)
     if epoch < 0:
@@ -338,7 +340,7 @@ def _diverged(fetch: PendingFetch, wanted: Wanted, partition: Partition) -> bool
 
 
 def _readable(router: Router, context: RequestContext, wanted: Wanted) -> Partition:
-    """Returns the replica that a consumer may read on this node. Raises `ApiError`."""
+    """Returns the local replica that a consumer may read. Raises `ApiError`."""
     named, index = wanted.topic, wanted.place.partition
     if context.api_version < ANY_REPLICA_SINCE:
         return router.find(named.name, named.id, index)
@@ -347,7 +349,7 @@ def _readable(router: Router, context: RequestContext, wanted: Wanted) -> Partit
 
 
 def _expect_cold(router: Router, context: RequestContext, session: FetchSession) -> None:
-    """Lets the cloud tier load the records of all partitions at once, not one after the other."""
+    """Makes the cloud tier prefetch the records of all partitions in parallel."""
     for wanted in session.partitions:
         with suppress(ApiError):  # the look comes to it
             whole_log = _readable(router, context, wanted).whole_log
@@ -357,7 +359,7 @@ def _expect_cold(router: Router, context: RequestContext, session: FetchSession)
 def _session_of_connection(
     sessions: FetchSessions, context: RequestContext, request: FetchRequest, now: float
 ) -> FetchSession | None:
-    """Returns the session without an id that a client's connection keeps; None if it cannot keep one."""
+    """Returns the implicit session of a client's connection, or None if the connection cannot keep one."""
     connection = context.connection
     if connection is None or request.session_id != NO_SESSION or context.is_from_a_node:
         return None

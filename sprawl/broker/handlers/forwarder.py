@@ -1,7 +1,7 @@
-"""Finds the node that must answer a request, and passes the request on to it in an envelope (API 58, KIP-590).
+"""Finds the broker that must serve a request, and forwards the request to it in an Envelope (58, KIP-590).
 
-In: the metadata image, connections to the other nodes. Out: leaders of partitions, coordinators of groups, live nodes,
-and the answers of these nodes. A request that was passed on already is answered where it is, or refused.
+It resolves partition leaders, group coordinators and live brokers from the metadata image. A request that has already
+been forwarded is served or rejected, but never forwarded again.
 """
 
 from __future__ import annotations
@@ -59,7 +59,7 @@ class Forwarder:
         *,
         any_node: bool,
     ) -> None:
-        """With `any_node`, clients ask any node instead of the right one (`sprawl.routing=any`)."""
+        """With `any_node`, clients may send any request to any broker (`sprawl.routing=any`)."""
         self.node_id = node_id
         self.clock = clock
         self.isolation = isolation
@@ -78,12 +78,11 @@ class Forwarder:
         return self._metadata.image
 
     def leader_of(self, name: str, topic_id: UUID, index: int) -> int:
-        """Returns the partition's leader, or NOBODY. Returns this node for a missing partition, so that its handler
-        reports the error."""
+        """Returns the partition's leader or NOBODY. A missing partition maps to this broker, which reports the error."""
         return self.leaders_of(name, topic_id, [index])[0]
 
     def leaders_of(self, name: str, topic_id: UUID, indexes: list[int]) -> list[int]:
-        """Returns `leader_of` several partitions, and looks their topic up once."""
+        """Like `leader_of` for several partitions, with a single topic lookup."""
         image = self._metadata.image
         topic = image.topics.get(name) if name else image.topics_by_id.get(topic_id)
         if topic is None:
@@ -92,7 +91,7 @@ class Forwarder:
         return [self.isolation.leader_of(topic, index) if 0 <= index < count else self.node_id for index in indexes]
 
     def coordinator_of(self, kind: CoordinatorKind, key: str) -> int:
-        """Returns NOBODY while a group or transaction has no coordinator; this node before there are any."""
+        """Returns the coordinator, NOBODY if it is offline, or this broker if the internal topic does not exist yet."""
         locator = self._coordinators.get(kind)
         leader = None if locator is None else locator.leader_of(key)
         return self.node_id if leader is None else leader
@@ -101,13 +100,13 @@ class Forwarder:
         return [broker.id for broker in self._metadata.image.brokers.values() if not broker.fenced]
 
     async def ask(self, node: int, handler: Handler, context: RequestContext, request: Request, timeout: float) -> Any:
-        """Returns the response of `node`; None if none is expected. Raises `ClientError`, `ApiError`."""
+        """Returns the response of `node`, or None if none is expected. Raises `ClientError`, `ApiError`."""
         if node == self.node_id:
             return await answer_of(handler(context, request))
         return await self.ask_other(node, context, request, timeout)
 
     async def ask_other(self, node: int, context: RequestContext, request: Request, timeout: float) -> Any:
-        """Returns and raises as `ask`, for a node other than this one."""
+        """Like `ask`, for a broker other than this one."""
         return await self._forward(node, context, request, timeout, self._lane(context))
 
     async def long_poll(self, node: int, context: RequestContext, request: Request, timeout: float) -> Any:
@@ -124,7 +123,7 @@ class Forwarder:
         return opened(request, context.api_version, answer)
 
     async def ask_controller(self, context: RequestContext, request: Request) -> Response:
-        """Returns the response of the active controller, or a refusal if there is none."""
+        """Returns the active controller's response, or an error response if there is no controller."""
         try:
             answer = await self._controller.ask(
                 sealed(context, request),
@@ -142,7 +141,7 @@ class Forwarder:
         return opened(request, context.api_version, answer)
 
     def _lane(self, context: RequestContext) -> str:
-        """One per client connection: its requests stay in their order, and wait for no other client's."""
+        """Returns a channel per client connection, so that its requests stay in order and never wait for other clients."""
         lane = f"client-{context.connection_id}"
         connection = context.connection
         if connection is not None and not connection.passes_on:
@@ -161,7 +160,7 @@ def sealed(context: RequestContext, request: Request) -> EnvelopeRequest:
 
 
 def opened(request: Request, version: int, answer: EnvelopeResponse) -> Response:
-    """The answer inside. Raises `ApiError` if the other node refused the envelope."""
+    """Returns the response inside an envelope. Raises `ApiError` if the other broker rejected the envelope."""
     if answer.error_code:
         raise ApiError(ErrorCode(answer.error_code), "The node that received the forwarded request refused it.")
     kind = type(request).RESPONSE
@@ -173,18 +172,17 @@ def opened(request: Request, version: int, answer: EnvelopeResponse) -> Response
 
 
 class EnvelopeHandlers(ApiHandlers):
-    """Packs and opens requests that one node passes on to another on a client's behalf (Envelope, API 58, KIP-590).
+    """Serves requests that another broker forwards on a client's behalf (Envelope, 58, KIP-590).
 
-    The envelope carries the client's request as it would be on the wire, its principal and its host: access is checked
-    where the request is answered. `Forwarder` sends envelopes (forwarder.py), `EnvelopeHandlers` opens and answers
-    them.
+    The envelope carries the client's encoded request, principal and host, so the serving broker does the authorization.
+    `Forwarder` sends the envelopes.
     """
 
     def __init__(
         self, routes: Mapping[ApiKey, Handler], calls: NodeCalls, quorum: MetadataQuorum | None = None
     ) -> None:
-        """`quorum`: requests of clients wait until this node has metadata. Without any, it would refuse for good what
-        another node, or itself a second later, allows."""
+        """Client requests wait until `quorum` has metadata. Without it, the broker would return a fatal error for
+        requests that another broker, or this one a second later, would allow."""
         self._routes = routes
         self._calls = calls
         self._quorum = quorum
@@ -215,7 +213,7 @@ class EnvelopeHandlers(ApiHandlers):
         )
 
     def _within(self, context: RequestContext, request: EnvelopeRequest, header: FrameHeader) -> RequestContext:
-        """Returns the context of a forwarded request, as if its client had asked here."""
+        """Returns the context of a forwarded request, as if its client were connected here."""
         return replace(
             context,
             api_version=header.api_version,
@@ -243,11 +241,11 @@ FENCED_LEADER_EPOCH is none of them: the metadata of the client is out of date, 
 
 @dataclass(frozen=True, slots=True)
 class SplitRequest(Generic[P, A]):
-    """Forwards the parts of one request to the nodes that can answer them, and merges the answers.
+    """Forwards the parts of one request to the brokers that serve them, and merges the responses.
 
-    A part that was certainly not carried out is sent again, to the node that should answer it by then, until the
-    deadline. A part with an unknown outcome is sent again only if a repetition is harmless. Parts for one node travel
-    together, in the client's order, on a connection used by this client only.
+    A part that was definitely not processed is retried at the currently responsible broker, until the deadline. A part
+    with an unknown outcome is retried only if it is idempotent. Parts for the same broker are sent together, in the
+    client's order, on a connection dedicated to this client.
     """
 
     node_of: Callable[[P], int]
@@ -262,8 +260,7 @@ class SplitRequest(Generic[P, A]):
     """Returns True if a part may be sent again after a failure with unknown outcome."""
 
     async def ask(self, parts: Sequence[P], timeout: float) -> list[A]:
-        """Returns the answers in the order of `parts`. An isolated node asks once, because it learns of no new
-        leaders."""
+        """Returns the responses in the order of `parts`. An isolated broker tries once, because its metadata is frozen."""
         clock, isolation = self.forwarder.clock, self.forwarder.isolation
         deadline = clock.monotonic() + timeout
         answers: dict[int, A] = {}
@@ -275,7 +272,7 @@ class SplitRequest(Generic[P, A]):
             await sleep(RETRY_PAUSE)
 
     async def _round(self, waiting: dict[int, P], answers: dict[int, A]) -> None:
-        """Sends everything in `waiting` once, and removes the parts that have their final answer."""
+        """Sends everything in `waiting` once, and removes the parts that have a final response."""
         by_node: dict[int, dict[int, P]] = {}
         for number, part in waiting.items():
             by_node.setdefault(self.node_of(part), {})[number] = part
@@ -289,7 +286,7 @@ class SplitRequest(Generic[P, A]):
                     del waiting[number]
 
     async def _ask_node(self, node: int, parts: Sequence[P]) -> list[tuple[A, bool]]:
-        """Returns the answer to each part, and whether the part may be sent again."""
+        """Returns each part's response, and whether the part may be retried."""
         try:
             answers = await self.send(node, parts)
         except ClientError as problem:

@@ -1,5 +1,7 @@
-"""Classic groups: JoinGroup (11), Heartbeat (12), LeaveGroup (13), SyncGroup (14). Groups of all kinds: DescribeGroups
-(15), ListGroups (16), DeleteGroups (42).
+"""Classic group membership, and the administration of all group types.
+
+Membership uses JoinGroup (11), Heartbeat (12), LeaveGroup (13) and SyncGroup (14). Administration uses DescribeGroups
+(15), ListGroups (16) and DeleteGroups (42).
 """
 
 from __future__ import annotations
@@ -61,8 +63,7 @@ _NOT_FOUND_SINCE: Final = 6
 def described_groups(
     authorizer: Authorizer, context: RequestContext, request: Any, describe: Callable[[RequestContext, Any], None]
 ) -> list[Any]:
-    """Returns the answers for groups of any kind. `describe` fills in the answer for its `group_id`, or raises
-    `ApiError`."""
+    """Returns the results for groups of any type. `describe` fills in one group's result, or raises `ApiError`."""
     (items,) = request.ITEMS
     answers = [items.answer(request.RESPONSE, group_id) for group_id in items.of(request)]
     for answer in answers:

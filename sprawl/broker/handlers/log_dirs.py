@@ -1,6 +1,6 @@
-"""Replicas on this node's disk: DescribeLogDirs (35), AlterReplicaLogDirs (34).
+"""Log directories: DescribeLogDirs (35), AlterReplicaLogDirs (34).
 
-A node has one directory, so a replica can only be moved to its present place.
+A broker has one directory, so a replica can only be moved to where it already is.
 """
 
 from __future__ import annotations
@@ -38,11 +38,12 @@ _TIMEOUT: Final = 5.0
 
 
 class AllLogDirs:
-    """Serves the directories of all nodes, where every node answers for all of them (`sprawl.routing=any`).
+    """Serves the log directories of all brokers, with `sprawl.routing=any`.
 
-    DescribeLogDirs names no broker, and here it may reach any of them. So the answer has the directories of all nodes,
-    each with its node's number before its path; this node's come first. By these names AlterReplicaLogDirs reaches the
-    nodes that own the directories. A connection that has named its broker (KIP-1242) gets only that broker's directory.
+    DescribeLogDirs does not specify a broker, and in this mode it may reach any of them. The response therefore lists
+    all brokers' directories, this broker's first, each prefixed with its broker ID. AlterReplicaLogDirs uses the
+    prefixes to reach the owners. A connection that has specified its broker (KIP-1242) gets only that broker's
+    directory.
     """
 
     def route(self, handler: Handler, forwarder: Forwarder) -> Handler:
@@ -72,7 +73,7 @@ class AllLogDirs:
 
 
 class LogDirOwners:
-    """The node whose directory a path names; this node for directories that no living node owns."""
+    """Maps a path to the broker that owns the directory, or to this broker if no live broker does."""
 
     def route(self, handler: Handler, forwarder: Forwarder) -> Handler:
         async def of_node(
@@ -148,7 +149,7 @@ class LogDirHandlers(ApiHandlers):
     def alter_replica_log_dirs(
         self, context: RequestContext, request: AlterReplicaLogDirsRequest
     ) -> AlterReplicaLogDirsResponse:
-        """A replica that is named for several directories belongs into the last, as in Kafka."""
+        """As in Kafka, the last directory wins if a replica is listed for several."""
         here = {(log.topic, log.partition) for log in self._logs.logs if log.topic != METADATA_TOPIC}
         verdicts: dict[str, dict[int, ErrorCode]] = {}
         for wanted in request.dirs:

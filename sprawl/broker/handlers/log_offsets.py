@@ -1,4 +1,4 @@
-"""Finds offsets in a log, and moves its start: ListOffsets (2), DeleteRecords (21), OffsetForLeaderEpoch (23)."""
+"""Offset lookup and record deletion: ListOffsets (2), DeleteRecords (21), OffsetForLeaderEpoch (23)."""
 
 from __future__ import annotations
 
@@ -50,7 +50,7 @@ _OFFSET_NOT_AVAILABLE_SINCE: Final = 5
 
 
 def _trimmed(_: Any, answer: Any) -> Iterator[str]:
-    """Leaves out the topics that Kafka Streams empties every 30 s, because they hold records on their way only."""
+    """Omits the repartition topics that Kafka Streams purges every 30 s, because their records are transient."""
     for topic_entry in answer.topics:
         if not topic_entry.name.endswith(_REPARTITION):
             for partition in topic_entry.partitions:
@@ -66,7 +66,7 @@ class LogOffsetHandlers(ApiHandlers):
         limits: LatestLimits,
         note_trim: Callable[[Partition], Awaitable[None]] | None = None,
     ) -> None:
-        """`note_trim` tells the cloud tier, if the node has one."""
+        """`note_trim` notifies the cloud tier, if the broker has one."""
         self._note_trim = note_trim
         self._router = router
         self._limits = limits
@@ -122,7 +122,7 @@ class LogOffsetHandlers(ApiHandlers):
         act=AdministrativeAct(RECORDS_DELETED, _trimmed),
     )
     async def delete_records(self, context: RequestContext, request: DeleteRecordsRequest) -> DeleteRecordsResponse:
-        """Answered once the deletion outlives the leader."""
+        """Responds once the deletion would survive a leader change."""
         response, deletions = DeleteRecordsResponse(), list[Awaitable[None]]()
         for topic_entry in request.topics:
             results = DeleteRecordsTopicResult(name=topic_entry.name)
@@ -202,7 +202,7 @@ async def _find_offset(
     lagging = partition.leading and not partition.replica.established
 
     def answer_with(found: tuple[int, int, int] | None) -> None:
-        """A record beyond what the client may read does not exist for it, unless the leader cannot know that yet."""
+        """Hides a record past the client's readable offset, unless the leader cannot determine that offset yet."""
         if found is not None and found[0] < readable:
             answer.offset, answer.timestamp, answer.leader_epoch = found
         elif lagging:
@@ -232,7 +232,7 @@ async def _find_offset(
 
 
 async def _lower_to(starts: list[StartOffset], partition: Partition, answer: ListOffsetsPartitionResponse) -> None:
-    """Lowers `latest` to the start offset of a resumed group, as far as retention has kept the records."""
+    """Lowers `latest` to a resumed group's start offset, but not below the log start offset."""
     for start in starts:
         offset = start.offset
         if offset is None and (record := await partition.whole_log.offset_for_timestamp(start.timestamp_ms)):
@@ -243,7 +243,7 @@ async def _lower_to(starts: list[StartOffset], partition: Partition, answer: Lis
 
 
 def _seam(partition: Partition, *, after: bool) -> int:
-    """Returns the last offset in the cloud tier, or the one `after` it; -1 if the partition is not tiered."""
+    """Returns the last offset in the cloud tier, or the one `after` it, or -1 if the partition is not tiered."""
     if partition.whole_log.cold is None or not partition.config.remote_storage_enable:
         return -1
     end = partition.whole_log.cold.end_offset
@@ -251,7 +251,7 @@ def _seam(partition: Partition, *, after: bool) -> int:
 
 
 def _not_available(partition: Partition) -> ApiError:
-    """KIP-207: a new leader's high watermark may be behind what its predecessor showed."""
+    """Returns the error for a new leader whose high watermark may still lag its predecessor's (KIP-207)."""
     return ApiError(
         ErrorCode.OFFSET_NOT_AVAILABLE,
         f"{partition} has a new leader, which does not know the high watermark yet: retry",

@@ -1,6 +1,6 @@
-"""This node's loggers as a resource with settings: which there are, how much each says, and changing that.
+"""Exposes the broker's loggers as a config resource, with Kafka's level names.
 
-In: names and Kafka's level names. Out: levels, or an `ApiError`. Changes last until the node stops.
+Level changes last until the broker stops.
 """
 
 from __future__ import annotations
@@ -25,13 +25,13 @@ _LEVELS: Final = {
 
 
 def levels() -> dict[str, str]:
-    """The level in force for each logger, by name."""
+    """Returns each logger's effective level, by name."""
     names = [ROOT, *sorted(logging.root.manager.loggerDict)]
     return {name: level_name(_logger(name).getEffectiveLevel()) for name in names}
 
 
 def level_name(level: int) -> str:
-    """Kafka's name of the least severe messages that are let through."""
+    """Returns Kafka's name for a logging level."""
     for name in ("DEBUG", "INFO", "WARN", "ERROR", "FATAL"):
         if level <= _LEVELS[name]:
             return name
@@ -39,7 +39,7 @@ def level_name(level: int) -> str:
 
 
 def change(changes: Sequence[ConfigChange], *, validate_only: bool) -> None:
-    """All or none. Raises `ApiError`."""
+    """Applies all level changes or none. Raises `ApiError`."""
     for change in changes:
         _check(change)
     if validate_only:

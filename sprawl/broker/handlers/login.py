@@ -1,7 +1,7 @@
-"""SaslHandshake (17) and SaslAuthenticate (36): clients and other nodes prove their identity.
+"""SaslHandshake (17) and SaslAuthenticate (36), which authenticate clients and other brokers.
 
-`ConnectionLogin` keeps the state of a connection. The mechanisms come from `NodeLogins` and `ClientLogins`. A client
-that fails gets an answer after a delay, and is disconnected. Without the answer, its library would retry for ever.
+`ConnectionLogin` holds a connection's state, and `NodeLogins` and `ClientLogins` provide the mechanisms. A client that
+fails gets a delayed error response, and is then disconnected. Without the response, its library would retry forever.
 """
 
 from __future__ import annotations
@@ -73,13 +73,13 @@ class Logins(Protocol):
     """A family of SASL mechanisms."""
 
     def enabled_on(self, listener: str) -> list[str]:
-        """Returns the mechanisms that the listener announces to clients."""
+        """Returns the mechanisms that the listener advertises to clients."""
 
     async def begin(self, mechanism: str, connection: RequestContext) -> SaslExchange | None:
-        """Returns None if the listener of the connection does not accept this mechanism."""
+        """Starts an exchange, or returns None if the connection's listener does not accept this mechanism."""
 
     def longest_session_ms(self, mechanism: str, listener: str) -> int:
-        """0 means no limit."""
+        """Returns the maximum session lifetime, or 0 if unlimited."""
 
 
 class LoginHandlers(ApiHandlers):
@@ -90,7 +90,7 @@ class LoginHandlers(ApiHandlers):
         delays: LoginDelays,
         count: Callable[[str, str, str], None] = lambda *_: None,
     ) -> None:
-        """`count` is called with the listener, the mechanism and the outcome of each login."""
+        """`count` is called with the listener, mechanism and outcome of each authentication."""
         self._count = count
         self._families = families
         self._clock = clock
@@ -164,8 +164,10 @@ class LoginHandlers(ApiHandlers):
         )
 
     def _lifetime_ms(self, mechanism: str, listener: str, client: AuthenticatedClient) -> int | None:
-        """Returns None for a session without end. An expired credential gives a session of 1 ms, because clients take
-        0 for no end (KAFKA-13848)."""
+        """Returns the session lifetime, or None if unlimited.
+
+        An expired credential gets 1 ms, because clients interpret 0 as unlimited (KAFKA-13848).
+        """
         limits = [limit for family in self._families if (limit := family.longest_session_ms(mechanism, listener))]
         if client.expires_ms is not None:
             limits.append(client.expires_ms - self._clock.wall_ms())
@@ -174,7 +176,7 @@ class LoginHandlers(ApiHandlers):
     async def _refused(
         self, context: RequestContext, reason: str, answer: SaslHandshakeResponse | SaslAuthenticateResponse
     ) -> Hangup:
-        """Waits, so that passwords cannot be guessed quickly. Returns what ends the connection after the answer."""
+        """Delays to slow down password guessing, and returns the `Hangup` that follows the response."""
         self._log(context.client_host, reason)
         await sleep(self._delays.after_failure(context.client_host, self._clock.monotonic()))
         return Hangup("failed to log in", answer)
@@ -187,12 +189,12 @@ class LoginHandlers(ApiHandlers):
 
 
 class ScramCredentials:
-    """Finds the credential that a client has to prove by SCRAM: a user's, or that of a delegation token."""
+    """Looks up the SCRAM credential of a user or a delegation token."""
 
     def __init__(
         self, image: Callable[[], MetadataImage], tokens: TokenPasswords, secrets: ClusterSecrets, runtime: Runtime
     ) -> None:
-        """The cluster's secret lets unknown users look the same on all nodes."""
+        """The cluster secret makes the fake credentials of unknown users identical on all brokers."""
         self._image = image
         self._tokens = tokens
         self._secrets = secrets
@@ -201,7 +203,7 @@ class ScramCredentials:
         """Credentials of tokens used lately, because it takes milliseconds to derive one."""
 
     async def of(self, user: ScramUser, mechanism: ScramMechanism) -> tuple[AuthenticatedClient, ScramCredential]:
-        """Returns a credential that no password fits if the user or the token is unknown."""
+        """Returns the credential, or one that matches no password if the user or token is unknown."""
         if user.by_token:
             token = self._image().security.tokens.get(user.name) if self._tokens.enabled else None
             if token is not None and is_valid_token(token, self._runtime.clock.wall_ms()):
@@ -238,10 +240,10 @@ class ScramCredentials:
 
 
 class ClientLogins:
-    """Mechanisms by which clients log in: PLAIN with users from settings, SCRAM with credentials from the metadata log,
-    and OAUTHBEARER with tokens of an issuer.
+    """The client mechanisms: PLAIN with users from settings, SCRAM with credentials from the metadata log, and
+    OAUTHBEARER with an issuer's tokens.
 
-    A node that starts lets clients wait until it has the cluster's metadata (`open`).
+    During startup, clients wait until the broker has the cluster's metadata (`open`).
     """
 
     def __init__(self, listeners: Mapping[str, ListenerLogins], runtime: Runtime) -> None:
@@ -252,7 +254,7 @@ class ClientLogins:
         self._credentials: asyncio.Future[ScramCredentials] = asyncio.get_running_loop().create_future()
 
     def open(self, credentials: ScramCredentials) -> None:
-        """Lets clients log in."""
+        """Allows clients to authenticate."""
         self._credentials.set_result(credentials)
 
     async def close(self) -> None:

@@ -1,7 +1,7 @@
 """Topics and their leaders: Metadata (3), DescribeTopicPartitions (75).
 
-Responses come from the image alone, with the addresses of the client's listener. Metadata may create topics that a
-client asks for (off by default), and then returns them once they are ready.
+Responses come from the image alone, with the addresses of the client's listener. If auto-creation is enabled (it is off
+by default), Metadata creates the requested topics, and returns them once they are ready.
 """
 
 from __future__ import annotations
@@ -151,7 +151,7 @@ class MetadataHandlers(ApiHandlers):
     async def _all(
         self, context: RequestContext, view: _View, encodings: EncodedTopics, *, tells: bool
     ) -> tuple[Sequence[bytes], int]:
-        """Returns the topics that the client may see, and their number."""
+        """Returns the topics that the client may describe, and their count."""
         scope = self._authorizer.scope(context, Operation.DESCRIBE, ResourceType.TOPIC)
         operations = self._operations_everywhere(context, tells=tells)
         if scope is not None and operations is not None:
@@ -168,7 +168,7 @@ class MetadataHandlers(ApiHandlers):
         return [b"".join(topics)], len(topics)
 
     def _operations_everywhere(self, context: RequestContext, *, tells: bool) -> int | None:
-        """Returns the operations to show with each topic, or None if they differ from topic to topic."""
+        """Returns the authorized operations for every topic, or None if they differ between topics."""
         if not tells:
             return NO_OPERATIONS_ASKED
         kind = ResourceType.TOPIC
@@ -198,7 +198,7 @@ class MetadataHandlers(ApiHandlers):
     def _one(
         self, context: RequestContext, view: _View, requested: MetadataRequestTopic, refused: Mapping[str, ErrorCode]
     ) -> TopicImage | MetadataResponseTopic:
-        """A requested topic, or the error of the request."""
+        """Returns a requested topic, or its error."""
         if requested.topic_id != NO_ID:
             if view.version < _REQUESTS_BY_ID_SINCE:
                 return _no_topic(ErrorCode.INVALID_REQUEST, requested)
@@ -277,7 +277,7 @@ class MetadataHandlers(ApiHandlers):
         return refused
 
     def _wanted(self, name: str) -> WantedTopic:
-        """The controller's defaults apply only where this broker has none of its own."""
+        """Returns the topic to create. This broker's defaults take precedence over the controller's."""
         broker = self._broker
         return WantedTopic(
             name,
@@ -286,7 +286,7 @@ class MetadataHandlers(ApiHandlers):
         )
 
     def _note_unmade(self, context: RequestContext, names: Sequence[str]) -> None:
-        """Most clients wait for such a topic without a word: Kafka makes it by default."""
+        """Logs a topic that was not auto-created, because most clients wait silently, expecting Kafka's default."""
         for name in names:
             if name not in self._noted and len(self._noted) < _NOTED_AT_MOST:
                 self._noted.add(name)
@@ -305,7 +305,7 @@ class MetadataHandlers(ApiHandlers):
     async def describe_topic_partitions(
         self, context: RequestContext, request: DescribeTopicPartitionsRequest
     ) -> DescribeTopicPartitionsResponse:
-        """Topics in the order of their names, from the cursor on, as many partitions as the limits allow (KIP-966)."""
+        """Returns topics in name order from the cursor, with as many partitions as the limits allow (KIP-966)."""
         view = self._view(context)
         image, cursor = view.image, request.cursor
         wanted = sorted({each.name for each in request.topics} or image.topics)
@@ -379,7 +379,7 @@ class MetadataHandlers(ApiHandlers):
 
 @dataclass(frozen=True, slots=True)
 class _View:
-    """Data of one response: an image, and the brokers that the client can reach."""
+    """The inputs of one response: an image, and the brokers that the client can reach."""
 
     image: MetadataImage
     routes: Routes
@@ -388,7 +388,7 @@ class _View:
 
     @property
     def kind(self) -> Hashable:
-        """Returns everything beside the topic that its part of the response depends on."""
+        """Returns the cache key: everything other than the topic that its encoding depends on."""
         fenced = frozenset(broker.id for broker in self.image.brokers.values() if broker.fenced)
         return (
             self.version,
@@ -437,8 +437,10 @@ class _View:
 
 
 def controller_for_clients(quorum: MetadataQuorum, reachable: Mapping[int, AdvertisedAddress]) -> int:
-    """Returns the quorum's leader, or this node if there is none or clients cannot reach it. Any broker accepts
-    requests for the controller."""
+    """Returns the quorum leader, or this broker if there is none or clients cannot reach it.
+
+    Any broker accepts controller requests.
+    """
     for node_id in (quorum.leader_id, quorum.node_id):
         if node_id in reachable:
             return node_id
@@ -446,7 +448,7 @@ def controller_for_clients(quorum: MetadataQuorum, reachable: Mapping[int, Adver
 
 
 def _may_come(refusal: ErrorCode) -> bool:
-    """Returns True if clients should wait for the topic. To librdkafka, any error but an unknown topic is final."""
+    """Returns True if clients should wait for the topic. librdkafka treats any error but an unknown topic as fatal."""
     return refusal.retriable or refusal is ErrorCode.TOPIC_ALREADY_EXISTS
 
 

@@ -1,7 +1,7 @@
-"""Mechanisms by which other nodes prove that they belong to the cluster, on the listener that nodes connect to.
+"""The SASL mechanisms with which brokers prove cluster membership on the inter-broker listener.
 
-`PeerExchange` runs the handshake of `sprawl.base.security.peers`. `GossipExchange` carries gossip's push-pulls: one
-frame in each SaslAuthenticate request.
+`PeerExchange` runs the handshake of `sprawl.base.security.peers`. `GossipExchange` carries gossip's push-pull sync, one
+frame per SaslAuthenticate request.
 """
 
 from __future__ import annotations
@@ -44,9 +44,8 @@ class NodeLogins:
         push_pull: Callable[[str], IncomingPushPull | None] = lambda _: None,
         given_up: GivenUpNodes | None = None,
     ) -> None:
-        """`listener` is the name of the listener that other nodes connect to. Without `encryption`, they do so in plain
-        text. `push_pull` begins a push-pull with a node at this host; it returns None while this node does not
-        gossip."""
+        """`listener` is the inter-broker listener's name. Without `encryption`, brokers connect in plaintext.
+        `push_pull` starts a push-pull with the broker at a host, and returns None while gossip is not running."""
         self._encryption = encryption
         self._me = me
         self._secrets = secrets
@@ -79,7 +78,7 @@ class NodeLogins:
         return None
 
     async def _admit(self, session: PeerSession) -> AuthenticatedClient:
-        """Raises `LoginRefused` for a node that the cluster has given up."""
+        """Raises `LoginRefused` for a broker that the cluster has permanently excluded."""
         if self._given_up is not None:
             await self._given_up.known.wait()
             try:
@@ -93,7 +92,7 @@ class NodeLogins:
         )
 
     async def _encrypted(self, connection: RequestContext) -> bytes:
-        """Lets TLS begin behind the answer if it has not yet. Returns the hash of this node's certificate."""
+        """Starts TLS after the response, unless it is already active. Returns the hash of this broker's certificate."""
         if connection.certificate_hash:
             return connection.certificate_hash
         encryption = self._encryption

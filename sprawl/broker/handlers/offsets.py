@@ -1,9 +1,9 @@
-"""The committed offsets of groups: OffsetCommit (8), OffsetFetch (9), OffsetDelete (47).
+"""Committed offsets: OffsetCommit (8), OffsetFetch (9), OffsetDelete (47).
 
-Topics are known by name up to version 9 and by id from version 10 on. Answers keep the order of the request.
+Topics are identified by name up to version 9, and by ID from version 10. Results are in request order.
 
-Offsets are shown only while this node surely coordinates the group. A node that was cut off, or slept, does not know
-the commits at its successor. (A commit needs no such care: it is written to the log's in-sync replicas.)
+Offsets are returned only while this broker is provably the coordinator, because one that was partitioned or paused has
+missed its successor's commits. A commit needs no such proof, because it is written to the in-sync replicas.
 """
 
 from __future__ import annotations
@@ -72,7 +72,7 @@ _TOO_LATE: Final = ApiError(ErrorCode.COORDINATOR_NOT_AVAILABLE, "not written wi
 
 
 class _Commit:
-    """One partition of an OffsetCommit on its way from request to answer."""
+    """One partition of an in-flight OffsetCommit."""
 
     def __init__(self, answer: PartitionErrorCode, at: TopicNamePartition, committed: CommittedOffset) -> None:
         self.answer = answer
@@ -104,7 +104,7 @@ def _refuse(commits: Iterable[_Commit], refusal: ApiError) -> None:
 
 
 class _CommitAnswer(Later):
-    """Is settled once the offsets are written, or at the timeout."""
+    """A response that completes once the offsets are written, or at the timeout."""
 
     __slots__ = ("_commits", "_response", "_written", "timeout")
 
@@ -125,14 +125,14 @@ class _CommitAnswer(Later):
             self.settle(self._response)
 
     def give_up(self) -> None:
-        """The offsets may still be written."""
+        """Completes with a timeout error. The offsets may still be written."""
         _refuse(self._commits, _TOO_LATE)
         self.settle(self._response)
 
 
 @dataclass(frozen=True, slots=True)
 class _FetchableOffsets:
-    """The offsets of one group, as one OffsetFetch shows them."""
+    """The offsets of one group, as returned by one OffsetFetch."""
 
     committed: GroupOffsets
     pending: Set[TopicNamePartition]
@@ -168,7 +168,7 @@ class OffsetHandlers(ApiHandlers):
         clock: Clock,
         note: Callable[[RequestContext, str, Sequence[str]], None],
     ) -> None:
-        """`note` gets the acts that the audit records, as `Audit.done`."""
+        """`note` receives the actions for the audit log, like `Audit.done`."""
         self._note = note
         self._coordinator = coordinator
         self._image = image
@@ -289,7 +289,7 @@ class OffsetHandlers(ApiHandlers):
         stable: bool,
         reader: OffsetReader,
     ) -> OffsetFetchResponseGroup:
-        """All topics that the group has offsets of, if `requested` is None."""
+        """Returns a group's offsets, for all its topics if `requested` is None."""
         answer = OffsetFetchResponseGroup(group_id=group_id)
         try:
             check_access(self._authorizer, context, Operation.DESCRIBE, group(group_id))
@@ -415,7 +415,7 @@ def _no_offset(index: int, error: ErrorCode) -> OffsetFetchResponsePartitions:
 
 
 def _old(partition: OffsetFetchResponsePartitions) -> OffsetFetchResponsePartition:
-    """The shape of versions up to 7, which know one group only."""
+    """Converts a response to the single-group layout of versions up to 7."""
     return OffsetFetchResponsePartition(
         partition_index=partition.partition_index,
         committed_offset=partition.committed_offset,
@@ -434,7 +434,7 @@ def find_topic(
     *,
     quiet: bool = False,
 ) -> tuple[ErrorCode, TopicImage | None]:
-    """Returns a topic by name or id, as requests about offsets have it, or the reason why the client cannot use it."""
+    """Returns the topic with the name or ID from an offset request, or the reason why the client cannot use it."""
     if isinstance(key, str):
         name, found = key, image.topics.get(key)
     elif (found := image.topics_by_id.get(key)) is not None:

@@ -1,14 +1,14 @@
-"""Produce (API 0): records in, offsets out once they are as safe as the producer asked for.
+"""Produce (0): appends records, and returns their offsets once they are as durable as `acks` requires.
 
-`acks=0` gets no answer; a failure then closes the connection, which is how a client learns of it (as in Kafka).
-`acks=1` and `acks=all` are answered when the partition says that the records are committed. The request's timeout is
-for other replicas: what waits for this node alone is never answered with REQUEST_TIMED_OUT.
+`acks=0` has no response, so a failure closes the connection to notify the client, as in Kafka. `acks=1` and `acks=all`
+complete when the partition reports the records as committed. The request's timeout applies to replication only, so a
+request that is waiting just for this broker never gets REQUEST_TIMED_OUT.
 
-Nearly all requests are appended at once. A batch whose check would take long goes through a thread first.
-Until it is appended, later requests of the same connection wait, so that a producer's records stay in their order.
-They also wait while this node opens a partition that it is about to lead.
+Almost all requests are appended immediately. A batch that is expensive to validate goes to a thread first. Until it is
+appended, later requests on the same connection wait, which preserves the producer's order. They also wait while the
+broker opens a partition that it is about to lead.
 
-One loop takes all batches of a request. Rights are checked once for each topic, and one object waits for all commits.
+One loop handles all batches of a request. Each topic is authorized once, and one object waits for all commits.
 """
 
 from __future__ import annotations
@@ -87,7 +87,7 @@ class _Producer:
 
 
 class _AppendTerms:
-    """The facts that all batches of a request share."""
+    """The parameters that all batches of a request share."""
 
     __slots__ = ("acks", "heard_ms", "timeout_ms", "transactional_id")
 
@@ -106,9 +106,11 @@ def _producer_of(connection: RequestContext) -> _Producer:
 
 
 def is_repeatable(data: PartitionProduceData) -> bool:
-    """Returns whether every batch has a producer id and sequence, so that sending it twice does no harm.
+    """Returns whether every batch has a producer ID and sequence number, so that a retry is safe.
 
-    A batch into which this node has written its log append time is none, because every leader would refuse it."""
+    A batch that this broker has stamped with its log append time is not retriable, because every leader would reject
+    it.
+    """
     try:
         batches = headers(data.records or b"")
         return all(header.producer_id >= 0 and not header.attributes & LOG_APPEND_TIME for _, header in batches)
@@ -134,10 +136,10 @@ class ProduceHandlers(ApiHandlers):
         traffic: ProducerTraffic | None = None,
         harm: ClientHarm | None = None,
     ) -> None:
-        """`hints` adds new leaders to responses. `read_scheduler` learns of waiting producers. `in_thread` runs long
-        functions. `guard` asks transaction coordinators. `pass_on` gets the batches for mirrors. `traffic` counts what
-        clients send. `settings_of` finds the targets of delay topics. `expiry_ms` dates producers, and spares `now_ms`
-        while the clock is not in doubt."""
+        """`hints` adds new leaders to responses, and `read_scheduler` is notified of waiting producers. `in_thread`
+        runs slow functions, and `guard` verifies transactions with their coordinators. `pass_on` forwards batches for
+        mirrors, `traffic` counts client traffic, and `settings_of` resolves the targets of delay topics. `expiry_ms`
+        timestamps producer state, and replaces `now_ms` while the clock is trusted."""
         self._settings_of = settings_of
         self._router = router
         self._open_partitions = router.open_partitions
@@ -178,7 +180,7 @@ class ProduceHandlers(ApiHandlers):
         return self._answer_later(queue.add(appending, step), answer, request)
 
     async def _look(self, connection: RequestContext, work: Work) -> Any:
-        """Runs a check of records in a thread."""
+        """Validates records in a thread."""
         try:
             return await self._in_thread(work)
         except ApiError as refusal:
@@ -189,8 +191,7 @@ class ProduceHandlers(ApiHandlers):
     async def _answer_later(
         self, appending: asyncio.Future[None], answer: ProduceAnswer, request: ProduceRequest
     ) -> Response | None:
-        """Answers once the records are appended. If the client disconnects, its records are dropped, except with
-        acks=0."""
+        """Responds once the records are appended. If the client disconnects, they are dropped, except with acks=0."""
         await (asyncio.shield(appending) if request.acks == 0 else appending)
         return await answer_of(answer.outcome())
 
@@ -202,7 +203,7 @@ class ProduceHandlers(ApiHandlers):
         answer: ProduceAnswer,
         began: float,
     ) -> Generator[Step, Any, None]:
-        """Yields work for a thread, and what it must wait for. `began` is the request's arrival."""
+        """Appends all batches, yielding thread work and anything to wait for. `began` is the request's arrival time."""
         version = context.api_version
         heard_ms = self._expiry_ms()
         now_ms = heard_ms or self._now_ms()
@@ -255,7 +256,7 @@ class ProduceHandlers(ApiHandlers):
         self._read_scheduler.produced(size)
 
     def _check_topic(self, context: RequestContext, terms: _AppendTerms, name: str) -> None:
-        """Raises `ApiError` if the client may not write to the topic. `name` is empty for an unknown id."""
+        """Raises `ApiError` if the client may not write to the topic. `name` is empty for an unknown ID."""
         if not -1 <= terms.acks <= 1:
             raise ApiError(ErrorCode.INVALID_REQUIRED_ACKS, f"acks must be 0, 1 or -1 (all), not {terms.acks}")
         if self._checks_access and name and not self._authorizer.authorize(context, Operation.WRITE, topic(name)):
@@ -268,7 +269,7 @@ class ProduceHandlers(ApiHandlers):
     def _find(
         self, context: RequestContext, terms: _AppendTerms, topic_data: TopicProduceData, index: int, began: float
     ) -> Generator[Step, Any, Partition]:
-        """Waits for a partition that this node is about to lead. Raises `ApiError`, first for missing rights."""
+        """Waits for a partition that this broker is about to lead. Raises `ApiError`, authorization errors first."""
         name, topic_id = topic_data.name, topic_data.topic_id
         self._check_topic(context, terms, self._router.topic_name(name, topic_id))
         try:
@@ -288,7 +289,7 @@ class ProduceHandlers(ApiHandlers):
         batch: Buffer,
         header: BatchHeader,
     ) -> Appended:
-        """Appends a checked batch, or passes it on to another cluster. Raises `ApiError`."""
+        """Appends a validated batch, or forwards it to another cluster. Raises `ApiError`."""
         if header.attributes & TRANSACTIONAL and terms.transactional_id is None:
             raise ApiError(
                 ErrorCode.TRANSACTIONAL_ID_AUTHORIZATION_FAILED,
@@ -313,7 +314,7 @@ class ProduceHandlers(ApiHandlers):
 
 
 def _write_if_lone_producer(partition: Partition, connection_id: int) -> None:
-    """Follows a request with a single batch. Several producers of one partition share their writes."""
+    """Runs after a single-batch request. A partition with several producers batches their writes instead."""
     if partition.latest_producer == connection_id:
         partition.replica.write_if_alone()
     partition.latest_producer = connection_id

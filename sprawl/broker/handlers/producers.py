@@ -1,5 +1,7 @@
-"""Producer ids. InitProducerId (API 22) gives idempotent and transactional producers their identity (KIP-98, KIP-360).
-DescribeProducers (API 61) lists the producers that have written to a partition lately (KIP-664).
+"""Producer IDs: InitProducerId (22) and DescribeProducers (61).
+
+The first assigns an identity to idempotent and transactional producers (KIP-98, KIP-360). The second lists a
+partition's active producers (KIP-664).
 """
 
 from __future__ import annotations
@@ -46,7 +48,7 @@ class ProducerHandlers(ApiHandlers):
         expired_before_ms: Callable[[], int],
         harm: ClientHarm | None = None,
     ) -> None:
-        """`expired_before_ms` returns the present time less `producer.id.expiration.ms`."""
+        """`expired_before_ms` returns the current time minus `producer.id.expiration.ms`."""
         self._producer_ids = producer_ids
         self._transactions = transactions
         self._router = router
@@ -104,7 +106,7 @@ class ProducerHandlers(ApiHandlers):
     async def describe_producers(
         self, context: RequestContext, request: DescribeProducersRequest
     ) -> DescribeProducersResponse:
-        """Followers answer, too, as in Kafka: an operator may ask for what a certain replica remembers."""
+        """Followers also respond, as in Kafka, so that an operator can inspect a specific replica's state."""
         response = DescribeProducersResponse()
         for asked in request.topics:
             partitions = [await self._writers_to(context, asked.name, index) for index in asked.partition_indexes]
@@ -123,7 +125,7 @@ class ProducerHandlers(ApiHandlers):
 
 
 def _claimed(request: InitProducerIdRequest) -> ProducerIdentity | None:
-    """Returns the identity that the producer had before, if it sends one. Raises `ApiError`."""
+    """Returns the producer's previous identity, if it sends one. Raises `ApiError`."""
     claimed = ProducerIdentity(request.producer_id, request.producer_epoch)
     if claimed == (NO_PRODUCER_ID, NO_EPOCH):
         return None
@@ -133,8 +135,10 @@ def _claimed(request: InitProducerIdRequest) -> ProducerIdentity | None:
 
 
 async def _described(producers: ProducerStates, expired_before_ms: int) -> list[ProducerState]:
-    """There may be 100,000, because short-lived producers are idempotent, too. Leaves out expired ones, which the log
-    forgets with its next check of retention."""
+    """Describes a partition's producers, of which there may be 100,000 because short-lived ones are idempotent too.
+
+    It omits expired producers, which the log drops at its next retention check.
+    """
     return [
         ProducerState(
             producer_id=producer_id,

@@ -1,8 +1,9 @@
-"""Holds back each answer of a coordinator until this node has proven that it still is the coordinator.
+"""Holds each coordinator response until the broker has proved that it is still the coordinator.
 
-A paused or cut off node would otherwise answer from stale groups, transactions and share partitions. The declaration of
-an API names the keys of its requests (`served_by.Coordinated`), so no handler asks for itself. With the node's lease,
-an answer goes at once. Without it, the fetches that commit a request's records are mostly its proof, too.
+A paused or partitioned broker would otherwise respond from stale groups, transactions and share partitions. An API's
+declaration specifies the keys of its requests (`served_by.Coordinated`), so handlers do not need their own checks.
+While the broker holds its lease, a response is sent immediately. Otherwise, the follower fetches that commit a
+request's records usually serve as its proof too.
 """
 
 from __future__ import annotations
@@ -22,7 +23,7 @@ from sprawl_protocol.message import Request, Response
 
 
 def proven(declared: Api, handler: Handler, coordinators: Coordinators) -> Handler:
-    """Returns `handler` itself for an API that no coordinator answers."""
+    """Wraps `handler` with the proof, or returns it unchanged if no coordinator serves the API."""
     served_by = declared.served_by
     if not isinstance(served_by, Coordinated):
         return handler
@@ -47,7 +48,7 @@ def _once_proven(context: RequestContext, request: Request, proofs: list[LeaderP
 async def _wait_for_proofs(
     context: RequestContext, request: Request, proofs: list[LeaderProof], outcome: Response | Awaitable[Response | None]
 ) -> Response | None:
-    """A refusal needs its proof, too, because it may end a producer or a member for good. Raises `ApiError`."""
+    """Waits for the proofs. An error needs one too, because it may be fatal to a producer or member. Raises `ApiError`."""
     answer: Response | ApiError | None
     try:
         answer = outcome if isinstance(outcome, Response) else await outcome

@@ -32,7 +32,7 @@ from sprawl_protocol.messages import (
 
 
 class MatchType(IntEnum):
-    """Kafka's numbers."""
+    """The match types, with Kafka's numbers."""
 
     EXACT = 0
     DEFAULT = 1
@@ -119,7 +119,7 @@ def _check_filter(components: Sequence[ComponentData]) -> None:
 
 
 def _matches(entity: QuotaEntity, components: Sequence[ComponentData], *, strict: bool) -> bool:
-    """`strict` excludes entities that name other types, too."""
+    """Returns whether an entity matches. `strict` also excludes entities with additional types."""
     if strict and len(entity) != len(components):
         return False
     kinds = {kind for kind, _ in entity}

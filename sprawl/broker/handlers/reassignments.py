@@ -1,7 +1,7 @@
-"""Placement and leadership on request: AlterPartitionReassignments (45), ListPartitionReassignments (46),
-ElectLeaders (43).
+"""Reassignments and elections: AlterPartitionReassignments (45), ListPartitionReassignments (46), ElectLeaders (43).
 
-The active controller answers for each partition. An accepted move has begun; the list shows moves under way.
+The active controller returns a result per partition. An accepted reassignment has started, and is listed until it
+completes.
 """
 
 from __future__ import annotations

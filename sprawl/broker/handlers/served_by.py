@@ -1,19 +1,19 @@
-"""Names the node that answers an API, for the declarations beside handlers (`api.py`).
+"""Specifies which broker serves an API, for use in handler declarations (`api.py`).
 
     ActiveController             the active controller
     PartitionLeaders             each partition's leader
-    CoordinatorOfGroup           the coordinator of the one group that the request is about
+    CoordinatorOfGroup           the coordinator of the request's single group
     CoordinatorsOfGroups         each group's coordinator
-    CoordinatorOfTransaction     the coordinator of the one transactional id that the request is about
-    CoordinatorsOfTransactions   the coordinator of each transactional id
-    CoordinatorsOfShares         the coordinator of each share partition
-    NamedBrokers                 the broker that a resource names
-    EveryNode                    all nodes, their answers together
-    EveryCoordinator             the same, from the state of their coordinators
+    CoordinatorOfTransaction     the coordinator of the request's single transactional ID
+    CoordinatorsOfTransactions   each transactional ID's coordinator
+    CoordinatorsOfShares         each share partition's coordinator
+    NamedBrokers                 the broker that a resource specifies
+    EveryNode                    all brokers, with their responses merged
+    EveryCoordinator             the same, from their coordinators' state
 
-Clients look for the right node themselves, but for the controller. Where every node answers for all of them
-(`sprawl.routing=any`, the HTTP API), the others are passed on, too: in parts, if parts have different nodes, whose
-answers become one.
+Normally only controller requests are forwarded, because clients find the other brokers themselves. With
+`sprawl.routing=any` and in the HTTP API, all requests are forwarded, split by broker if necessary, and the responses
+are merged.
 """
 
 from __future__ import annotations
@@ -49,7 +49,7 @@ T = TypeVar("T")
 
 @dataclass(frozen=True, slots=True)
 class ActiveController:
-    """If the controller hands over meanwhile and has done nothing, the next one is asked, as by Kafka's brokers."""
+    """Forwards to the active controller and, like Kafka, retries at its successor if it resigns without acting."""
 
     def route(self, handler: Handler, forwarder: Forwarder) -> Handler:
         def pass_on(context: RequestContext, request: Any) -> Any:
@@ -78,7 +78,7 @@ class ActiveController:
 
 
 def idempotent(request: object) -> bool:
-    """Declares that a repetition of any request of an API does no harm."""
+    """Declares that every request of an API is safe to retry."""
     return True
 
 
@@ -173,13 +173,13 @@ def _levels(request: Request) -> tuple[Items, Items]:
 
 
 def _partitions(request: Request) -> Iterable[tuple[Any, Any]]:
-    """Each partition asked about, with its topic."""
+    """Yields each requested partition, with its topic."""
     topics, partitions = _levels(request)
     return ((topic, partition) for topic in topics.of(request) for partition in partitions.of(topic))
 
 
 def _index(partition: Any) -> int:
-    """The number of a partition, under whichever name the message has it."""
+    """Returns a partition's index, whichever field name the message uses."""
     if isinstance(partition, int):
         return partition
     names = ("partition_index", "index", "partition")
@@ -203,17 +203,17 @@ def _share(request: Any, topics: Items, partitions: Items, items: Sequence[tuple
 
 
 class Coordinated(ABC):
-    """Marks the APIs that a coordinator answers from its state. Their answers need a proof (`proven_answers.py`)."""
+    """Marks the APIs that are served from a coordinator's state, whose responses need a proof (`proven_answers.py`)."""
 
     kind: CoordinatorKind
 
     @abstractmethod
     def keys(self, request: Any) -> Iterable[str] | None:
-        """Returns the keys that a request is about; None for all keys that this node coordinates."""
+        """Returns a request's keys, or None for all keys that this broker coordinates."""
 
 
 def _keys(request: Any, field: str) -> list[str]:
-    """Returns the group ids or transactional ids of a request: those of its list, or else the only one."""
+    """Returns a request's group IDs or transactional IDs, from its list or from its single field."""
     listed = [item if isinstance(item, str) else getattr(item, field) for item in request.ITEMS[-1].of(request)]
     return listed or [getattr(request, field, "")]
 
@@ -282,7 +282,7 @@ class CoordinatorOfTransaction(Coordinated):
     """The request's field with the transactional id. Without an id, the node that is asked answers."""
 
     def keys(self, request: Any) -> Iterable[str]:
-        """Other nodes ask about several transactions at once."""
+        """Returns the transactional IDs. Brokers batch several transactions in one request."""
         listed = [transaction.transactional_id for transaction in getattr(request, "transactions", ())]
         key = getattr(request, self.field)
         return listed or ([] if key is None else [key])
@@ -313,7 +313,7 @@ class CoordinatorsOfTransactions(Coordinated):
 
 
 class CoordinatorsOfShares(Coordinated):
-    """Nodes send these requests to the right coordinator themselves."""
+    """Each share partition's coordinator, to which brokers send these requests directly."""
 
     kind = CoordinatorKind.SHARE
 
@@ -331,7 +331,7 @@ class CoordinatorsOfShares(Coordinated):
 def _to_coordinator(
     handler: Handler, forwarder: Forwarder, kind: CoordinatorKind, field: str, timeout: float
 ) -> Handler:
-    """`field` names the request's field with the group id or transactional id."""
+    """`field` is the request's field for the group ID or transactional ID."""
 
     async def passed_on(node: int, context: RequestContext, request: Any) -> Any:
         try:
@@ -355,7 +355,7 @@ def _to_coordinator(
 
 
 def _to_coordinators(handler: Handler, forwarder: Forwarder, kind: CoordinatorKind, field: str) -> Handler:
-    """`field` names the field with the group id or transactional id, in each item and in older requests."""
+    """`field` is the field for the group ID or transactional ID, in each item and in older requests."""
 
     def coordinator_of(item: Any) -> int:
         return forwarder.coordinator_of(kind, item if isinstance(item, str) else getattr(item, field))
@@ -402,7 +402,7 @@ def _to_coordinators(handler: Handler, forwarder: Forwarder, kind: CoordinatorKi
 
 
 def _retriable(error: ErrorCode) -> ErrorCode:
-    """Replaces errors that clients would not retry by COORDINATOR_NOT_AVAILABLE."""
+    """Replaces errors that clients would not retry with COORDINATOR_NOT_AVAILABLE."""
     lost = (ErrorCode.LEADER_NOT_AVAILABLE, ErrorCode.BROKER_NOT_AVAILABLE)
     return ErrorCode.COORDINATOR_NOT_AVAILABLE if error in lost else error
 
@@ -461,7 +461,7 @@ class NamedBrokers:
 
 
 async def _in_shares(request: Any, keys: Sequence[K], ask: Callable[[K, Any], Awaitable[list[Any]]]) -> Any:
-    """Asks about the resources with the same key together. Returns all answers in the order of the request."""
+    """Sends one request per group of resources with the same key. Returns all results in request order."""
     places: dict[K, list[int]] = {}
     for place, key in enumerate(keys):
         places.setdefault(key, []).append(place)
@@ -526,7 +526,7 @@ class EveryCoordinator(EveryNode, Coordinated):
         return None
 
     def route(self, handler: Handler, forwarder: Forwarder) -> Handler:
-        """A client that asks each broker by name gets the whole list once, from the broker that represents all."""
+        """A client that queries each broker gets the full list once, from the broker that represents them all."""
         of_all = EveryNode.route(self, handler, forwarder)
 
         def handle(context: RequestContext, request: Any) -> Any:
@@ -538,7 +538,7 @@ class EveryCoordinator(EveryNode, Coordinated):
 
 
 def for_all_nodes(own: Handler, of_all: Handler, forwarder: Forwarder) -> Handler:
-    """Lets `of_all` answer clients where every node answers for all. `own` answers requests that were passed on."""
+    """Routes client requests to `of_all` where any broker serves all requests, and forwarded requests to `own`."""
     if not forwarder.any_node:
         return own
     return lambda context, request: (own if context.passed_on else of_all)(context, request)
@@ -551,15 +551,13 @@ def _as_many(answers: Sequence[T], questions: Sequence[Any]) -> Sequence[T]:
 
 
 def did_nothing(answer: Response) -> bool:
-    """Recognizes the response of a node that is no longer the controller, so that the next controller is asked: items
-    were refused with NOT_CONTROLLER, and none was carried out.
-    """
+    """Returns True if a former controller rejected items with NOT_CONTROLLER and processed none, so a retry is safe."""
     codes = set(_codes(answer))
     return ErrorCode.NOT_CONTROLLER in codes and ErrorCode.NONE not in codes
 
 
 def _codes(answer: Struct) -> Iterator[int]:
-    """Yields the error codes of all items, or the response's own if it refuses everything or has no items."""
+    """Yields the error codes of all items, or the top-level code if it is an error or there are no items."""
     own, lists = getattr(answer, "error_code", 0), _lists_with_codes(type(answer))
     if own or not lists:
         yield own

@@ -1,7 +1,7 @@
-"""ShareFetch (API 78) and ShareAcknowledge (79): members of share groups get records, and acknowledge them.
+"""ShareFetch (78) and ShareAcknowledge (79), with which share group members acquire and acknowledge records.
 
-A ShareFetch may carry acknowledgements of earlier records. They are stored while new records are read, and the answer
-waits for both. A fetch that finds nothing waits for new records, and for those that other members release.
+A ShareFetch may carry acknowledgements of earlier records. They are persisted while new records are read, and the
+response waits for both. A fetch that finds nothing waits for new records, or for other members to release some.
 """
 
 from __future__ import annotations
@@ -89,8 +89,8 @@ class ShareFetchHandlers(ApiHandlers):
         in_thread: InThread,
         old_rights: OldRights,
     ) -> None:
-        """`memory` limits unsent answers. `read_scheduler` lets producers go before cold reads. `in_thread` runs long
-        functions."""
+        """`memory` limits unsent responses, `read_scheduler` prioritizes producers over cold reads, and `in_thread`
+        runs slow functions."""
         self._shares = shares
         self._authorizer = authorizer
         self._clock = clock
@@ -128,9 +128,9 @@ class ShareFetchHandlers(ApiHandlers):
     async def begin_fetch(
         self, context: RequestContext, request: ShareFetchRequest
     ) -> tuple[ShareMember, ShareSession]:
-        """Opens a session, or takes the next request of one. Raises `ApiError`.
+        """Opens a session, or accepts its next request. Raises `ApiError`.
 
-        If another node passed the request on, that node keeps the session. The request then lists all partitions.
+        If the request was forwarded, the forwarding broker keeps the session, and the request lists all partitions.
         """
         member = self._member(context, request)
         _check_renewal(request)
@@ -148,7 +148,7 @@ class ShareFetchHandlers(ApiHandlers):
         return member, await self._session(context, request, member, partitions)
 
     def _follow(self, context: RequestContext, member: ShareMember) -> None:
-        """Releases the member's records once the other node ends the connection that it has for this client."""
+        """Releases the member's records when the forwarding broker closes this client's connection."""
         sessions, connection_id = self._shares.sessions, context.connection_id
         watched = sessions.has_connection(connection_id)
         self._shares.expect(member.group_id)
@@ -192,7 +192,7 @@ class ShareFetchHandlers(ApiHandlers):
         session: ShareSession,
         records: AnswerRecords,
     ) -> dict[TopicIdPartition, Delivered | ApiError]:
-        """Waits for records, up to the request's time. Returns partitions with records or errors."""
+        """Waits for records until the request's timeout. Returns the partitions with records or errors."""
         if request.share_session_epoch == CLOSING or request.max_records <= 0 or request.max_bytes <= 0:
             return {}
         began = self._clock.monotonic()
@@ -224,13 +224,13 @@ class ShareFetchHandlers(ApiHandlers):
         return fetched
 
     def _holds_up_others(self, member: ShareMember, shares: Iterable[LedSharePartition]) -> bool:
-        """Returns whether records wait for one that the member has not acknowledged."""
+        """Returns whether other records are blocked by one that the member has not acknowledged."""
         if self._shares.settings(member.group_id).delivery.queue is None:
             return False
         return any(share.holds_up_others(member.member_id) for share in shares)
 
     def _has_enough(self, request: ShareFetchRequest, member: ShareMember, shares: Iterable[LedSharePartition]) -> bool:
-        """Returns whether the partitions seem to have `MinBytes`. Records are locked only when the answer is due."""
+        """Estimates whether the partitions have `MinBytes`. Records are locked only when the response is due."""
         if request.min_bytes <= 1:
             return True
         wanted = min(request.min_bytes, request.max_bytes, self._max_response_bytes)
@@ -255,9 +255,9 @@ class ShareFetchHandlers(ApiHandlers):
         fetched: dict[TopicIdPartition, Delivered | ApiError],
         records: AnswerRecords,
     ) -> None:
-        """Adds what each loaded partition has, up to the limits of the request.
+        """Acquires the available records of each loaded partition, up to the request's limits.
 
-        Removes partitions whose share coordinator is away: the next fetch tries to load them again.
+        Partitions whose share coordinator is unavailable are removed, so that the next fetch tries to load them again.
         """
         max_records = request.max_records
         limit = max_bytes = min(request.max_bytes, self._max_response_bytes)
@@ -345,7 +345,7 @@ class ShareFetchHandlers(ApiHandlers):
     def begin_acknowledge(
         self, context: RequestContext, request: ShareAcknowledgeRequest
     ) -> tuple[ShareMember, ShareSession]:
-        """Takes the next request of a session. Raises `ApiError`."""
+        """Accepts a session's next request. Raises `ApiError`."""
         member = self._member(context, request)
         if context.passed_on:
             return member, ShareSession(context.connection_id)
@@ -386,7 +386,7 @@ class ShareFetchHandlers(ApiHandlers):
         return self._shares.get(SharePartitionKey(member.group_id, topic_id, index))
 
     def _member(self, context: RequestContext, request: ShareFetchRequest | ShareAcknowledgeRequest) -> ShareMember:
-        """Raises `ApiError`, also while the cluster does not serve share groups."""
+        """Raises `ApiError`, including while share groups are disabled."""
         self._shares.check_served()
         group_id, member_id = request.group_id, request.member_id
         if group_id is None:
@@ -442,7 +442,7 @@ def acknowledged_as(partition: TopicIdPartition, refusal: ApiError | None) -> Sh
 
 
 def by_topic(kind: Any, partitions: Iterable[tuple[TopicIdPartition, Any]]) -> list[Any]:
-    """Lists partitions by topic, as messages have them. `kind` is the struct of a topic."""
+    """Groups partitions by topic, as messages require. `kind` is the topic struct."""
     topics: dict[UUID, Any] = {}
     for (topic_id, _), answer in partitions:
         topics.setdefault(topic_id, kind(topic_id=topic_id)).partitions.append(answer)

@@ -1,5 +1,8 @@
-"""Share groups (KIP-932): ShareGroupHeartbeat (76), ShareGroupDescribe (77), and the APIs for their offsets:
-DescribeShareGroupOffsets (90), AlterShareGroupOffsets (91), DeleteShareGroupOffsets (92)."""
+"""Share group membership and offsets (KIP-932).
+
+The APIs are ShareGroupHeartbeat (76), ShareGroupDescribe (77), DescribeShareGroupOffsets (90), AlterShareGroupOffsets
+(91) and DeleteShareGroupOffsets (92).
+"""
 
 from __future__ import annotations
 
@@ -224,10 +227,7 @@ class ShareGroupHandlers(ApiHandlers):
         return answer
 
     def _initialized(self, group_id: str) -> Partitions:
-        """Returns the partitions that may have offsets. A group that does not exist has none, which is no error.
-
-        Raises `ApiError`.
-        """
+        """Returns the partitions that may have offsets, which is none for an unknown group. Raises `ApiError`."""
         try:
             return self._coordinator.share_group(group_id).state.states.initialized
         except ApiError as refusal:
@@ -325,13 +325,13 @@ class ShareGroupHandlers(ApiHandlers):
         return self._authorizer.authorize(context, operation, topic(name), quiet=operation is Operation.DESCRIBE)
 
     def _must(self, context: RequestContext, operation: Operation, group_id: str) -> None:
-        """Raises `ApiError`, also while the cluster does not serve share groups."""
+        """Raises `ApiError`, including while share groups are disabled."""
         check_share_groups(self._image().features)
         check_access(self._authorizer, context, operation, group(group_id))
 
 
 def _check_heartbeat(request: ShareGroupHeartbeatRequest) -> None:
-    """Raises `ApiError` if fields are missing that this kind of heartbeat needs."""
+    """Raises `ApiError` if the heartbeat lacks a field that its type requires."""
     epoch = request.member_epoch
     for wrong, problem in (
         (not 0 < len(request.member_id) <= _LONGEST_MEMBER_ID, f"a member id has 1 to {_LONGEST_MEMBER_ID} characters"),
@@ -347,7 +347,7 @@ def _check_heartbeat(request: ShareGroupHeartbeatRequest) -> None:
 def _offset(
     index: int, state: PartitionState | ApiError | None, end: int | None
 ) -> DescribeShareGroupOffsetsResponsePartition:
-    """Tells no start offset before a member has finished a record, as Kafka. The leader has chosen one by then."""
+    """Like Kafka, reports no start offset until a member has completed a record, although the leader has chosen one."""
     answer = DescribeShareGroupOffsetsResponsePartition(partition_index=index, start_offset=UNKNOWN_OFFSET)
     if isinstance(state, ApiError):
         answer.error_code, answer.error_message = int(state.code), state.message
@@ -361,8 +361,10 @@ def _offset(
 
 
 class ShareStateHandlers(ApiHandlers):
-    """States of share partitions, mostly for other nodes: InitializeShareGroupState (83), ReadShareGroupState (84),
-    WriteShareGroupState (85), DeleteShareGroupState (86), ReadShareGroupStateSummary (87).
+    """The share partition state APIs, which are mostly used between brokers.
+
+    They are InitializeShareGroupState (83), ReadShareGroupState (84), WriteShareGroupState (85), DeleteShareGroupState
+    (86) and ReadShareGroupStateSummary (87).
     """
 
     def __init__(self, coordinator: ShareStateCoordinator, authorizer: Authorizer) -> None:
@@ -437,7 +439,7 @@ async def _results(
     topic_kind: Callable[..., Any] = StateResult,
     partition_kind: Callable[..., Any] = PartitionResult,
 ) -> list[Any]:
-    """Asks about all partitions at once, and returns the results by topic. `ask` returns fields of a result."""
+    """Queries all partitions concurrently, and returns the results by topic. `ask` returns one result's fields."""
 
     async def result(topic_id: UUID, asked: Any) -> Any:
         try:

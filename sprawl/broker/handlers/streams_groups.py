@@ -1,7 +1,7 @@
 """Streams groups (KIP-1071): StreamsGroupHeartbeat (88), StreamsGroupDescribe (89), and
 StreamsGroupTopologyDescriptionUpdate (93).
 
-The broker creates the internal topics of an application when a member needs them, with that member's rights.
+The broker creates an application's internal topics when a member needs them, with that member's permissions.
 """
 
 from __future__ import annotations
@@ -121,7 +121,7 @@ class StreamsGroupHandlers(ApiHandlers):
         return response_of(context, answer, failures)
 
     def _check_topics(self, context: RequestContext, topology: StreamsTopology) -> None:
-        """Raises `ApiError` if an application cannot have these topics, or the member may not see them."""
+        """Raises `ApiError` if these topics are invalid for an application, or the member may not describe them."""
         names = sorted(topology.all_topics)
         internal = [name for name in names if name in INTERNAL_TOPICS]
         if internal:
@@ -182,7 +182,7 @@ class StreamsGroupHandlers(ApiHandlers):
     def streams_group_topology_description_update(
         self, context: RequestContext, request: StreamsGroupTopologyDescriptionUpdateRequest
     ) -> StreamsGroupTopologyDescriptionUpdateResponse:
-        """Refuses descriptions, as Kafka does without a plug-in that keeps them."""
+        """Rejects descriptions, as Kafka does without a plugin that stores them."""
         try:
             self._must(context, Operation.READ, request.group_id)
             raise ApiError(ErrorCode.UNSUPPORTED_VERSION, "this broker does not store descriptions of topologies")
@@ -197,7 +197,7 @@ class StreamsGroupHandlers(ApiHandlers):
         return self._authorizer.authorize(context, operation, topic(name), quiet=operation is Operation.DESCRIBE)
 
     def _must(self, context: RequestContext, operation: Operation, group_id: str) -> None:
-        """Raises `ApiError`, also while the cluster does not serve streams groups."""
+        """Raises `ApiError`, including while streams groups are disabled."""
         check_streams_groups(self._image().features)
         check_access(self._authorizer, context, operation, group(group_id))
 
@@ -212,7 +212,7 @@ def _new_topic(wanted: InternalTopic) -> WantedTopic:
 
 
 def check_heartbeat(request: StreamsGroupHeartbeatRequest) -> None:
-    """Raises `ApiError` if fields are missing that this kind of heartbeat needs, or have no place in it."""
+    """Raises `ApiError` if the heartbeat lacks a field that its type requires, or has one that is not allowed."""
     epoch, joins = request.member_epoch, request.member_epoch == JOINING
     kinds = (request.active_tasks, request.standby_tasks, request.warmup_tasks)
     subtopologies = [] if request.topology is None else request.topology.subtopologies
@@ -269,7 +269,7 @@ def _offsets_of(sent: Iterable[TaskOffset] | None) -> dict[TaskId, int] | None:
 def response_of(
     context: RequestContext, answer: StreamsHeartbeatAnswer, failures: str
 ) -> StreamsGroupHeartbeatResponse:
-    """`failures` tells why internal topics are still missing."""
+    """Builds the response. `failures` explains why internal topics are still missing."""
     response = StreamsGroupHeartbeatResponse(
         member_id=answer.member_id,
         member_epoch=answer.epoch,

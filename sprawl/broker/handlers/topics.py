@@ -1,7 +1,7 @@
-"""Making and removing topics: CreateTopics (19), DeleteTopics (20), CreatePartitions (37).
+"""Topic management: CreateTopics (19), DeleteTopics (20), CreatePartitions (37).
 
-Each item of a request is judged by itself and answered by itself. Answers wait until the new topic is usable on this
-node, so that the client's next request finds it.
+Each item is validated independently and has its own result. The response waits until a new topic is usable on this
+broker, so that the client's next request finds it.
 """
 
 from __future__ import annotations
@@ -199,7 +199,7 @@ class TopicHandlers(ApiHandlers):
     def _find_doomed(
         self, context: RequestContext, requested: Sequence[tuple[str | None, UUID]], charges: MutationCharges
     ) -> tuple[list[DeletableTopicResult], dict[UUID, str]]:
-        """The refusals, and what may be deleted. A client without DESCRIBE does not learn that a topic exists."""
+        """Returns the errors and the topics to delete. A client without DESCRIBE cannot learn that a topic exists."""
         image = self._image()
         may_delete_any = self._authorizer.authorize(context, Operation.DELETE, CLUSTER, quiet=True)
         times = Counter(requested)
@@ -286,8 +286,7 @@ class TopicHandlers(ApiHandlers):
         return self._authorizer.authorize(context, operation, topic(name), quiet=quiet)
 
     async def _settle(self, timeout_ms: int) -> None:
-        """Waits for this node to apply the change. After the time limit the response is sent all the same, because
-        the change is committed."""
+        """Waits for this broker to apply the change. A timeout is not an error, because the change is committed."""
         with suppress(TimeoutError):
             async with asyncio.timeout(max(timeout_ms, 0) / 1000):
                 await self._settled(self._image().offset)

@@ -1,7 +1,7 @@
-"""TxnOffsetCommit (API 28): a producer commits a group's offsets as part of its transaction (KIP-98, KIP-447).
+"""TxnOffsetCommit (28): commits a group's offsets as part of a producer's transaction (KIP-98, KIP-447).
 
-Up to version 4, the client has added the group to the transaction before (AddOffsetsToTxn). From version 5 on, the
-coordinator does that for it (KIP-890). Topics are known by name up to version 5 and by id from version 6 on.
+Up to version 4, the client first adds the group to the transaction with AddOffsetsToTxn. From version 5, the
+coordinator adds it implicitly (KIP-890). Topics are identified by name up to version 5, and by ID from version 6.
 """
 
 from __future__ import annotations

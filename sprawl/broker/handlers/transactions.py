@@ -1,8 +1,8 @@
-"""Transactions, answered by the coordinator of the transactional id: AddPartitionsToTxn (API 24), AddOffsetsToTxn (25),
-EndTxn (26), DescribeTransactions (65), ListTransactions (66).
+"""The transaction coordinator's APIs: AddPartitionsToTxn (24), AddOffsetsToTxn (25), EndTxn (26), DescribeTransactions
+(65), ListTransactions (66).
 
-Other nodes send versions 4 and 5 of AddPartitionsToTxn, with many transactions at once, before they append the first
-record of a transaction (KIP-890). Clients of version 2 of the protocol leave that to them.
+Brokers send the batched versions 4 and 5 of AddPartitionsToTxn before they append a transaction's first record
+(KIP-890). Clients that use transaction version 2 rely on that instead of adding partitions themselves.
 """
 
 from __future__ import annotations
@@ -180,7 +180,7 @@ class TransactionHandlers(ApiHandlers):
     async def _verify(
         self, addition: AddPartitionsToTxnTransaction, partitions: frozenset[TransactionPartition]
     ) -> Outcome:
-        """Adds a partition if the client has added its name, which stood for another topic then."""
+        """Verifies a partition, and adds it if the client added the same name when it referred to another topic."""
         try:
             missing = self._coordinator.missing(addition.transactional_id, _identity(addition), partitions)
             added = self._coordinator.describe(addition.transactional_id).partitions if missing else ()
@@ -338,7 +338,7 @@ def _known_to(version: int, code: ErrorCode) -> ErrorCode:
 
 
 def _matcher(pattern: str | None) -> Callable[[str], bool] | None:
-    """Raises `ApiError`. RE2 takes linear time, so that no pattern can hold up the broker."""
+    """Compiles a pattern with RE2, whose linear time keeps any pattern from blocking the broker. Raises `ApiError`."""
     if not pattern:
         return None
     compiled = compile_regex(pattern)
@@ -346,7 +346,7 @@ def _matcher(pattern: str | None) -> Callable[[str], bool] | None:
 
 
 class LeadersOfMarkers:
-    """The leader of each partition that a marker is for. Coordinators and most administrators ask it themselves."""
+    """The leader of each marker's partition. Coordinators and most admin clients send to it directly."""
 
     def route(self, handler: Handler, forwarder: Forwarder) -> Handler:
         async def pass_on(context: RequestContext, request: WriteTxnMarkersRequest) -> WriteTxnMarkersResponse:
@@ -386,9 +386,9 @@ class LeadersOfMarkers:
 
 
 class TransactionMarkerHandlers(ApiHandlers):
-    """WriteTxnMarkers (API 27): the transaction coordinator ends a transaction in the partitions that this node leads.
+    """WriteTxnMarkers (27), with which a coordinator ends a transaction in the partitions that this broker leads.
 
-    An administrator may send it too, to abort a transaction that no coordinator ends (`kafka-transactions abort`).
+    An administrator can also send it, to abort a hanging transaction (`kafka-transactions abort`).
     """
 
     def __init__(self, router: Router, groups: GroupCoordinator, authorizer: Authorizer) -> None:
@@ -430,7 +430,7 @@ class TransactionMarkerHandlers(ApiHandlers):
         return response
 
     def _append(self, partition: TransactionPartition, leader_epoch: int, marker: WritableTxnMarker) -> Commit:
-        """`leader_epoch` is -1 if the sender names none. Raises `ApiError`."""
+        """Appends one marker. `leader_epoch` is -1 if the sender specifies none. Raises `ApiError`."""
         name, index, topic_id = partition
         leader = self._router.leader(name, index) if topic_id == NO_ID else self._router.leader_by_id(topic_id, index)
         leader.check_epoch(leader_epoch)
@@ -450,7 +450,7 @@ class TransactionMarkerHandlers(ApiHandlers):
 
 
 async def _replicated(commits: list[tuple[PartitionErrorCode, Commit]]) -> None:
-    """Waits until the markers are on all in-sync replicas, and notes the errors of those that are not."""
+    """Waits until the markers are on all in-sync replicas, and records the errors of those that fail."""
     waiting = asyncio.gather(*(commit.wait() for _, commit in commits), return_exceptions=True)
     with suppress(TimeoutError):  # told below, for each partition
         async with asyncio.timeout(_REPLICATION_SECONDS):

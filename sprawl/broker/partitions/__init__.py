@@ -1,5 +1,5 @@
-"""Partitions on this node: leading, following, the high watermark, and requests that wait for it.
+"""A broker's partitions: leading, following, the high watermark, and the requests that wait for it.
 
-Appends records, reads them, and applies changes of the metadata image. This package parses no requests and elects no
-leaders; the quorum does. Start with `partition.py`, then `replica.py`.
+This package appends and reads records, and applies changes in the metadata image. It does not parse requests or elect
+leaders. Start with `partition.py`, then read `replica.py`.
 """

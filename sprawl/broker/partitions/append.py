@@ -1,10 +1,10 @@
-"""Validates records between receipt and log.
+"""Validates produced records before they are appended.
 
-Takes the records field of a Produce request and its partition. Returns a batch and its header, ready for
-their offsets. Raises `ApiError` with Kafka's code for each error.
+It takes one partition's records from a Produce request, and returns a batch and its header, ready for offset
+assignment. Each error is an `ApiError` with Kafka's code.
 
-Each record of each batch is read. If that would block the event loop, the check returns this part as a function, which
-the caller runs in a thread.
+Every record is parsed. If that would block the event loop, the remaining validation is returned as a function for the
+caller to run in a thread.
 """
 
 from __future__ import annotations
@@ -44,7 +44,7 @@ _TURN_NS: Final = 1_000_000
 
 
 class ProducerChecks:
-    """Counts the work that the batches of one connection have caused in this turn of the event loop."""
+    """Tracks the validation work that one connection has caused in this event loop iteration."""
 
     __slots__ = ("spent_ns",)
 
@@ -67,7 +67,7 @@ def check_produce(
     checks: ProducerChecks,
     settings_of: TopicSettings,
 ) -> Checked | Callable[[], Checked]:
-    """Returns the batch, or the rest of the check for a thread. `checks` are those of the producer's connection."""
+    """Returns the validated batch, or the remaining work for a thread. `checks` belongs to the producer's connection."""
     if not records:
         raise ApiError(ErrorCode.INVALID_RECORD, f"{partition}: the request holds no records for this partition")
     rules = partition.log.rules
@@ -101,7 +101,7 @@ def _check_records(
     target: TopicConfig | None,
     limit: WorkLimit,
 ) -> Checked:
-    """Returns the batch as it is to be stored. `target`: of a delay topic; None while it is deleted.
+    """Returns the batch to store. `target` is a delay topic's target, or None while that is deleted.
 
     Raises `ApiError`, `TooMuchWorkError`.
     """
@@ -141,11 +141,11 @@ def _refuse_as_large(header: BatchHeader, partition: Partition) -> NoReturn:
 def check_import(records: Buffer | None, partition: Partition) -> Imported | Callable[[], Imported]:
     """Validates batches that keep their offsets, as `sprawl-admin topic import` sends them.
 
-    The batches must continue exactly at the log's end. Checksums must be right. The leader epoch, which they do not
-    cover, is overwritten. An impossible largest timestamp is corrected.
+    The batches must start exactly at the log end offset, and have valid checksums. The leader epoch, which the checksum
+    does not cover, is overwritten, and an impossible maximum timestamp is corrected.
 
-    Producer ids and transactions are refused. A producer of this cluster with the same id would be taken for the other
-    one. The importer leaves out aborted records and makes the others plain ones.
+    Producer IDs and transactions are rejected, because they could collide with this cluster's producers. The importer
+    drops aborted records, and converts the rest to non-transactional ones.
     """
     try:
         batches = headers(records or b"")

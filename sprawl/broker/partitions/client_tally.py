@@ -14,7 +14,7 @@ _KEPT: Final = 16
 
 
 class PartitionTally:
-    """Drops the smaller clients when there are too many. So the counts of a client are never too high."""
+    """Per-client counters that evict the smallest clients when full, so a count may be too low but never too high."""
 
     def __init__(self) -> None:
         self._clients: dict[tuple[str, str, str, bool], SampledClient] = {}

@@ -1,11 +1,12 @@
-"""Reads when the records of a delay topic are due, and refuses records that could not be delivered as wished.
+"""Parses the due times of a delay topic's records, and rejects records that could not be delivered as requested.
 
-The last header `deliverAt` or `deliverAfter` of a record decides: milliseconds since 1970, or since the record's
-timestamp. Records without either are due after `sprawl.deliver.after.ms`. A topic without such a delay refuses them,
-because the producer may have meant another header. Copies lack both headers, which would decide in a retry topic.
+A record's last `deliverAt` or `deliverAfter` header applies, in milliseconds since the epoch or since the record's
+timestamp. Records with neither are due after `sprawl.deliver.after.ms`. A topic without that setting rejects them,
+because the producer may have misspelled the header. Both headers are removed from delivered copies, where they would
+otherwise apply again in a retry topic.
 
-The copier adds headers to records that it appends again, and removes them from the copies: `MOVED` in front, or
-`REFUSED` and `deliverAt` at the end.
+When the copier re-appends a record, it adds either `MOVED` at the front, or `REFUSED` and `deliverAt` at the end. It
+removes them from the delivered copies.
 """
 
 from __future__ import annotations
@@ -48,11 +49,11 @@ _DELAY_NAMES: Final = (AT.encode(), AFTER.encode())
 
 
 class WrongDelayError(ValueError):
-    """A header that does not say when its record is due."""
+    """A delay header is invalid."""
 
 
 def due_time(headers: Sequence[tuple[str, Buffer | None]], timestamp: int, after_ms: int) -> int:
-    """Returns the time in milliseconds since 1970. Raises `WrongDelayError`."""
+    """Returns the due time in milliseconds since the epoch. Raises `WrongDelayError`."""
     for name, value in reversed(headers):
         if name == AT:
             due_ms = _number(name, value)
@@ -85,7 +86,7 @@ def without_delay_headers(record: bytes) -> bytes:
 
 
 def _require_delay_header(content: bytes, headers_at: int, end: int) -> None:
-    """Raises `WrongDelayError`. A record that the copier moves was taken before, perhaps by an earlier release."""
+    """Raises `WrongDelayError`, except for a record that the copier moves, which an older release may have accepted."""
     if content.startswith(_ONLY_AT, headers_at):
         return
     names = [name for name, _ in read_record_headers(memoryview(content), headers_at, end)[0]]
@@ -103,12 +104,12 @@ def _has_value(content: bytes, key_at: int) -> bool:
 
 
 def postponement(refused_ms: int, retry_ms: int) -> bytes:
-    """Returns the two headers that end a postponed record."""
+    """Returns the two trailing headers of a postponed record."""
     return b"%b%013d%b%013d" % (_REFUSED_SINCE, refused_ms, _RETRY_AT, retry_ms)
 
 
 def first_refusal_ms(record: bytes) -> int | None:
-    """Returns the time in the header `REFUSED` of a postponed record; None for all other records."""
+    """Returns the time in a postponed record's `REFUSED` header, or None for any other record."""
     at = len(record) - POSTPONEMENT_BYTES
     if at < 0 or not record.startswith(_REFUSED_SINCE, at):
         return None
@@ -135,9 +136,10 @@ def _number(name: str, value: Buffer | None) -> int:
 
 
 def delayed_records(content: bytes, header: BatchHeader, after_ms: int) -> Iterator[tuple[int, int, bytes]]:
-    """Yields offset, due time, and the rest of each record of a batch: key, value and headers as they are there.
+    """Yields each record's offset, due time, and raw key, value and headers. Raises `ProtocolError`.
 
-    A record with a wrong header is due at once, because an import may have written it. Raises `ProtocolError`."""
+    A record with an invalid header is due immediately, because an import may have written it.
+    """
     for offset, timestamp, at, headers_at, end in _places(content, header):
         try:
             due_ms = _due_time(content, headers_at, end, timestamp, after_ms)
@@ -147,7 +149,7 @@ def delayed_records(content: bytes, header: BatchHeader, after_ms: int) -> Itera
 
 
 def check_delays(content: Buffer, header: BatchHeader, config: TopicConfig) -> None:
-    """Raises `RecordsRefused` if a producer's record has a wrong header, or lacks one. A cancellation needs none."""
+    """Raises `RecordsRefused` if a produced record's delay header is invalid or missing. A cancellation needs none."""
     content = bytes(content)
     wrong: list[int] = []
     reason = ""
@@ -164,7 +166,7 @@ def check_delays(content: Buffer, header: BatchHeader, config: TopicConfig) -> N
 
 
 def check_deliverable(content: Buffer, header: BatchHeader, name: str, target: TopicConfig) -> None:
-    """Raises `RecordsRefused` if the topic `name` would refuse the copy of a producer's record."""
+    """Raises `RecordsRefused` if the topic `name` would reject the copy of a produced record."""
     harmless_bytes = min(target.max_batch_bytes, target.max_decompressed_message_bytes) // 2
     if not target.compacts and len(content) <= harmless_bytes:
         return
@@ -192,7 +194,7 @@ def check_deliverable(content: Buffer, header: BatchHeader, name: str, target: T
 
 
 def _fits(record: bytes, codec: Codec, target: TopicConfig) -> bool:
-    """Returns whether the target takes the size of a batch with this record alone, as sent and as it would store it."""
+    """Returns whether a batch with only this record is within the target's size limit, both as sent and as stored."""
     content = varint(len(record) + len(_FIRST_RECORD)) + _FIRST_RECORD + record
     batch = pack_batch(
         compress(codec, content) if codec else content,
@@ -226,7 +228,7 @@ def _due_time(content: bytes, headers_at: int, end: int, timestamp: int, after_m
 
 
 def _places(content: bytes, header: BatchHeader) -> Iterator[tuple[int, int, int, int, int]]:
-    """Yields offset and timestamp of each record, and the places of its key, its headers and its end."""
+    """Yields each record's offset and timestamp, and the positions of its key, its headers and its end."""
     at = 0
     try:
         for _ in range(header.record_count):

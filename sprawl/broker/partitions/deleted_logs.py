@@ -1,4 +1,4 @@
-"""Frees the kept logs of deleted topics: when the cluster has given them up, and when the disk gets full."""
+"""Frees the retained logs of deleted topics, once the topics are purged or the disk is filling up."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ class DeletedLogs:
         image: Callable[[], MetadataImage],
         settled: Callable[[int], Awaitable[None]],
     ) -> None:
-        """`settled` returns when the changes up to a metadata offset have taken effect on this node."""
+        """`settled` returns once the changes up to a metadata offset have been applied on this broker."""
         self._node_id = node_id
         self._logs = logs
         self._image = image
@@ -40,7 +40,7 @@ class DeletedLogs:
             self._changed.set()
 
     async def run(self) -> None:
-        """Ends with the node. Start it only after the registration, because an older image may lack an undeletion."""
+        """Runs until the broker stops. Start it only after registration, because an older image may lack an undelete."""
         while True:
             self._changed.clear()
             await self._settled(self._image().offset)
@@ -51,7 +51,7 @@ class DeletedLogs:
             await self._make_room()
 
     def _unneeded(self, topic_id: UUID) -> list[int]:
-        """Returns the partitions whose kept logs cannot come back on this node."""
+        """Returns the partitions whose retained logs can no longer be restored on this broker."""
         image = self._image()
         if find_kept(image, topic_id) is not None:
             return []
@@ -62,7 +62,7 @@ class DeletedLogs:
         ]
 
     async def _make_room(self) -> None:
-        """Frees one topic after the other, the oldest first, until the disk has room."""
+        """Frees topics one at a time, oldest first, until the disk has enough space."""
         if not self._logs.kept_topics() or not (self._logs.full or self._logs.lacks_room()):
             return
         async for candidate in in_turns(deleted_topics(self._image())):

@@ -1,8 +1,7 @@
-"""The fetching side of an incremental fetch session (KIP-227): only what changed is said.
+"""The client side of an incremental fetch session (KIP-227), whose requests list only what has changed.
 
-In: each change of what is to be fetched. Out: requests that name only these changes. Thousands of new partitions are
-spread over several requests, because each holds the event loops of both nodes. Pure; `fetch_sessions.py` is the other
-side.
+Thousands of new partitions are spread over several requests, because each request blocks the event loops of both
+brokers. The class does no I/O. `fetch_sessions.py` is the server side.
 """
 
 from __future__ import annotations
@@ -34,7 +33,7 @@ def topic_id_of(key: FetchKey) -> UUID:
 
 @dataclass(frozen=True, slots=True)
 class FetchPace:
-    """Kafka's `replica.fetch.*`."""
+    """Kafka's `replica.fetch.*` settings."""
 
     max_wait_ms: int = 500
     min_bytes: int = 1
@@ -63,7 +62,7 @@ class FetchRequests:
         """Partitions that the leader must take out of the session."""
 
     def fetch_from(self, key: FetchKey, offset: int, leader_epoch: int, last_fetched_epoch: int, start: int) -> None:
-        """`start`: that of this replica (`Replica.start_for_leader`)."""
+        """Sets a partition's fetch position. `start` is this replica's log start (`Replica.start_for_leader`)."""
         place = FetchPartition(
             partition=key[1],
             current_leader_epoch=leader_epoch,
@@ -89,18 +88,18 @@ class FetchRequests:
             self._gone[key] = None
 
     def asked(self, key: FetchKey) -> FetchPartition | None:
-        """Returns the place to which an answer belongs; None if the leader was not asked for the partition."""
+        """Returns the position that a response refers to, or None if the partition was not requested."""
         return None if self._new and key in self._new else self.places.get(key)
 
     def forget(self) -> None:
-        """The session is lost, or the outcome of the last request is unknown: begin a new one."""
+        """Starts a new session, because the old one is lost or the last request's outcome is unknown."""
         self._session_id = self._epoch = 0
         self._new = dict(self.places)
         self._changed.clear()
         self._gone.clear()
 
     def request(self, broker_epoch: int) -> FetchRequest:
-        """Returns a request with what has changed since the last one. It does not wait if it cannot name all."""
+        """Returns a request with the changes since the last one. If not all of them fit, it does not long-poll."""
         topics: list[FetchTopic] = []
         latest = -1
         if self._new:
@@ -130,7 +129,7 @@ class FetchRequests:
         )
 
     def answered(self, session_id: int) -> None:
-        """The request was accepted, and its answer is of no more use."""
+        """Records that the request was accepted, and that its response has been processed."""
         self._may_go_on = session_id != 0
         if session_id != self._session_id:
             self._session_id, self._epoch = session_id, 0

@@ -1,19 +1,18 @@
-"""Incremental fetch sessions (KIP-227): what a client fetches, remembered, so that it need not say it each time.
+"""Incremental fetch sessions (KIP-227), which cache a client's partitions so that requests need not repeat them.
 
-In: Fetch requests. Out: their sessions, each with the partitions to look at. These are few, whatever the session has: a
-partition in which the client has everything, and knows it, costs nothing until the partition reports a change. No I/O
-and no clock: `now` (seconds) comes in. The client counts an epoch up with each request; a session whose epoch does not
-match is refused, and the client starts a new one.
+Each session tracks the few partitions that need checking. A partition in which the client is caught up costs nothing
+until it reports a change. The client increments an epoch with each request, and starts a new session if its epoch is
+rejected. There is no I/O and no clock, so callers pass `now` in seconds.
 
     request (id, epoch)     meaning
-    (0, -1)                 no session, all partitions are named in the request
-    (0, 0)                  make a session of the partitions named
-    (N, 0)                  drop session N and make a new one
-    (N, -1)                 drop session N, and this request is without one
+    (0, -1)                 no session; the request lists all partitions
+    (0, 0)                  create a session with the listed partitions
+    (N, 0)                  close session N and create a new one
+    (N, -1)                 close session N, and fetch without a session
     (N, next epoch)         changes to session N
 
-librdkafka and others never use sessions. Their connection keeps a session without an id, so that only partitions with a
-change are looked at, too.
+librdkafka and some other clients never use sessions. Their connection keeps an implicit session without an ID, so that
+only changed partitions are checked for them too.
 """
 
 from __future__ import annotations
@@ -52,7 +51,7 @@ _LARGEST: Final = 2**31 - 1
 
 
 class SessionTopic:
-    """A topic in a session. Requests name it by `name` or by `id`, as their version demands."""
+    """A topic in a session. Requests identify it by `name` or by `id`, depending on their version."""
 
     def __init__(self, name: str, topic_id: UUID) -> None:
         self.name = name
@@ -63,7 +62,7 @@ class SessionTopic:
 
 
 class FetchRestarts:
-    """Counts how often a consumer has begun at one offset, as it does for each retry of a record."""
+    """Counts how often a consumer has restarted at the same offset, as it does each time it retries a record."""
 
     def __init__(self, offset: int) -> None:
         self.offset = offset
@@ -72,7 +71,7 @@ class FetchRestarts:
 
 
 class Wanted(Watcher):
-    """One partition that a client wants to read, and what the client was last told of it."""
+    """One partition that a client fetches, and the state last sent to the client."""
 
     def __init__(self, session: FetchSession, topic: SessionTopic, place: FetchPartition) -> None:
         self.session = session
@@ -92,14 +91,14 @@ class Wanted(Watcher):
         """Set while a follower has everything, and each fetch in its session counts as one from here."""
 
     def watch(self, partition: Partition, *, commits: bool, appends: bool) -> None:
-        """Lets the partition report its changes from now on."""
+        """Subscribes to the partition's changes."""
         if self.watched is not partition:
             self.leave()
             self.watched = partition
             partition.watchers.add(self, commits=commits, appends=appends)
 
     def leave(self) -> None:
-        """Stops watching, until the next look."""
+        """Unsubscribes until the next scan."""
         self._end_rest()
         self.leadership = UNCHECKED
         if self.watched is not None:
@@ -107,7 +106,7 @@ class Wanted(Watcher):
             self.watched = None
 
     def wake(self) -> None:
-        """Marks the partition as due, and lets a waiting fetch go on at the end of the round."""
+        """Marks the partition as due, and resumes a waiting fetch at the end of the round."""
         session = self.session
         if self.follower is not None:
             self._end_rest()
@@ -119,7 +118,7 @@ class Wanted(Watcher):
         session.has_news = session.due[self] = True
 
     def new_idle_row(self, version: int) -> PartitionData:
-        """Returns the partition's state, which serves all responses until the next news."""
+        """Returns the partition's state, which all responses reuse until the next change."""
         assert self.partition is not None, "a partition that was not found has a row with an error"
         log, high_watermark = self.partition.log, self.partition.replica.high_watermark
         row = self.idle_row = PartitionData(
@@ -138,7 +137,7 @@ class Wanted(Watcher):
 
 
 class FetchSession:
-    """The partitions of one client. It serves one request at a time: a later request supersedes an unanswered one."""
+    """One client's partitions. It serves one request at a time, and a new request supersedes a pending one."""
 
     def __init__(self, session_id: int, *, by_topic_id: bool, now: float) -> None:
         self.id = session_id
@@ -170,7 +169,7 @@ class FetchSession:
         self._terms: object = None
 
     def take(self, topics: list[FetchTopic], *, is_full: bool) -> None:
-        """Begins a request. If it `is_full`, the session forgets the partitions that the request does not name."""
+        """Starts a request. If it `is_full`, the session drops the partitions that it does not list."""
         if self.is_answering:
             self.withdraw()
         self.is_answering = True
@@ -243,7 +242,7 @@ class FetchSession:
             del self._topics[topic.name or topic.id.int]
 
     def agree_on(self, terms: object) -> None:
-        """Looks all partitions up again if the client fetches on other terms than before."""
+        """Resolves all partitions again if the client's fetch parameters have changed."""
         if terms != self._terms:
             self._terms = terms
             if self.leaders is not None:
@@ -254,7 +253,7 @@ class FetchSession:
                 self.due[wanted] = False
 
     def take_due(self) -> list[Wanted]:
-        """Begins a look: returns the partitions that are due, the first one last. Changes make them due again."""
+        """Starts a scan, and returns the due partitions in reverse order. Later changes make them due again."""
         due = list(self.due.keys())
         due.reverse()
         self.due = {}
@@ -263,7 +262,7 @@ class FetchSession:
         return due
 
     def withdraw(self) -> None:
-        """Takes back a response that the client does not get, so that the next one tells everything."""
+        """Reverts a response that the client will not receive, so that the next one is complete."""
         self.is_answering = False
         self.resume = None
         for wanted in self.partitions:
@@ -273,13 +272,13 @@ class FetchSession:
             self.end()
 
     def move_served_to_end(self) -> None:
-        """Puts partitions that returned records at the end of the line, so that the others get their turn."""
+        """Moves partitions that returned records to the end of the order, for fairness."""
         for wanted in self.sent_until:
             if wanted in self.due:
                 self.due[wanted] = self.due.pop(wanted)
 
     def respond(self, rows: dict[Wanted, PartitionData], version: int, *, is_full: bool) -> FetchResponse:
-        """Ends the request with a response that has `rows`. If it `is_full`, it names all other partitions, too."""
+        """Completes the request with a response of `rows`. If it `is_full`, it also lists all other partitions."""
         runs: list[tuple[SessionTopic, list[PartitionData]]] = []
         topic: SessionTopic | None = None
         for wanted in list(self.partitions.keys()) if is_full else list(rows.keys()):
@@ -313,7 +312,7 @@ class FetchSession:
 
 
 class FetchSessions:
-    """All sessions of one node: at most `slots`, of which only those idle for `eviction_seconds` make room."""
+    """A broker's sessions: at most `slots`, of which only those idle for `eviction_seconds` can be evicted."""
 
     def __init__(self, slots: int, eviction_seconds: float, rng: random.Random) -> None:
         self._slots = slots
@@ -326,7 +325,7 @@ class FetchSessions:
         self._of_connections: dict[FetchSession, None] = {}
 
     def open_for_connection(self, now: float) -> FetchSession:
-        """Returns a session without an id, which takes no slot. Call `close_for_connection` at its end."""
+        """Returns an implicit session, which has no ID and takes no slot. Close it with `close_for_connection`."""
         session = FetchSession(NO_SESSION, by_topic_id=False, now=now)
         session.is_kept = True
         self._of_connections[session] = None
@@ -343,12 +342,12 @@ class FetchSessions:
         return len(self._sessions)
 
     def of(self, request: FetchRequest, *, by_topic_id: bool, now: float, replica: int | None = None) -> FetchSession:
-        """Returns the request's session, with the changes that it names; one for this request only if it has none.
+        """Returns the request's session with its changes applied, or a temporary one for a sessionless request.
 
-        A `replica`, another node, always gets one, because it fetches all that this node leads. Its former one ends,
-        because the node may have lost it without a word.
+        A follower (`replica`) always gets a session, because it fetches all partitions that this broker leads. Its
+        previous session is closed, because the follower may have silently lost it.
 
-        Raises `ApiError` FETCH_SESSION_ID_NOT_FOUND, INVALID_FETCH_SESSION_EPOCH or FETCH_SESSION_TOPIC_ID_ERROR.
+        Raises `ApiError` with FETCH_SESSION_ID_NOT_FOUND, INVALID_FETCH_SESSION_EPOCH or FETCH_SESSION_TOPIC_ID_ERROR.
         """
         session_id, epoch = request.session_id, request.session_epoch
         if epoch in (FINAL_EPOCH, INITIAL_EPOCH):
@@ -389,9 +388,9 @@ class FetchSessions:
         return known
 
     def withdraw(self, session_id: int, epoch: int) -> bool:
-        """Takes back a response that the client does not get. `epoch` is that of the request.
+        """Reverts a response that the client will not receive. `epoch` is the request's.
 
-        A session that the response would have opened ends, as in Kafka. Returns whether the session still exists.
+        As in Kafka, a session that the response would have created is closed. Returns whether the session still exists.
         """
         if epoch == INITIAL_EPOCH:
             self._end(session_id)

@@ -1,11 +1,11 @@
-"""Follows one leader node: fetches every partition that this node replicates from it, on one connection.
+"""The replica fetcher, which fetches all partitions that this broker follows from one leader, on one connection.
 
-In: the partitions to follow. Out: their logs grown, or cut where the leader's goes on differently (KIP-595's way: the
-answer to a fetch names the epoch that diverged). A partition is fetched from an offset only when everything below is
-durable here: the leader counts on that. One partition's trouble does not hold up the others.
+It appends to their logs, or truncates them at the diverging epoch in the fetch response (KIP-595). A partition is
+fetched from an offset only once everything below is durable here, because the leader treats the fetch as an
+acknowledgement. An error in one partition does not block the others.
 
-A fetch costs nothing for partitions in which nothing has changed since the last one. Fetched records and new roles are
-changes, and the log reports its own (`LogOwner.log_changed`).
+Partitions that have not changed since the last fetch cost nothing. Fetched records and new roles count as changes, and
+the log reports its own (`LogOwner.log_changed`).
 """
 
 from __future__ import annotations
@@ -90,7 +90,7 @@ class ReplicaFetcher:
         return len(self._followed.all)
 
     def add(self, partition: Partition) -> None:
-        """Follows a partition, or goes on with it in another role."""
+        """Starts following a partition, or continues in a new role."""
         self._followed.add(fetch_key(partition.topic_id, partition.index), partition)
 
     def remove(self, partition: Partition) -> None:
@@ -100,7 +100,7 @@ class ReplicaFetcher:
         self._full.discard(key)
 
     def log_changed(self, key: FetchKey) -> None:
-        """Looks at a partition again before the next fetch, because its log has changed by itself."""
+        """Rechecks a partition before the next fetch, because its log has changed locally."""
         self._followed.changed(key)
 
     async def run(self) -> None:
@@ -146,10 +146,10 @@ class ReplicaFetcher:
             requests.answered(answer.session_id)
 
     def _look_at_changes(self) -> list[tuple[Partition, int]]:
-        """Finds the places from which changed partitions are to be fetched.
+        """Computes the fetch positions of changed partitions.
 
-        Returns partitions whose records below the given offset are not durable yet: fetched ones, or those of a recent
-        leadership. A fetch from this offset acknowledges them.
+        Returns the partitions whose records below that position, fetched or appended as a recent leader, are not yet
+        durable. A fetch from there would acknowledge them.
         """
         undurable: list[tuple[Partition, int]] = []
         changes, paused = self._followed.take_changes(), self._followed.paused
@@ -184,7 +184,7 @@ class ReplicaFetcher:
         return undurable
 
     async def _are_durable(self, fetched: Sequence[tuple[Partition, int]]) -> bool:
-        """Waits for syncs. Returns False if a log does not have all records below its offset afterwards."""
+        """Waits for fsyncs. Returns False if a log then lacks records below its fetch offset."""
         durable = True
         for partition, end in fetched:
             if partition.log.durable_offset >= end and partition.log.failed is None:
@@ -205,7 +205,7 @@ class ReplicaFetcher:
     # -- taking what came -------------------------------------------------------------------------------------------
 
     async def _take(self, answer: FetchResponse) -> None:
-        """Appends the batches of all partitions in one pass. Only what may have to wait takes its replica's lock."""
+        """Appends the batches of all partitions in one pass. Only appends that may wait take their replica's lock."""
         failed: dict[object, list[tuple[Partition, Exception]]] = {}
         heard_ms = self._clock.expiry_ms()
         steps = 0
@@ -237,7 +237,7 @@ class ReplicaFetcher:
             log.log(level, "%s%s: not fetched from the leader, retrying: %s", first, others, reason)
 
     def _is_as_asked(self, partition: Partition, place: FetchPartition) -> bool:
-        """Returns False if the leader has changed since the request, or a full disk has taken records back."""
+        """Returns False if the leader has changed since the request, or a full disk has rolled back records."""
         replica = partition.replica
         if (
             replica.leader != self._leader
@@ -304,10 +304,10 @@ class ReplicaFetcher:
         await partition.replica.truncate_to(target)
 
     async def _out_of_range(self, partition: Partition, data: PartitionData) -> None:
-        """The leader's log begins behind this one's end: nothing in between will ever come.
+        """Restarts the log if the leader's starts past this one's end, because the gap can never be fetched.
 
-        Or it ends before this one begins, after an unclean election. An empty log then begins anew, because it would
-        count as in sync without the records in between.
+        After an unclean election, the leader's log may instead end before this one starts. An empty log is restarted
+        then too, because it would otherwise count as in sync without the records in between.
         """
         may_begin_anew = partition.log.log_start_offset == partition.log.log_end_offset and data.log_start_offset >= 0
         if data.log_start_offset <= partition.log.log_end_offset and not may_begin_anew:
@@ -321,7 +321,7 @@ class ReplicaFetcher:
         await partition.replica.reset_to(data.log_start_offset)
 
     async def _begin_behind_tier(self, partition: Partition, data: PartitionData) -> None:
-        """The next records are only in the cloud tier: continue at the tier's end."""
+        """Continues at the end of the cloud tier, because the next records exist only there."""
         cold = partition.whole_log.cold
         beginning = None if cold is None else cold.beginning_now()
         if beginning is None or beginning.offset <= partition.log.log_end_offset:
@@ -336,7 +336,7 @@ class ReplicaFetcher:
 
 
 def _only_appends(partition: Partition, data: PartitionData) -> bool:
-    """Returns True if an answer has at most a few batches for a log that can take them now, as nearly all do."""
+    """Returns True in the common case that a response has at most a few batches, for a log that can take them now."""
     log_ = partition.log
     if data.error_code or data.diverging_epoch is not _NO_DIVERGENCE or log_.full or partition.replica.lock.locked():
         return False
@@ -348,11 +348,10 @@ def _has_records(log_: Log, leader_start: int) -> bool:
 
 
 async def begin_with_batch(partition: Partition, records: Buffer, leader_start: int = -1) -> None:
-    """Lets an empty log begin where its first batch does.
+    """Makes an empty log start at its first batch. Raises `ApiError`, `ProtocolError`, `OSError`.
 
-    The leader's log may begin within a batch, because DeleteRecords takes any offset. A log whose records the leader
-    has deleted counts as empty: after an unclean election, its batches may end elsewhere. Raises `ApiError`,
-    `ProtocolError`, `OSError`.
+    The leader's log start offset may be inside a batch, because DeleteRecords accepts any offset. A log whose records
+    the leader has deleted counts as empty, because its batch boundaries may differ after an unclean election.
     """
     log_ = partition.log
     if _has_records(log_, leader_start):
@@ -363,12 +362,12 @@ async def begin_with_batch(partition: Partition, records: Buffer, leader_start: 
 
 
 async def append_fetched(partition: Partition, records: Buffer, *, fills_gaps: bool = False) -> int:
-    """Appends whole batches from the log end on, and returns their number. Other tasks get turns in between.
+    """Appends whole batches from the log end offset, yielding to other tasks in between, and returns their count.
 
-    `fills_gaps`: Kafka's compaction leaves gaps between batches. An empty batch takes their place, as in compacted logs
-    of this broker, so that the rest of the broker needs no rule for them.
+    Kafka's compaction leaves gaps between batches. With `fills_gaps`, an empty batch fills each one, as in Sprawl's own
+    compacted logs, so that the rest of the broker needs no special case.
 
-    Raises `ApiError`, `ProtocolError`: then the batches before the wrong one may be in the log.
+    Raises `ApiError` or `ProtocolError`, in which case the batches before the invalid one may have been appended.
     """
     held = memoryview(records)  # the log copies batches that would keep much more memory alive
     position = batches = 0
@@ -386,9 +385,10 @@ async def append_fetched(partition: Partition, records: Buffer, *, fills_gaps: b
 def _append_some(
     partition: Partition, held: Buffer, position: int, *, fills_gaps: bool, heard_ms: int | None = None
 ) -> tuple[int, int]:
-    """Appends up to `_AT_ONCE` batches, and skips those below the log end. Returns the next position and their number.
+    """Appends up to `_AT_ONCE` batches, skipping those below the log end. Returns the next position and the count.
 
-    `heard_ms`: as for `Log.append_batch`. Raises as `append_fetched`."""
+    See `Log.append_batch` for `heard_ms`. Raises like `append_fetched`.
+    """
     if fills_gaps:
         fill_gap(partition, read_header(held, position).base_offset)
     end, begin, leader_epoch = partition.log.log_end_offset, position, partition.leader_epoch
@@ -424,7 +424,7 @@ def _append_some(
 
 
 def fill_gap(partition: Partition, offset: int) -> None:
-    """Lets the log end at `offset`, with an empty batch before it. Raises `ApiError`."""
+    """Advances the log end to `offset` by appending an empty batch. Raises `ApiError`."""
     log_ = partition.log
     while log_.log_end_offset < offset:
         end = min(offset, log_.log_end_offset + _LONGEST_GAP)
@@ -438,26 +438,26 @@ def _is_compacted_away(header: BatchHeader) -> bool:
 
 
 def _append_rest(partition: Partition, header: BatchHeader) -> None:
-    """Appends the part of an empty batch that is new here.
+    """Appends the part of an empty batch that is past the log end.
 
-    The leader has compacted several batches into this one, and the log of this replica ends between them.
+    The leader has compacted several batches into this one, and this replica's log ends between them.
     """
     rest = memoryview(empty_batch(partition.log.log_end_offset, header.next_offset, header.partition_leader_epoch))
     partition.log.append_replicated(rest, [(0, read_header(rest, 0))])
 
 
 class ReplicaFetchers:
-    """Owns the fetchers of a node: one for each other node that leads a partition which is replicated here."""
+    """Owns a broker's fetchers, one for each leader that it follows."""
 
     def __init__(self, node_id: int, new_fetcher: Callable[[int], ReplicaFetcher]) -> None:
-        """`new_fetcher` gets the leader to follow."""
+        """`new_fetcher` is called with the leader to follow."""
         self._node_id = node_id
         self._new_fetcher = new_fetcher
         self._running: dict[int, tuple[ReplicaFetcher, asyncio.Task[None]]] = {}
         self._leader_of: dict[Partition, int] = {}
 
     def update(self, partition: Partition) -> None:
-        """Follows the present leader, if it is another node."""
+        """Follows the partition's current leader, if that is another broker."""
         replica = partition.replica
         leader = NO_LEADER if partition.leading or replica.leader == self._node_id else replica.leader
         before = self._leader_of.get(partition, NO_LEADER)
@@ -468,13 +468,13 @@ class ReplicaFetchers:
             self._fetcher(leader).add(partition)
 
     def remove(self, partition: Partition) -> None:
-        """Stops fetching a partition that this node no longer has."""
+        """Stops fetching a partition that this broker no longer hosts."""
         leader = self._leader_of.pop(partition, NO_LEADER)
         if leader != NO_LEADER and leader in self._running:
             self._running[leader][0].remove(partition)
 
     def log_changed(self, replica: Replica) -> None:
-        """Tells the leader of a change that did not come from it, with the next fetch."""
+        """Reports a local change of the log to the leader, with the next fetch."""
         running = self._running.get(replica.leader)
         if running is not None:
             running[0].log_changed(fetch_key(replica.log.topic_id, replica.log.partition))
@@ -488,7 +488,7 @@ class ReplicaFetchers:
         return running[0]
 
     async def _follow(self, leader: int) -> None:
-        """Replaces a fetcher that breaks, because it may have lost track of what is durable."""
+        """Runs a fetcher, and replaces it after a failure because it may have lost track of what is durable."""
         fetcher, task = self._running[leader]
         try:
             await fetcher.run()

@@ -1,7 +1,6 @@
-"""The partitions that one fetcher follows, of a replica's leader or of a link's source.
+"""The set of partitions that one fetcher follows, from a leader or from a link's source.
 
-In: partitions that come, go, change or fail. Out: those to look at before the next fetch, and the parts of an answer
-that still belong to one. So a fetch costs nothing for the others.
+It tracks which partitions were added, removed, changed or failed, so that a fetch does no work for the others.
 """
 
 from __future__ import annotations
@@ -33,7 +32,7 @@ _PAUSE_EACH: Final = 0.001
 
 class FollowedPartitions(Generic[P]):
     def __init__(self, requests: FetchRequests, clock: Clock, backoff: float) -> None:
-        """`backoff`: seconds until the next attempt after a failure."""
+        """`backoff` is the delay in seconds after a failure."""
         self._requests = requests
         self._clock = clock
         self._backoff = backoff
@@ -44,7 +43,7 @@ class FollowedPartitions(Generic[P]):
         self._added = asyncio.Event()
 
     def add(self, key: FetchKey, partition: P) -> None:
-        """Follows a partition, or goes on with it in another role."""
+        """Starts following a partition, or continues in a new role."""
         self.all[key] = self._changes[key] = partition
         self.paused.pop(key, None)
         self._added.set()
@@ -60,12 +59,12 @@ class FollowedPartitions(Generic[P]):
             self._changes[key] = partition
 
     def pause(self, key: FetchKey) -> None:
-        """Tries a partition again later. Thousands take turns, because a leader that starts refuses all of them."""
+        """Retries a partition later. Retries are staggered, because a starting leader rejects thousands at once."""
         self.paused[key] = self._clock.monotonic() + self._backoff + len(self.paused) * _PAUSE_EACH
         self.paused.move_to_end(key)
 
     def take_changes(self) -> dict[FetchKey, P]:
-        """Returns the partitions that have changed since the last call, or whose pause is over."""
+        """Returns the partitions that have changed since the last call, or whose backoff has ended."""
         self._added.clear()
         while self.paused and next(iter(self.paused.values())) <= self._clock.monotonic():
             self.changed(self.paused.popitem(last=False)[0])
@@ -77,7 +76,7 @@ class FollowedPartitions(Generic[P]):
         await set_within(self._added, self._backoff if self.all else None)
 
     def answered(self, answer: FetchResponse) -> Iterator[tuple[FetchKey, P, FetchPartition, PartitionData]]:
-        """Yields the partitions of an answer that are still followed, with the places that were asked for."""
+        """Yields the response's partitions that are still followed, with their requested positions."""
         for topic in answer.responses:
             for data in topic.partitions:
                 key = fetch_key(topic.topic_id, data.partition_index)

@@ -1,22 +1,22 @@
-"""A leader's view of its followers, which decides on the high watermark and the ISR.
+"""A leader's view of its followers, from which it computes the high watermark and the ISR.
 
-A plain class: fetches and `now` in seconds go in, offsets and requested ISR changes come out. The rules:
+The class takes fetches and `now` in seconds, and returns offsets and requested ISR changes, by these rules:
 
 - An offset is committed once every in-sync replica has it. A fetch from an offset means that everything below is as
   durable as the topic requires.
-- During a change of the ISR, the high watermark waits for the members of both sets, because the controller may know
-  either (KIP-497).
-- While replicas outside of the ISR are eligible to lead (KIP-966), nothing is committed. The controller relies on that,
-  whatever min.insync.replicas this node knows.
-- A follower leaves if it has not reached the leader's end for `lag` seconds. It joins when it has everything below the
-  high watermark and everything from before this leader's epoch.
-- The high watermark waits for a follower that is about to join: one that has reached the end that the leader's log had
-  at its last fetch. Under steady load it would otherwise always be some records behind, and never join.
-- A follower with a full disk fetches with `NO_ROOM` in place of its broker epoch. It joins no ISR, and leaves at once
-  if it lacks records. A leader with a full disk leaves too, so that another one leads. Both happen only while the
-  others are enough for min.insync.replicas.
-- A successor is one of the `candidates`. If each of them has followed this leader since some time, no successor had
-  acknowledged anything by that time.
+- During an ISR change, the high watermark waits for the members of both sets, because the controller may have either
+  (KIP-497).
+- Nothing is committed while replicas outside the ISR are eligible leaders (KIP-966). The controller relies on that,
+  regardless of the min.insync.replicas that this broker sees.
+- A follower leaves the ISR if it has not caught up for `lag` seconds. It joins once it has everything below the high
+  watermark, and everything from before this leader's epoch.
+- The high watermark waits for a follower that is about to join, meaning one that has reached the log end as of its
+  previous fetch. Under steady load it would otherwise always lag by a few records, and never join.
+- A follower with a full disk sends `NO_ROOM` as its broker epoch. It never joins the ISR, and leaves immediately if it
+  lacks records. A leader with a full disk also leaves, so that another replica leads. Both happen only while the
+  remaining replicas satisfy min.insync.replicas.
+- Any successor is one of the `candidates`. If all of them were following this leader at some time, no successor had
+  acknowledged anything by then.
 """
 
 from __future__ import annotations
@@ -35,7 +35,7 @@ JOIN_SECONDS: Final = 0.5
 
 @dataclass(slots=True)
 class LatestFetch:
-    """The latest fetch in the session of a follower."""
+    """The latest fetch in a follower's session."""
 
     at: float
     """Time of its arrival, in seconds."""
@@ -67,7 +67,7 @@ class FollowerState:
         return self.last_caught_up if self.has_everything is None else self.has_everything.at
 
     def has_news(self, session: LatestFetch) -> None:
-        """Notes that the leader has new records for a follower that had everything."""
+        """Records that the leader has new records for a follower that was caught up."""
         if self.has_everything is session:
             self.last_fetch = self.last_caught_up = session.at
             self.has_everything = None
@@ -110,7 +110,7 @@ class InSync:
         }
 
     def lost(self, followers: Iterable[int]) -> None:
-        """Forgets the fetches of followers that lost their data, or whose logs do not open."""
+        """Discards the fetch state of followers that lost their data, or whose logs cannot be opened."""
         now_lost = frozenset(followers)
         for each in now_lost - self._lost:
             if each in self.followers:
@@ -128,16 +128,16 @@ class InSync:
         state.fetched(offset, leader_end, now)
 
     def begun_everywhere(self, my_start: int) -> int:
-        """Returns the lowest start of all replicas."""
+        """Returns the lowest log start offset of all replicas."""
         return min([my_start, *(each.start for each in self.followers.values())])
 
     def low_watermark(self, my_start: int) -> int:
-        """Returns the lowest start of the replicas that may lead next."""
+        """Returns the lowest log start offset of the replicas that may lead next."""
         members = {*self.isr, *(self.pending or ())} & self.followers.keys()
         return min([my_start, *(self.followers[each].start for each in members)])
 
     def committed(self, my_durable_offset: int) -> int:
-        """Returns the end of the records that all members have; 0 if one of them has not fetched yet."""
+        """Returns the lowest log end offset of the ISR, or 0 if a member has not fetched yet."""
         reached = my_durable_offset
         if not self.followers:  # which is asked for every record of a topic that is not replicated
             return reached
@@ -157,7 +157,7 @@ class InSync:
         return {*self.isr, *self.eligible, *(self.pending or ())} - {self._me}
 
     def is_followed_after(self, time: float) -> bool:
-        """Returns True if all candidates have shown that they followed this leader after `time`."""
+        """Returns True if all candidates have confirmed that they followed this leader after `time`."""
         for candidate in self.candidates:
             state = self.followers.get(candidate)
             if state is None or state.followed_after <= time:
@@ -175,7 +175,7 @@ class InSync:
     # -- changes ----------------------------------------------------------------------------------------------------
 
     def expect_joining(self, now: float, eligible: Callable[[int, int], bool]) -> bool:
-        """Finds the followers that are about to join. Returns whether there are any. `eligible`: see `wanted`."""
+        """Finds the followers that are about to join, and returns whether there are any. See `wanted` for `eligible`."""
         self.joining = tuple(
             each
             for each, state in self.followers.items()
@@ -197,9 +197,9 @@ class InSync:
         now: float,
         eligible: Callable[[int, int], bool],
     ) -> tuple[int, ...] | None:
-        """Returns the ISR to ask for; None if the present ISR is right, or a change is under way.
+        """Returns the ISR to request, or None if the current one is correct or a change is pending.
 
-        `eligible` is asked with a broker and the epoch it fetches in: whether the controller would take it.
+        `eligible` takes a broker and its fetch's broker epoch, and returns whether the controller would accept it.
         """
         if self.pending is not None:
             return None
@@ -214,7 +214,7 @@ class InSync:
         return wanted if set(wanted) != set(self.isr) else None
 
     def with_room(self, *, leader_end: int, leader_is_full: bool, min_isr: int) -> tuple[int, ...] | None:
-        """Returns the ISR without members whose full disks delay the others; None if it stays the same.
+        """Returns the ISR without members whose full disks block the others, or None if it is unchanged.
 
         A full leader stays until the others have all its records, so that no acknowledged record is lost.
         """
@@ -239,7 +239,7 @@ class InSync:
 
     @property
     def is_at_rest(self) -> bool:
-        """Returns True if all followers are in sync and have everything, as in most partitions."""
+        """Returns True in the common case that all followers are in sync and fully caught up."""
         return self.is_complete and all(state.has_everything is not None for state in self.followers.values())
 
     @property
@@ -249,7 +249,7 @@ class InSync:
 
     @property
     def giving_up(self) -> bool:
-        """The controller was asked to let another replica lead."""
+        """True if the leader has asked the controller to elect another replica."""
         return self.pending is not None and self._me not in self.pending
 
     def _keeps_up(self, follower: int, leader_end: int, lag: float, now: float) -> bool:
@@ -257,7 +257,7 @@ class InSync:
         return state is not None and (state.end_offset >= leader_end or now - state.caught_up_at <= lag)
 
     def settle(self, isr: Iterable[int], partition_epoch: int) -> bool:
-        """Takes the ISR that the controller has set, unless its epoch is older. Returns True if it is news."""
+        """Applies the controller's ISR, unless its epoch is stale. Returns True if it was newer."""
         if partition_epoch < self.partition_epoch:
             return False
         if partition_epoch > self.partition_epoch:

@@ -1,10 +1,9 @@
-"""Asks the controller to change the ISRs of the partitions led here (AlterPartition).
+"""Requests ISR changes from the controller (AlterPartition) for the partitions that this broker leads.
 
-In: leaders whose followers have caught up or fallen behind, and brokers that come and go. Out: requests to the
-controller, one at a time, each with all changes that are due; the leaders get the results. A change stays pending until
-the metadata image has it, and the high watermark waits for both ISRs meanwhile. The keeper drops a change only if the
-controller has refused it, because after any other problem the controller may have made it. A leader with a full disk
-asks for an ISR without itself, and the controller lets a member of that ISR lead.
+One request is in flight at a time, and it batches all due changes. A change stays pending until it appears in the
+metadata image, and the high watermark waits for both ISRs meanwhile. A change is dropped only if the controller
+rejected it, because after any other error it may have been applied. A leader with a full disk requests an ISR without
+itself, and the controller elects a member of that ISR.
 """
 
 from __future__ import annotations
@@ -63,7 +62,7 @@ class IsrKeeper:
         broker_epoch_of: Callable[[int], int | None],
         lag: float,
     ) -> None:
-        """`broker_epoch_of` returns None for a broker that may not join an ISR. `lag`: seconds."""
+        """`broker_epoch_of` returns None for a broker that may not join an ISR. `lag` is in seconds."""
         self._node_id = node_id
         self._replicas = replicas
         self._ask = ask
@@ -83,13 +82,13 @@ class IsrKeeper:
         """Brokers that have stepped aside for a slow disk. They join an ISR only where they are needed."""
 
     def due(self, replica: Replica) -> None:
-        """A follower of this leader may have caught up or fallen behind."""
+        """Schedules a check, because one of this leader's followers may have caught up or started lagging."""
         self._due[replica] = None
         self._news.set()
         self._expect_joining(replica)
 
     def image_changed(self, old: MetadataImage | None, new: MetadataImage) -> None:
-        """Looks again at leaders whose followers could not join, because other brokers may do so now."""
+        """Rechecks the leaders whose followers could not join, because those brokers may be eligible now."""
         slow_before, self._slow = self._slow, stepped_aside(new)
         if self._incomplete and (old is None or old.brokers is not new.brokers or self._slow != slow_before):
             self._look_at(self._incomplete)
@@ -99,7 +98,7 @@ class IsrKeeper:
         self._news.set()
 
     def _expect_joining(self, replica: Replica) -> None:
-        """Looks again later, because producers must not wait for a follower that stops fetching."""
+        """Schedules a recheck, because producers must not wait for a follower that stops fetching."""
         if replica.expect_joining(partial(self._eligible, replica)) and replica not in self._expecting:
             self._expecting.add(replica)
             asyncio.get_running_loop().call_later(JOIN_SECONDS, self._look_again, replica)
@@ -109,7 +108,7 @@ class IsrKeeper:
         self._expect_joining(replica)
 
     async def run(self) -> None:
-        """Looks at all leaders at regular times, even while a follower outside of an ISR brings news all the time."""
+        """Checks all leaders periodically, even while a follower outside an ISR keeps triggering checks."""
         loop = asyncio.get_running_loop()
         all_due_at = loop.time() + self._lag / 2
         while True:
@@ -156,7 +155,7 @@ class IsrKeeper:
         return replica.wanted_isr(self._lag, partial(self._eligible, replica))
 
     def _eligible(self, replica: Replica, broker: int, broker_epoch: int) -> bool:
-        """Returns True if the controller would accept the broker: it is alive and fetches in its present life
+        """Returns True if the controller would accept the broker: it is live and has the current broker epoch
         (KIP-903)."""
         if broker in self._slow and not replica.needs(broker):
             return False

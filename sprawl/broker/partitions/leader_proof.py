@@ -1,11 +1,11 @@
-"""Proves that a replica still leads, before a request gets an answer from its state.
+"""Proves that a replica is still the leader, before a request is answered from its state.
 
-A leader that was paused or cut off may have a successor without knowing it. Its offsets, groups, transactions and
-schemas are stale then. Two things prove the opposite:
+A leader that was paused or partitioned may have been replaced without noticing, in which case its offsets, groups,
+transactions and schemas are stale. There are two proofs that it has not:
 
-- the lease: the controller has accepted a recent heartbeat, and no hand-over is under way (`Replica.surely_leads`);
-- an answer of the in-sync replicas: each possible successor has fetched from this leader since the request arrived.
-  This is Raft's read index (thesis, 6.4). It takes one round trip, and needs no controller.
+- The lease: the controller has accepted a recent heartbeat, and no handover is in progress (`Replica.surely_leads`).
+- The in-sync replicas: every possible successor has fetched from this leader since the request arrived. This is Raft's
+  read index (thesis, 6.4), which takes one round trip and needs no controller.
 
 Silence and refused connections prove nothing.
 """
@@ -24,7 +24,7 @@ PROOF_SECONDS: Final = 2.0
 
 
 class LeaderProof:
-    """Belongs to one request. Make it before the state is read, and wait for it before the answer."""
+    """The proof for one request. Create it before reading the state, and await it before responding."""
 
     __slots__ = ("_arrived", "_leader_epoch", "_replica")
 
@@ -39,7 +39,7 @@ class LeaderProof:
         return replica.leader_epoch == self._leader_epoch and replica.has_led_until(self._arrived)
 
     async def wait(self) -> None:
-        """Raises `ApiError` NOT_LEADER_OR_FOLLOWER if the proof does not come in time."""
+        """Waits for the proof. Raises `ApiError` with NOT_LEADER_OR_FOLLOWER on timeout."""
         if self.holds:
             return
         replica = self._replica
@@ -55,7 +55,7 @@ class LeaderProof:
 
 
 async def prove_all(proofs: Sequence[LeaderProof]) -> list[ApiError | None]:
-    """Waits for all proofs side by side. Returns the refusal for each one that has not come."""
+    """Waits for all proofs concurrently. Returns the error for each one that failed."""
 
     async def refusal_of(proof: LeaderProof) -> ApiError | None:
         try:

@@ -1,8 +1,8 @@
-"""Keeps the partitions that this node holds in step with the metadata image.
+"""Keeps a broker's partitions in sync with the metadata image, like Kafka's ReplicaManager.
 
-In: each new image. Out: opened, re-epoched, reconfigured and deleted partitions, found by name or by topic id.
-Opening a log may have to recover it, so a task of its own works off one image after the other, several logs at once;
-`settled(offset)` tells when an image's changes have taken effect here.
+It opens, reconfigures and deletes partitions, applies new leader epochs, and looks partitions up by topic name or ID.
+Opening a log may require recovery, so a dedicated task applies images in order, opening several logs concurrently.
+`settled(offset)` waits until an image has been applied.
 """
 
 from __future__ import annotations
@@ -51,15 +51,15 @@ _ROLES_AT_ONCE: Final = 64
 
 
 class DisklessLeaders(Protocol):
-    """Leads partitions whose records are in the object store (`broker/diskless`). It opens and closes them itself."""
+    """Opens, leads and closes the partitions whose records are in the object store (`broker/diskless`)."""
 
     def assign(self, topic: TopicImage, wanted: PartitionImage, config: TopicConfig) -> None:
-        """Called for each changed partition, whoever leads it."""
+        """Called for each changed partition, regardless of its leader."""
 
     def remove(self, topic_id: UUID, index: int, why: ApiError) -> None: ...
 
     async def until_led(self) -> None:
-        """Returns when all assigned partitions are open, or after some seconds."""
+        """Returns when all assigned partitions are open, or after a few seconds."""
 
 
 class PartitionManager:
@@ -79,13 +79,14 @@ class PartitionManager:
         diskless: Callable[[], DisklessLeaders | None] = lambda: None,
         config_from: Callable[[OwnTopicSettings], TopicConfig] = lambda own: own.in_force(None),
     ) -> None:
-        """`kept`: topics that are not in the image and still have their place on this disk: the metadata log.
-        `fetchers` follow the leaders on other nodes. `isr_due` is called with leaders whose ISR may have to change.
-        `damaged` is called when a replica is damaged or does not open, when the role of a damaged one changes, and when
-        the controller takes an open replica for one that does not open.
-        `cold` returns the part of a partition that the cloud tier has. `surely_leading`: see `Replica`. `diskless`
-        returns None on a node that leads no diskless topics. `config_from` takes the own settings of a deleted
-        topic."""
+        """`kept` lists topics that belong on this disk without being in the image, that is, the metadata log.
+        `fetchers` follow remote leaders, and `isr_due` is called with leaders whose ISR may need to change.
+
+        `damaged` is called when a replica is damaged or cannot be opened, when a damaged replica's role changes, and
+        when the controller still considers an open replica unopenable. `cold` returns a partition's part in the cloud
+        tier. See `Replica` for `surely_leading`. `diskless` returns None on a broker that leads no diskless topics, and
+        `config_from` resolves a deleted topic's own settings.
+        """
         self._node_id = node_id
         self._logs = logs
         self._clock = clock
@@ -123,11 +124,11 @@ class PartitionManager:
         return self.open_partitions.all.get((topic_id.int, index))
 
     def was_deleted(self, topic: str | UUID) -> bool:
-        """Returns whether a topic with this name or id was deleted recently."""
+        """Returns whether a topic with this name or ID was deleted recently."""
         return topic in self._deleted
 
     def why_not_here(self, topic_id: UUID, index: int) -> ApiError | None:
-        """Returns the answer to clients of a partition that could not be opened; None if it was."""
+        """Returns the client error for a partition that failed to open, or None if it did not fail."""
         return self._unopenable.get((topic_id, index))
 
     @property
@@ -136,7 +137,7 @@ class PartitionManager:
         return self._unopenable.keys()
 
     def counted_on_in_vain(self) -> list[tuple[UUID, int]]:
-        """Returns replicas that do not open here, that exist elsewhere too, and that the controller still counts on."""
+        """Returns the replicas that cannot be opened here, have other copies, and that the controller still relies on."""
         image = self._wanted
         found = []
         for topic_id, index in self._unopenable:
@@ -155,21 +156,21 @@ class PartitionManager:
         return len(self.open_partitions.all)
 
     def opened(self, partition: Partition) -> None:
-        """Requests find the partition from now on."""
+        """Makes the partition visible to requests."""
         self.open_partitions.add(partition)
 
     def closed(self, partition: Partition) -> None:
         self.open_partitions.remove(partition)
 
     def high_watermark_of(self, log: Log) -> int:
-        """Returns the high watermark of the log's partition; 0 if there is none yet."""
+        """Returns the high watermark of the log's partition, or 0 if there is none yet."""
         partition = self.find_by_id(log.topic_id, log.partition)
         return partition.high_watermark if partition is not None and partition.log is log else 0
 
     # -- following the image --------------------------------------------------------------------------------
 
     async def start(self, image: MetadataImage) -> None:
-        """Open everything the image gives to this node; returns when that is done. Raises `OSError`, `ApiError`."""
+        """Opens all partitions that the image assigns to this broker. Raises `OSError`, `ApiError`."""
         worker = self._worker = asyncio.create_task(self._work(), name="partition manager")
         self.image_changed(None, image)
         settled = asyncio.create_task(self.settled(image.offset))
@@ -179,8 +180,7 @@ class PartitionManager:
             settled.cancel()
 
     async def until_failed(self) -> None:
-        """Raises `OSError` once the changes of the cluster cannot take effect here, for example because the disk
-        failed."""
+        """Raises `OSError` once metadata changes can no longer be applied, for example because the disk has failed."""
         assert self._worker is not None, "start() comes first"
         await asyncio.wait({self._worker})
         reason = "stopped" if self._worker.cancelled() else repr(self._worker.exception())
@@ -194,11 +194,11 @@ class PartitionManager:
 
     @property
     def applied_offset(self) -> int:
-        """The metadata offset of the last image that has taken effect on this node."""
+        """The metadata offset of the last image that this broker has applied."""
         return -1 if self._applied is None else self._applied.offset
 
     def unconfirmed(self, replica: Replica) -> None:
-        """Requests wait until this node surely leads the replica's partition."""
+        """Registers a replica whose requests are waiting for the leader lease."""
         self._unconfirmed[replica] = None
 
     def _log_changed(self, replica: Replica) -> None:
@@ -206,13 +206,13 @@ class PartitionManager:
             self._fetchers.log_changed(replica)
 
     def leadership_confirmed(self) -> None:
-        """Answers requests that waited until this node surely leads."""
+        """Completes the requests that were waiting for the leader lease."""
         unconfirmed, self._unconfirmed = self._unconfirmed, {}
         for replica in unconfirmed:
             replica.leadership_confirmed()
 
     async def hand_over(self, partitions: Iterable[TopicIdPartition]) -> None:
-        """Returns once other replicas may lead these partitions without a loss, also of records with acks=1."""
+        """Returns once other replicas can lead these partitions without losing records, even those with acks=1."""
         commits = []
         async for key in in_turns(partitions):
             partition = self.find_by_id(*key)
@@ -227,7 +227,7 @@ class PartitionManager:
                 await commit.wait()
 
     async def give_up_lost_leaderships(self) -> None:
-        """Sends clients to the new leaders while changes wait for the disk, for example behind a new log."""
+        """Redirects clients to the new leaders while changes are waiting for the disk, for example to create a log."""
         async for partition in in_turns(self if self._applied is not self._wanted else ()):
             wanted = None if self._wanted is None else self._wanted.partition(partition.topic_id, partition.index)
             if wanted is None or not partition.leading or partition.config.diskless_enable:
@@ -237,14 +237,14 @@ class PartitionManager:
                 partition.follow(wanted)
 
     async def settled(self, offset: int) -> None:
-        """Wait until the changes of the image at metadata offset `offset` have taken effect on this node."""
+        """Waits until the image at metadata offset `offset` has been applied on this broker."""
         if self.applied_offset >= offset:
             return
         async with self._settled:
             await self._settled.wait_for(lambda: self._applied is not None and self._applied.offset >= offset)
 
     async def until_told(self, find: Callable[[], T | None], seconds: float) -> T | None:
-        """Returns what `find` finds in this or a later image, or None after `seconds`."""
+        """Returns the result of `find` for this or a later image, or None after `seconds`."""
         with suppress(TimeoutError):
             async with asyncio.timeout(seconds):
                 while find() is None:
@@ -252,8 +252,10 @@ class PartitionManager:
         return find()
 
     async def until_open(self, topic_id: UUID, index: int, seconds: float) -> None:
-        """Returns when this node has taken its role for a partition, or has failed to open it. Such partitions are
-        opened first. Also returns after `seconds`, or if no change of the image is left to apply."""
+        """Prioritizes a partition, and waits until this broker has assumed its role or failed to open it.
+
+        It also returns after `seconds`, or if there are no image changes left to apply.
+        """
         if self._applied is not self._wanted:
             opened = self._awaited.setdefault((topic_id, index), asyncio.get_running_loop().create_future())
             await asyncio.wait({opened}, timeout=seconds)
@@ -264,7 +266,7 @@ class PartitionManager:
             opened.set_result(None)
 
     async def served(self, offset: int) -> None:
-        """Waits as `settled`, and for partitions that are being read from the object store. They may take longer."""
+        """Like `settled`, but also waits for partitions that are loading from the object store, which may take longer."""
         await self.settled(offset)
         if (leaders := self._diskless()) is not None:
             await leaders.until_led()
@@ -399,7 +401,7 @@ class PartitionManager:
         await self._take_role(partition, wanted, config)
 
     async def _take_role(self, partition: Partition, wanted: PartitionImage, config: TopicConfig) -> None:
-        """Settings and role in one step: how many must be in sync, and how many are, are only true together."""
+        """Applies settings and role atomically, because min.insync.replicas and the ISR are only consistent together."""
         async with partition.replica.lock:
             if partition.log.config != config:
                 self._logs.apply_config(partition.log, config)
@@ -415,7 +417,7 @@ class PartitionManager:
             self._damaged()
 
     async def _remove_topic(self, image: MetadataImage, topic: TopicImage) -> None:
-        """Keeps the logs if the topic can be undeleted, or has been already, under another name."""
+        """Removes a topic, but keeps its logs if it can be undeleted or already has been under another name."""
         self._deleted |= {topic.name: None, topic.id: None}
         while len(self._deleted) > _MOST_DELETED:
             del self._deleted[next(iter(self._deleted))]
@@ -450,7 +452,7 @@ class PartitionManager:
                 await self._logs.delete(partition.log, may_return=why.code is ErrorCode.NOT_LEADER_OR_FOLLOWER)
 
     def _close(self, topic: TopicImage, index: int, why: ApiError) -> Partition | None:
-        """Ends the service of a partition. Returns the partition if it was open; its log still is."""
+        """Stops serving a partition, and returns it if it was open. Its log stays open."""
         partition = self.find_by_id(topic.id, index)
         self._unopenable.pop((topic.id, index), None)
         if partition is not None:
@@ -461,9 +463,9 @@ class PartitionManager:
         return partition
 
     async def _set_stray_logs_aside(self, image: MetadataImage) -> None:
-        """Logs of topics that were deleted, or of replicas that were moved elsewhere, while this node was down.
+        """Sets aside the logs of topics that were deleted, or replicas that were moved, while this broker was offline.
 
-        The records of diskless topics are in the object store, so what the disk has of them is deleted.
+        Local logs of diskless topics are deleted, because their records are in the object store.
         """
         directories = await self._logs.on_disk()
         copies = Counter((directory.topic_id, directory.partition) for directory in directories)
@@ -489,8 +491,10 @@ class PartitionManager:
                 )
 
     async def _keep(self, directory: PartitionDirectory, config: TopicConfig) -> None:
-        """Keeps the log of a topic that was deleted while this node was down. Recovers it first, because only this
-        start knows whether the power has failed."""
+        """Retains the log of a topic that was deleted while this broker was offline.
+
+        It recovers the log first, because only this startup can tell whether there was a power failure.
+        """
         try:
             log = await self._logs.open(directory.topic_id, directory.topic, directory.partition, config)
         except (ApiError, OSError) as problem:
@@ -503,7 +507,7 @@ class PartitionManager:
 def _changed_partitions(
     before: MetadataImage | None, image: MetadataImage, topic: TopicImage
 ) -> Iterable[PartitionImage]:
-    """Returns the partitions that differ from those before; all if the topic is new or has other settings."""
+    """Returns the partitions that have changed, or all of them if the topic is new or its settings have changed."""
     former = None if before is None else before.topics.get(topic.name)
     if former is None or before is None or former.id != topic.id:
         return topic.partitions

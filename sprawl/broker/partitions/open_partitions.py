@@ -1,4 +1,4 @@
-"""The partitions that requests can find on this node, by topic and index."""
+"""The partitions that are visible to requests on this broker, by topic and index."""
 
 from __future__ import annotations
 
@@ -15,9 +15,10 @@ class OpenPartitions:
         """By the number of the topic's id and the index, in the order in which they were opened."""
 
     def of_topic(self, name: str, topic_id: UUID) -> dict[int, Partition]:
-        """Returns a topic's partitions by their index. The id counts if there is no name.
+        """Returns a topic's partitions by index. The ID is used if there is no name.
 
-        The result loses partitions that are closed later. It may lack those that are opened later."""
+        Partitions that close later disappear from the result, but those that open later may be missing.
+        """
         return self._topics.get(name or topic_id.int) or {}
 
     def find(self, name: str, index: int) -> Partition | None:

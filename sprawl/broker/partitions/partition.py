@@ -1,9 +1,8 @@
-"""Serves clients from a partition on this node: append, read, delete. It counts what they do, for metrics.
+"""A partition as clients use it: append, read and delete, with traffic counters for metrics.
 
-In: batches that `append.py` has checked, offsets, transaction markers. Out: the offsets of records, and a `Commit` that
-is settled once they are as safe as the producer asked for; records, up to where the reader may see. Each batch of an
-idempotent producer is appended once, and in its order. The partition's `Replica` knows who leads, and how far the log
-is committed.
+An append takes batches that `append.py` has validated, and returns their offsets and a `Commit` that completes once
+they are as durable as `acks` requires. Each batch of an idempotent producer is appended once and in order. Reads are
+limited to the offset that the reader may see. The partition's `Replica` tracks the leader and the high watermark.
 """
 
 from __future__ import annotations
@@ -33,7 +32,7 @@ READ_COMMITTED: Final = 1
 
 class Partition:
     def __init__(self, replica: Replica, clock: Clock, cold: RemoteLog | None = None) -> None:
-        """`cold`: the records that only the cloud tier has; None without a tier."""
+        """`cold` has the records that exist only in the cloud tier, and is None without a tier."""
         log = replica.log
         self.topic = log.topic
         self.topic_id = log.topic_id
@@ -94,7 +93,7 @@ class Partition:
     # -- roles ----------------------------------------------------------------------------------------------
 
     def lead(self, image: PartitionImage) -> None:
-        """Leads from now on, or goes on leading, as the metadata image says."""
+        """Becomes or remains the leader, according to the metadata image."""
         if not self.replica.leads_in(image.leader_epoch):
             self.verifications = Verifications()
             self._led_from = self.log.log_end_offset
@@ -117,13 +116,12 @@ class Partition:
     def append(
         self, batch: Buffer, header: BatchHeader, *, all_replicas: bool, heard_ms: int | None = None
     ) -> Appended:
-        """Appends a validated batch. `heard_ms`: see `Log.append_batch`.
+        """Appends a validated batch, and returns immediately. See `Log.append_batch` for `heard_ms`.
 
-        Returns at once; the result is settled once the high watermark has passed the last record, or, unless
-        `all_replicas`, once it is durable here and this node surely leads. A batch that this producer sent before is
-        not appended again: it waits for, and answers with, its first place.
-        A batch that opens a transaction must be verified before (`TransactionGuard.admit`). Raises `ApiError` when
-        nothing was appended.
+        The result completes once the high watermark has passed the last record or, unless `all_replicas`, once the
+        batch is durable locally and this broker holds the leader lease. A duplicate batch is not appended again; it
+        waits for the original, and returns its offsets. A batch that opens a transaction must have been verified
+        (`TransactionGuard.admit`). Raises `ApiError` if nothing was appended.
         """
         log, replica = self.log, self.replica
         if not replica.takes_records(all_replicas=all_replicas):
@@ -144,14 +142,14 @@ class Partition:
         return appended
 
     def _repeated(self, duplicate: Batch, *, all_replicas: bool) -> Appended:
-        """Returns the first place of a batch that the producer has sent again."""
+        """Returns the original offsets of a batch that the producer has retried."""
         time_ms = duplicate.timestamp if self.config.log_append_time else -1
         appended = Appended(duplicate.base_offset, duplicate.last_offset, time_ms, self.log.log_start_offset)
         self.replica.settle_when_safe(appended, all_replicas=all_replicas)
         return appended
 
     def _refuse(self, header: BatchHeader) -> NoReturn:
-        """Raises the `ApiError` for a replica that takes no records now."""
+        """Raises the `ApiError` for a replica that cannot accept records now."""
         if self.leading:
             self.replica.refuse_if_mirror()  # other clusters may take what a mirror refuses, so this is not noted
         try:
@@ -163,7 +161,7 @@ class Partition:
         raise AssertionError("the replica takes records")
 
     def _earlier(self, header: BatchHeader) -> Batch | None:
-        """Returns the place of the batch if this producer sent it before. Raises `ApiError`."""
+        """Returns the batch's offsets if it is a duplicate. Raises `ApiError`."""
         producers = self.log.producers
         try:
             earlier = producers.check(header)
@@ -191,10 +189,10 @@ class Partition:
             self._inherited[producer_id] = producer.sealed()
 
     def _inherited_batch(self, header: BatchHeader) -> Batch | None:
-        """Finds a batch among the last five that the former leader stored, also if more have followed here.
+        """Finds a batch among the last five that the previous leader stored, even if more have been appended since.
 
-        A client whose leader hung repeats such a batch after it has written later ones here. If the batch were out of
-        order, the client would raise its epoch, and write the records twice.
+        A client whose leader hung retries such a batch after it has written later ones here. If that were rejected as
+        out of order, the client would bump its epoch and write the records twice.
         """
         producer = self._inherited.get(header.producer_id)
         if producer is None or producer.epoch != header.producer_epoch or header.attributes & TRANSACTIONAL:
@@ -202,13 +200,13 @@ class Partition:
         return producer.batch_with(header.base_sequence, header.last_offset_delta)
 
     def _refuse_unless_first(self, header: BatchHeader) -> None:
-        """Raises `ApiError` if the first batch of a new producer was refused. The log does not know of the gap."""
+        """Raises `ApiError` if a new producer's first batch was rejected, because the log cannot detect that gap."""
         reason = self.rejected.reason_for_first(header, self._clock.monotonic())
         if reason is not None and reason.code.retriable:  # otherwise it does not come again
             raise ApiError(reason.code, f"the first batch of this producer was refused: {reason.message}")
 
     def _check_verified(self, header: BatchHeader) -> None:
-        """Raises `ApiError` if the batch would open a transaction of which the coordinator does not know."""
+        """Raises `ApiError` if the batch would open a transaction that the coordinator has not verified."""
         producers = self.log.producers
         if self._continues_transaction(header):
             return
@@ -220,9 +218,9 @@ class Partition:
             raise
 
     def must_verify(self, header: BatchHeader) -> bool:
-        """Returns whether the transaction coordinator must be asked before a transactional batch is appended.
+        """Returns whether a transactional batch must be verified with the coordinator before it is appended.
 
-        It need not be asked about a batch with a stale epoch, which `append` refuses anyway.
+        A batch with a stale epoch needs no verification, because `append` rejects it anyway.
         """
         producers, producer_id, epoch = self.log.producers, header.producer_id, header.producer_epoch
         if producer_id in producers and producers[producer_id].epoch > epoch:
@@ -240,10 +238,11 @@ class Partition:
     def append_marker(
         self, producer_id: int, producer_epoch: int, coordinator_epoch: int, *, commit: bool, transaction_version: int
     ) -> Appended:
-        """End the producer's transaction, as the coordinator asks with WriteTxnMarkers. All replicas are to have it.
+        """Appends a WriteTxnMarkers marker, which ends the producer's transaction, with acks=all.
 
-        `transaction_version`: 2 if the coordinator raised the epoch for the marker, else 0 or 1 (KIP-1228). Raises
-        `ApiError` when nothing was appended: INVALID_PRODUCER_EPOCH, TRANSACTION_COORDINATOR_FENCED, or as `append`.
+        `transaction_version` is 2 if the coordinator bumped the epoch for the marker, and otherwise 0 or 1 (KIP-1228).
+        Raises `ApiError` if nothing was appended: INVALID_PRODUCER_EPOCH, TRANSACTION_COORDINATOR_FENCED, or any error
+        of `append`.
         """
         self.replica.refuse_unless_leading()
         self.replica.refuse_if_mirror()
@@ -258,10 +257,7 @@ class Partition:
         return appended
 
     def append_imported(self, buffer: memoryview, batches: list[tuple[int, BatchHeader]]) -> Appended:
-        """Append batches at the offsets they bear, as `check_import` lets them through; all replicas are to have them.
-
-        Raises as `append`.
-        """
+        """Appends batches that passed `check_import` at their own offsets, with acks=all. Raises like `append`."""
         self.replica.refuse_unless_leading()
         self.replica.refuse_if_mirror()
         self.replica.refuse_if_too_few()
@@ -283,7 +279,7 @@ class Partition:
     # -- reading --------------------------------------------------------------------------------------------
 
     def check_epoch(self, current_leader_epoch: int) -> None:
-        """Raises `ApiError` if a client knows another leader epoch (KIP-320). -1: the client names none."""
+        """Raises `ApiError` if the client's leader epoch differs (KIP-320). -1 means that the client sent none."""
         here = self.replica.leader_epoch
         if current_leader_epoch < 0 or current_leader_epoch == here:
             return
@@ -306,14 +302,14 @@ class Partition:
     def read_now(
         self, offset: int, max_bytes: int, until: int, minimum_one: bool, with_aborted: bool = False
     ) -> LogRead | None:
-        """Reads as `UnifiedLog.read_now` does, while the partition is kept here."""
+        """Calls `UnifiedLog.read_now`, as long as this broker hosts the partition."""
         self.replica.refuse_if_closed()
         return self.whole_log.read_now(offset, max_bytes, until, minimum_one, with_aborted)
 
     def part_now(
         self, offset: int, max_bytes: int, until: int, minimum_one: bool, with_aborted: bool, verify: bool
     ) -> LogPart | LogRead | None:
-        """Returns what `UnifiedLog.part_now` does, while the partition is kept here."""
+        """Calls `UnifiedLog.part_now`, as long as this broker hosts the partition."""
         self.replica.refuse_if_closed()
         now_ms = self._clock.wall_ms()
         return self.whole_log.part_now(offset, max_bytes, until, now_ms, minimum_one, with_aborted, verify)
@@ -325,12 +321,12 @@ class Partition:
         return await self.whole_log.read(offset, max_bytes, until, minimum_one, with_aborted)
 
     def gave(self, size: int) -> None:
-        """Counts a response with `size` bytes from here."""
+        """Counts a response with `size` bytes from this partition."""
         self.reads += 1
         self.bytes_out += size
 
     def delete_records(self, before_offset: int) -> int:
-        """Moves the log start offset up; -1 means to the high watermark. Returns the new log start offset."""
+        """Advances the log start offset, to the high watermark if -1. Returns the new log start offset."""
         self.replica.refuse_unless_leading()
         high_watermark = self.replica.high_watermark
         target = high_watermark if before_offset == -1 else before_offset

@@ -1,7 +1,6 @@
-"""Notes consumers of one partition that fall off its log, or start at the same offset again and again.
+"""Records the consumers of one partition that fetch out of range, or repeatedly restart at the same offset.
 
-A fetch that finds records takes no part in this. Only refusals, requests for offsets, and the first fetch of a
-connection do.
+Successful fetches are not involved. Only errors, offset lookups and a connection's first fetch are.
 """
 
 from __future__ import annotations
@@ -28,13 +27,13 @@ class ReaderNotes:
         """Connections that began to fetch at an offset, for the offsets that coordinators ask about."""
 
     def refused(self, client: str, host: str, offset: int) -> None:
-        """Notes a fetch outside the log."""
+        """Records an out-of-range fetch."""
         self._refused[client[:_LONGEST_ID], host] = self._now(), offset
         if len(self._refused) > _MOST:
             del self._refused[next(iter(self._refused))]
 
     def listed(self, client: str, host: str, offset: int) -> None:
-        """Notes that a client has asked for the log's start or end. After a refusal, the client goes on there."""
+        """Records that a client looked up the log start or end, where it resumes after an out-of-range fetch."""
         refusal = self._refused.pop((client[:_LONGEST_ID], host), None) if self._refused else None
         if refusal is not None and self._now() - refusal[0] < _KEPT_SECONDS and refusal[1] < offset:
             reset = ReaderReset(client[:_LONGEST_ID], refusal[1], offset)
@@ -49,7 +48,7 @@ class ReaderNotes:
             connections.add(connection)
 
     def starts_at(self, offset: int) -> int:
-        """Returns the number of connections that have begun at an offset since the first such question."""
+        """Returns the number of connections that have started at an offset since it was first queried."""
         connections = self._starts[offset] = self._starts.pop(offset, set())
         if len(self._starts) > _MOST:
             del self._starts[next(iter(self._starts))]

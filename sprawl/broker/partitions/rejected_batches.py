@@ -1,14 +1,14 @@
-"""Remembers batches of idempotent producers that were refused for a reason that is not the producer's.
+"""Remembers batches of idempotent producers that were rejected through no fault of the producer.
 
-A producer has several batches under way. The first may be refused because too few replicas are in sync, and the next
-may arrive when there are enough. Its sequence then has a gap that the producer did not make. After
-OUT_OF_ORDER_SEQUENCE_NUMBER, librdkafka raises its epoch and repeats all unanswered batches on all partitions, so
-that records are stored twice. After the original error, any client sends both batches again, in order.
+A producer has several batches in flight. The first may be rejected because too few replicas are in sync, and the next
+may arrive once there are enough, which leaves a sequence gap that the producer did not cause. After
+OUT_OF_ORDER_SEQUENCE_NUMBER, librdkafka bumps its epoch and resends all unacknowledged batches of all partitions, which
+duplicates records. After the original error, every client retries both batches in order.
 
-A new leader does not know the batches that its predecessor refused, and forwarded batches may arrive out of order.
-So for a while it reports no gaps, and has producers retry.
+A new leader has no record of the batches that its predecessor rejected, and forwarded batches may arrive out of order.
+For a while, it therefore returns a retriable error instead of reporting a gap.
 
-A plain class: headers and `now` in seconds go in.
+The class has no I/O or clock; it takes headers and `now` in seconds.
 """
 
 from __future__ import annotations
@@ -47,7 +47,7 @@ class RejectedBatches:
         self._took_over = -inf
 
     def took_over(self, now: float) -> None:
-        """This node leads from now on, after another."""
+        """Records that this broker has taken over from another leader."""
         self._took_over = now
 
     def note(self, header: BatchHeader, reason: ApiError, now: float) -> None:
@@ -70,16 +70,16 @@ class RejectedBatches:
             del self.refused[header.producer_id]
 
     def passed_on(self, header: BatchHeader) -> None:
-        """A batch is on its way to another cluster, so the one behind it may follow."""
+        """Records that a batch was forwarded to another cluster, so that the next one may follow."""
         self.taken(header)
         if (refused := self.refused.get(header.producer_id)) is not None:
             first = later(refused.first, (header.last_sequence + 1) & _LAST)
             self.refused[header.producer_id] = replace(refused, first=first)
 
     def reason_for_gap(self, header: BatchHeader, now: float) -> ApiError | None:
-        """Returns the error of the batch that is missing before this one, if it was rejected here.
+        """Returns the error of the missing batch before this one, if it was rejected here.
 
-        This batch is then refused with the same error.
+        This batch is then rejected with the same error.
         """
         reason = self.reason_before(header, now)
         if reason is None and now - self._took_over < LATECOMERS:
@@ -87,15 +87,17 @@ class RejectedBatches:
         return reason
 
     def reason_for_first(self, header: BatchHeader, now: float) -> ApiError | None:
-        """Returns as `reason_for_gap`, for the first batch of a producer that this log does not know.
+        """Like `reason_for_gap`, for the first batch of a producer that is unknown to this log.
 
-        Its first batches may have come before this node was ready to lead. A log without them has no gap."""
+        Its earlier batches may have arrived before this broker was ready to lead, and their absence leaves no gap in
+        the log.
+        """
         if header.base_sequence < 0:
             return None  # a coordinator's batches have no sequence, and so no gaps
         return self.reason_for_gap(header, now) if header.base_sequence else self.reason_before(header, now)
 
     def reason_before(self, header: BatchHeader, now: float) -> ApiError | None:
-        """Returns the error of an earlier batch that was rejected here, and has not come again yet."""
+        """Returns the error of an earlier batch that was rejected here and has not been retried yet."""
         refused = self._known(header, now)
         if refused is None or not is_later(header.base_sequence, refused.first):
             return None
@@ -113,7 +115,7 @@ _LAST: Final = 2**31 - 1
 
 
 def is_later(sequence: int, other: int) -> bool:
-    """Returns whether the producer sent `sequence` after `other`. Both batches are under way together."""
+    """Returns whether the producer sent `sequence` after `other`, given that both batches are in flight."""
     return 0 < (sequence - other) & _LAST <= _LAST // 2
 
 

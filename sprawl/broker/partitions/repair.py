@@ -1,13 +1,13 @@
-"""Repairs damaged replicas of this node from other replicas.
+"""Repairs a broker's damaged replicas from other replicas.
 
-First the controller is told not to count on them (`DirectoryReports`), so that others lead meanwhile. Then
-the damaged batches are fetched from other replicas (`SegmentRepair`). If that fails, the log is truncated at the
-damage, and the fetcher brings the rest. The order matters: a truncated replica that still counted as in sync could
-be elected, and other replicas would be truncated as well.
+It first reports them to the controller (`DirectoryReports`), so that other replicas lead meanwhile. It then fetches the
+damaged batches from other replicas (`SegmentRepair`). If that fails, it truncates the log at the damage, and the
+fetcher replicates the rest. The order matters, because a truncated replica that still counted as in sync could be
+elected, which would truncate the other replicas too.
 
-A leader that is the last one in sync is repaired first, because otherwise the partition would have no leader. A
-single replica cannot be repaired. It is served up to the damage, and accepts no records until an operator accepts the
-loss (`storage/salvage.py`).
+A leader that is the last in-sync replica is repaired first, because the partition would otherwise go offline. A sole
+replica cannot be repaired. It is served up to the damage, and rejects writes until an operator accepts the loss
+(`storage/salvage.py`).
 """
 
 from __future__ import annotations
@@ -51,18 +51,18 @@ class Repair:
         report: Callable[[], Awaitable[bool]],
         patching: SegmentRepair,
     ) -> None:
-        """`report` tells the controller the state of this node's replicas, and returns False if that failed."""
+        """`report` sends the state of this broker's replicas to the controller, and returns False on failure."""
         self._partitions = partitions
         self._report = report
         self._patching = patching
         self._due = asyncio.Event()
 
     def due(self) -> None:
-        """Notes that damage was found, or that the controller's view of a replica changed."""
+        """Schedules a repair, because damage was found or the controller's view of a replica has changed."""
         self._due.set()
 
     async def run(self) -> None:
-        """Ends with the node."""
+        """Runs until the broker stops."""
         while True:
             self._due.clear()
             for partition in self._partitions():
@@ -74,7 +74,7 @@ class Repair:
             await set_within(self._due, None if done else _PAUSE)
 
     async def _mend(self) -> bool:
-        """Truncates damaged replicas that no longer count. Returns False if some must be tried again."""
+        """Truncates the damaged replicas that can no longer be elected. Returns False if any must be retried."""
         well = True
         for partition in self._partitions():
             if not _may_be_cut(partition) or await self._patching.patch(partition):
@@ -120,10 +120,10 @@ AskController = Callable[[AssignReplicasToDirsRequest], Awaitable[AssignReplicas
 
 
 class DirectoryReports:
-    """Tells the controller which replicas of this node it can count on (AssignReplicasToDirs, KIP-858).
+    """Reports to the controller which of this broker's replicas are usable (AssignReplicasToDirs, KIP-858).
 
-    Each replica of this node is in one of three states: it is damaged (LOST), its log does not open (OFFLINE), or it is
-    in the node's directory. `cluster/controller/isr_changes.py` decides what follows from that.
+    A replica is either damaged (LOST), cannot be opened (OFFLINE), or is in the broker's directory.
+    `cluster/controller/isr_changes.py` decides the consequences.
     """
 
     def __init__(
@@ -135,8 +135,8 @@ class DirectoryReports:
         ask: AskController,
         broker_epoch: Callable[[], int],
     ) -> None:
-        """`directory` is the id of this node's data directory. `unopenable` returns replicas that do not open, that
-        also exist elsewhere, and that the controller may still count on."""
+        """`directory` is the ID of this broker's data directory. `unopenable` returns the replicas that cannot be
+        opened, have other copies, and that the controller may still rely on."""
         self._node_id = node_id
         self._directory = directory
         self._partitions = partitions
@@ -146,7 +146,7 @@ class DirectoryReports:
         self._offline = OFFLINE
 
     async def send(self) -> bool:
-        """Reports the replicas whose state the controller does not know yet. Returns False if that failed."""
+        """Reports the replica states that the controller does not have yet. Returns False on failure."""
         news: dict[UUID, dict[TopicIdPartition, str]] = {}
         for key, name, directory in self._states():
             news.setdefault(directory, {}).setdefault(key, name)
@@ -194,7 +194,7 @@ class DirectoryReports:
 
 
 def is_unreported_damage(partition: Partition) -> bool:
-    """Returns True if the controller still counts on a damaged replica, and another replica exists."""
+    """Returns True if the controller still relies on a damaged replica, and another replica exists."""
     replica = partition.replica
     return partition.log.damaged is not None and not replica.lost and not replica.alone
 
@@ -216,17 +216,17 @@ _Batches = tuple[memoryview, list[tuple[int, BatchHeader]]]
 
 
 class SegmentRepair:
-    """Repairs closed segments: fetches only their damaged batches from other replicas.
+    """Repairs closed segments by fetching only their damaged batches from other replicas.
 
-    Undamaged batches stay, so that two replicas with damage at different places repair each other. A fetched batch must
-    have the leader epoch that this log has at its offset.
+    Intact batches are kept, so two replicas that are damaged in different places can repair each other. A fetched batch
+    must have the leader epoch that this log has at its offset.
     """
 
     def __init__(self, elsewhere: ReplicaReader) -> None:
         self._elsewhere = elsewhere
 
     async def patch(self, partition: Partition) -> bool:
-        """Repairs the damaged batches. Returns True if the log is undamaged now."""
+        """Repairs the damaged batches. Returns True if the log is now intact."""
         log = partition.log
         if log.damaged is None:
             return True
@@ -263,7 +263,7 @@ class SegmentRepair:
         return await log.replacement.swap([segment], new, heals=True)
 
     async def _whole(self, partition: Partition, segment: Segment) -> AsyncIterator[_Batches]:
-        """Yields all batches of the segment. After a fetched batch, reading goes on at the position behind it."""
+        """Yields all batches of the segment. After a fetched batch, reading resumes at the position that follows it."""
         position, due, wanted = 0, segment.base_offset, _LEAST
         while due < segment.next_offset:
             try:
@@ -277,7 +277,7 @@ class SegmentRepair:
             due = found[-1][1].next_offset
 
     async def _fetched(self, partition: Partition, segment: Segment, due: int, size: int) -> _Batches:
-        """Raises `ApiError` if no replica has the batch, `ProtocolError` if it does not fit in here."""
+        """Fetches one batch. Raises `ApiError` if no replica has it, and `ProtocolError` if it does not fit this log."""
         # Compaction may have removed the markers of aborted transactions here, whose records another replica still has.
         compacted = partition.log.config.compacts and due < partition.log.index.compacted_until()
         read = await self._elsewhere.read(partition, due, size, committed=compacted)
@@ -295,9 +295,9 @@ class SegmentRepair:
 
 
 def _check_markers(log: Log, segment: Segment, markers: Collection[int]) -> None:
-    """Raises `ProtocolError` if the repaired segment lacks an abort marker whose transaction has records here.
+    """Raises `ProtocolError` if the repaired segment lacks the abort marker of a transaction that has records here.
 
-    Another replica may have removed the marker, because it is compacted further.
+    Another replica may have removed the marker, because its compaction is further ahead.
     """
     for each in log.aborted_transactions(segment.base_offset, segment.next_offset):
         if segment.base_offset <= each.last_offset < segment.next_offset and each.last_offset not in markers:

@@ -1,21 +1,19 @@
-"""One replica of a partition: its role, and the committed part of its log.
+"""One replica of a partition: its role and its high watermark.
 
-The rules:
+- A replica leads or follows according to the metadata image. Only `lead` and `follow` change the role, each for one
+  leader epoch.
+- The high watermark is the lowest durable offset among the in-sync replicas (`insync.py`), and never decreases within a
+  leader epoch. Consumers and acks=all producers depend only on it. It does not advance while the ISR is smaller than
+  min.insync.replicas (KIP-966), and after a restart it starts at the value that the log has stored.
+- An acks=1 producer gets its response only while the broker holds the leader lease. After a pause, the response waits
+  until the controller has confirmed the leader, or until the records are committed, because every later leader then has
+  them.
+- Other responses from the leader's state need a proof of leadership (`leader_proof.py`). A leader that cannot get one
+  for a long time is *in doubt*, and rejects clients so that they look for its successor.
+- The log defines what "durable" means for its replica (`sprawl.durability`).
+- Nothing polls. The log wakes producers and fetches through `log_advanced`.
 
-- A replica leads or follows, as the metadata image says. Only `lead` and `follow` change the role, each for one leader
-  epoch.
-- The high watermark is the least durable offset of the in-sync replicas (`insync.py`). It never goes back within a
-  leader epoch. Producers with acks=all and consumers depend only on it. It stands still while fewer than
-  min.insync.replicas are in sync (KIP-966). After a restart it begins at the one that the log has stored.
-- A producer with acks=1 gets its response while no other node can lead the partition. After a pause that is unknown.
-  The response then waits until the controller has confirmed this leader, or until the records are committed, because
-  every later leader has those.
-- Other answers from this leader's state need a proof of the leadership (`leader_proof.py`). A leader that can get no
-  proof for long is in doubt: it refuses clients, so that they look for its successor.
-- The log defines "durable" for its replica (`sprawl.durability`).
-- Nothing waits for a timer. The log wakes producers and fetches through `log_advanced`.
-
-`partition.py` has a replica and serves clients from its log.
+`partition.py` owns a replica, and serves clients from its log.
 """
 
 from __future__ import annotations
@@ -42,7 +40,7 @@ NO_LEADER: Final = -1
 
 @dataclass(frozen=True, slots=True)
 class ReplicaEvents:
-    """The calls that the replicas of a node make to its services."""
+    """The callbacks from a broker's replicas to its services."""
 
     unconfirmed: Callable[[Replica], None] = lambda _: None
     """Requests wait until this node surely leads. `Replica.leadership_confirmed` answers them then."""
@@ -55,7 +53,7 @@ class ReplicaEvents:
 
 
 class Replica(LogOwner):
-    """Neither leads nor follows until the `PartitionManager` gives it a role."""
+    """A replica, which neither leads nor follows until the `PartitionManager` assigns it a role."""
 
     def __init__(
         self,
@@ -66,7 +64,7 @@ class Replica(LogOwner):
         surely_leading: Callable[[], bool],
         events: ReplicaEvents | None = None,
     ) -> None:
-        """`surely_leading` returns True if no other node can lead yet what this one leads."""
+        """`surely_leading` returns True while the broker holds its lease, so that no other broker can lead yet."""
         self.log = log
         self.waiting = WaitingRoom(log.round)
         self.watchers = Watchers()
@@ -124,7 +122,7 @@ class Replica(LogOwner):
         return self.insync is not None and self.leader_epoch == leader_epoch
 
     def lead(self, image: PartitionImage) -> None:
-        """Leads from now on in `image.leader_epoch`, or goes on leading with other replicas or another ISR."""
+        """Becomes the leader in `image.leader_epoch`, or continues leading with new replicas or a new ISR."""
         self._note(image)
         now, self.in_isr = self._clock.monotonic(), True
         insync = self.insync
@@ -157,12 +155,12 @@ class Replica(LogOwner):
             self.watchers.changed()
 
     def hold_producers(self, hold: bool) -> None:
-        """Lets the leader take no records of producers for a while, or again."""
+        """Pauses or resumes the leader's acceptance of produced records."""
         self.holds_producers = hold
         self._accept()
 
     def _accept(self) -> None:
-        """Decides what is the same for each batch. Follows each change of the role, the ISR or the settings."""
+        """Precomputes the checks that are the same for every batch, after each change of role, ISR or settings."""
         refuses = self.in_doubt or self.holds_producers or bool(self.log.config.sprawl_link)
         self.accepting = None if refuses else self.insync
         self.may_commit = self.has_enough_in_sync()
@@ -190,7 +188,7 @@ class Replica(LogOwner):
         self._adding = image.adding_replicas
 
     def close(self, reason: ApiError) -> None:
-        """Refuses present and later requests with `reason`, because this node no longer has the replica."""
+        """Rejects pending and future requests with `reason`, because this broker no longer hosts the replica."""
         self._closed = reason
         self.insync = None
         self._accept()
@@ -207,7 +205,7 @@ class Replica(LogOwner):
             raise ApiError(self._closed.code, self._closed.message)
 
     def takes_records(self, *, all_replicas: bool) -> bool:
-        """Returns True if producers may write here. If they wait for `all_replicas`, it must be able to commit."""
+        """Returns True if producers may write here. With `all_replicas`, the leader must also be able to commit."""
         return self.accepting is not None and (self.may_commit or not all_replicas)
 
     def refuse_unless_leading(self) -> None:
@@ -224,7 +222,7 @@ class Replica(LogOwner):
             raise ApiError(ErrorCode.NOT_LEADER_OR_FOLLOWER, f"{self} is led by node {self.leader}, not by this one")
 
     def refuse_if_mirror(self) -> None:
-        """Raises `ApiError` if the records come from another cluster, or if that is about to change."""
+        """Raises `ApiError` if the partition is a link's mirror, or if its home is about to change."""
         if self.holds_producers:
             raise ApiError(ErrorCode.LEADER_NOT_AVAILABLE, f"{self} is about to change its home: retry")
         if self.log.config.sprawl_link:
@@ -248,7 +246,7 @@ class Replica(LogOwner):
         )
 
     def refuse_if_damaged(self) -> None:
-        """Raises `ApiError` if this log lost records to damage, because a follower would truncate its own."""
+        """Raises `ApiError` if this log lost records to damage, because a follower would truncate its own copy."""
         if self.log.damaged is not None:
             raise ApiError(ErrorCode.KAFKA_STORAGE_ERROR, f"{self} is damaged here and cannot be followed")
 
@@ -256,7 +254,7 @@ class Replica(LogOwner):
 
     @property
     def established(self) -> bool:
-        """Returns True if this leader knows everything that earlier leaders committed (KIP-207)."""
+        """Returns True if this leader's high watermark covers everything that earlier leaders committed (KIP-207)."""
         return self.insync is not None and self.high_watermark >= self.epoch_start and not self.in_doubt
 
     def has_enough_in_sync(self) -> bool:
@@ -265,13 +263,15 @@ class Replica(LogOwner):
 
     @property
     def min_isr(self) -> int:
-        """min.insync.replicas, but at most the number of replicas before the present move, as in Kafka."""
+        """min.insync.replicas, capped at the replica count before any ongoing reassignment, as in Kafka."""
         assert self.insync is not None, "only a leader asks"
         return min(self.log.config.min_insync_replicas, len(self.insync.followers) + 1 - len(self._adding))
 
     def settle_when_safe(self, commit: Commit, *, all_replicas: bool) -> None:
-        """Settles the commit of appended records once they are as safe as the producer asked for: committed, or,
-        unless `all_replicas`, durable here while this node surely leads."""
+        """Completes the commit of appended records once they are as durable as `acks` requires.
+
+        That is when they are committed or, unless `all_replicas`, when they are durable locally under the leader lease.
+        """
         if commit.last_offset < (self.high_watermark if all_replicas else self._safe_here):
             commit.settle(None)
         elif all_replicas:
@@ -281,15 +281,16 @@ class Replica(LogOwner):
             self.waiting.writes.append(commit)
 
     def write_if_alone(self) -> None:
-        """Writes the latest batch now, if it needs only a write, and no producer waits for earlier batches.
+        """Writes the latest batch immediately, if it needs no fsync and no producer is waiting for earlier batches.
 
-        This saves a lone producer a turn of the event loop, which is a third of its CPU time."""
+        This saves a lone producer one event loop iteration, which is a third of its CPU time.
+        """
         waiting = self.waiting
         if self.log.flusher.durability is Durability.DISK and len(waiting.commits) + len(waiting.writes) == 1:
             self.log.write_pending()
 
     def acknowledge_writes(self) -> None:
-        """Answers producers with acks=1, as far as that is safe now."""
+        """Responds to the acks=1 producers whose records are safe to acknowledge now."""
         self.waiting.written(self._safe_here)
         if self.waiting.writes and not self.surely_leads:
             self._events.unconfirmed(self)
@@ -303,17 +304,17 @@ class Replica(LogOwner):
 
     @property
     def _safe_here(self) -> int:
-        """Returns the offset below which the leader may answer a producer with acks=1."""
+        """Returns the offset below which the leader may acknowledge acks=1 records."""
         return self.log.durable_offset if self.surely_leads else min(self.high_watermark, self.log.durable_offset)
 
     @property
     def surely_leads(self) -> bool:
-        """Returns True if no other node can lead this partition yet."""
+        """Returns True if no other broker can be leading this partition yet."""
         return self.alone or self._is_confirmed
 
     @property
     def _is_confirmed(self) -> bool:
-        """Returns True if the controller has left the leadership to this node, and prepares no change."""
+        """Returns True if the controller has confirmed this broker as the leader, and no change is pending."""
         if self._alone_again and self._clock.monotonic() < self._alone_again:
             return False
         insync = self.insync
@@ -325,12 +326,12 @@ class Replica(LogOwner):
         return self.insync is not None and (self.surely_leads or self.insync.is_followed_after(time))
 
     def seek_proof(self) -> None:
-        """Lets the followers fetch again at once, and the next accepted heartbeat wake the requests that wait."""
+        """Triggers immediate follower fetches, and makes the next accepted heartbeat wake the waiting requests."""
         self._events.unconfirmed(self)
         self.watchers.appended()
 
     def followed_by(self, follower: int, fetch: LatestFetch) -> bool:
-        """Takes a fetch as a proof for waiting requests. Returns False if they need a later fetch of this follower."""
+        """Uses a fetch as proof for waiting requests. Returns False if they need a later fetch from this follower."""
         state = None if self.insync is None else self.insync.followers.get(follower)
         if state is None:
             return True
@@ -339,11 +340,11 @@ class Replica(LogOwner):
         return max(self.waiting.proofs.values()) < state.followed_after
 
     def is_deserted(self, since: float) -> bool:
-        """Returns True if a replica that may have been elected has not fetched from this leader since that time."""
+        """Returns True if a replica that may have been elected has not fetched from this leader since the given time."""
         return self.insync is not None and not self.surely_leads and self.insync.misses_candidate(since)
 
     def set_doubt(self, in_doubt: bool) -> None:
-        """Begins or ends the doubt of a leader. Refused records stay in the log, and may still be committed."""
+        """Puts the leader in doubt, or clears the doubt. Rejected records stay in the log, and may still be committed."""
         self.in_doubt = in_doubt
         self._accept()
         if in_doubt:
@@ -354,8 +355,11 @@ class Replica(LogOwner):
         self.watchers.changed()
 
     def hand_over(self) -> int:
-        """Prepares another replica's leadership: for some seconds, producers get only committed records acknowledged.
-        Returns the end of those that were acknowledged before. Once they are committed, others may lead."""
+        """Prepares a leadership transfer by acknowledging only committed records for a few seconds.
+
+        Returns the end offset of the records that were acknowledged before. Once those are committed, another replica
+        may lead.
+        """
         now = self._clock.monotonic()
         if now >= self._alone_again:
             self._alone_end = self.log.log_end_offset
@@ -363,7 +367,7 @@ class Replica(LogOwner):
         return self._alone_end
 
     def fetched_by(self, follower: int, broker_epoch: int, offset: int, start: int = 0) -> None:
-        """Notes that a follower has everything from its `start` up to `offset`. Raises `ApiError`."""
+        """Records that a follower has everything from its `start` up to `offset`. Raises `ApiError`."""
         self.refuse_if_following()
         assert self.insync is not None
         if follower not in self.insync.followers:
@@ -377,9 +381,10 @@ class Replica(LogOwner):
             self._events.isr_due(self)
 
     def has_everything(self, follower: int, session: LatestFetch) -> FollowerState | None:
-        """Lets each fetch in a follower's session count here, if the follower has all records and they are committed.
+        """Counts every fetch in a follower's session for this partition, if it has all records and they are committed.
 
-        Returns None if it must go on fetching from here by name."""
+        Returns None if the follower must keep fetching this partition explicitly.
+        """
         insync = self.insync
         if insync is None or self.high_watermark != self.log.log_end_offset or self.waiting.proofs:
             return None
@@ -390,7 +395,7 @@ class Replica(LogOwner):
         return state
 
     def wanted_isr(self, lag: float, eligible: Callable[[int, int], bool]) -> tuple[int, ...] | None:
-        """Returns the ISR that the controller should set; None if the present one is right."""
+        """Returns the ISR that the controller should set, or None if the current one is correct."""
         if self.insync is None or (not self.insync.followers and len(self.insync.isr) == 1):
             return None  # asked for each partition every few seconds, of which thousands may have one replica
         log = self.log
@@ -417,11 +422,11 @@ class Replica(LogOwner):
         )
 
     def needs(self, follower: int) -> bool:
-        """Returns True if commits, or the end of a move, wait until a follower is in sync."""
+        """Returns True if commits, or the completion of a reassignment, are waiting for this follower to catch up."""
         return self.insync is not None and (follower in self._adding or not self.may_commit)
 
     def expect_joining(self, eligible: Callable[[int, int], bool]) -> bool:
-        """Lets the high watermark wait for followers that are about to join the ISR. Returns whether there are any."""
+        """Makes the high watermark wait for followers that are about to join the ISR. Returns whether there are any."""
         insync = self.insync
         if insync is None:
             return False
@@ -432,10 +437,10 @@ class Replica(LogOwner):
         return has_some
 
     def isr_accepted(self, leader_epoch: int, partition_epoch: int) -> None:
-        """Ends a requested change if the controller had nothing to change.
+        """Completes a requested ISR change if the controller had nothing to change.
 
-        A real change counts only from its metadata image on, which also has the eligible leaders and
-        min.insync.replicas of that time.
+        A real change takes effect only with its metadata image, which also has the matching eligible leaders and
+        min.insync.replicas.
         """
         insync = self.insync
         if insync is not None and leader_epoch == self.leader_epoch and partition_epoch <= insync.partition_epoch:
@@ -443,14 +448,14 @@ class Replica(LogOwner):
             self._advance()
 
     def isr_refused(self) -> None:
-        """Ends a requested change that the controller has not made. The high watermark waited for its new members."""
+        """Abandons an ISR change that the controller rejected, so that the high watermark stops waiting for it."""
         if self.insync is not None:
             self.insync.pending, self.insync.joining = None, ()
             self._advance()
 
     @property
     def lowest_local_start(self) -> int:
-        """Returns an offset below which no replica has records on its disk; 0 if a follower has not told its start."""
+        """Returns the lowest local log start offset of all replicas, or 0 if a follower has not reported its own."""
         return 0 if self.insync is None else self.insync.begun_everywhere(self.log.local_start_offset)
 
     @property
@@ -470,10 +475,10 @@ class Replica(LogOwner):
 
     @property
     def start_for_leader(self) -> int:
-        """Returns the start offset that a follower sends with its fetches.
+        """Returns the log start offset that a follower sends with its fetches.
 
-        If the cloud tier is compacted, this is the start on disk: tombstones stay in the tier as long as a disk has
-        older records.
+        If the cloud tier is compacted, this is the local start offset, because tombstones must stay in the tier while
+        any disk has older records.
         """
         config = self.log.config
         in_tier = config.compacts and config.remote_storage_enable
@@ -484,27 +489,27 @@ class Replica(LogOwner):
         )
 
     def take_offsets(self, high_watermark: int, log_start_offset: int) -> None:
-        """Takes over the leader's high watermark and log start."""
+        """Adopts the leader's high watermark and log start offset."""
         self._raise_high_watermark(min(high_watermark, self.log.log_end_offset))
         start = min(log_start_offset, self.high_watermark)
         if start > self.log.stored_start_offset:
             self.log.start.advance(start)
 
     async def truncate_to(self, offset: int) -> None:
-        """Removes the records from `offset` on, because the leader has others. Raises `ApiError`, `OSError`."""
+        """Truncates the log to `offset`, where it diverges from the leader's. Raises `ApiError`, `OSError`."""
         await self.log.truncation.truncate_to(offset)
         self.waiting.look_again()
         self.high_watermark = min(self.high_watermark, self.log.log_end_offset)
         self.log.transactions_replicated(self.high_watermark)
 
     async def reset_to(self, offset: int) -> None:
-        """Removes all records, because the leader's log begins at `offset`, behind them. Raises as `truncate_to`."""
+        """Removes all records, because the leader's log starts after them, at `offset`. Raises like `truncate_to`."""
         await self.log.truncation.reset_to(offset)
         self.waiting.look_again()
         self.high_watermark = offset
 
     async def begin_behind_tier(self, beginning: Beginning, log_start_offset: int) -> None:
-        """Begins where the cloud tier ends, and leaves earlier records there (KIP-405). Raises as `truncate_to`."""
+        """Restarts the log at the cloud tier's end, leaving earlier records there (KIP-405). Raises like `truncate_to`."""
         await self.log.truncation.begin_behind_tier(
             beginning.offset, log_start_offset, beginning.epochs, beginning.producers
         )
@@ -513,7 +518,7 @@ class Replica(LogOwner):
         self.log.transactions_replicated(self.high_watermark)
 
     async def until_durable(self) -> None:
-        """Waits until everything appended so far is durable here. Raises `ApiError` if it will not be."""
+        """Waits until everything appended so far is durable locally. Raises `ApiError` if it never will be."""
         target = self.log.log_end_offset
         while self.log.durable_offset < min(target, self.log.log_end_offset):
             self.refuse_if_closed()
@@ -525,7 +530,7 @@ class Replica(LogOwner):
     # -- the high watermark -----------------------------------------------------------------------------------
 
     def _advance(self) -> None:
-        """Moves the leader's high watermark. No other method does."""
+        """Advances the leader's high watermark, which no other method changes."""
         insync = self.insync
         if insync is not None and self.may_commit:
             self._raise_high_watermark(insync.committed(self.log.durable_offset))
@@ -544,7 +549,7 @@ class Replica(LogOwner):
             self.acknowledge_writes()
 
     def log_advanced(self) -> None:
-        """The log's durable offset moved, or the log failed."""
+        """Called when the log's durable offset has advanced, or the log has failed."""
         log, waiting = self.log, self.waiting
         if log.failed is not None:
             waiting.look_again()
@@ -559,13 +564,13 @@ class Replica(LogOwner):
             self.log_written()
 
     def log_written(self) -> None:
-        """Followers may have the records, which need not be durable here yet."""
+        """Called when records become available to followers, although they may not be durable locally yet."""
         if not self.alone:
             self._announced_end = self.log.servable_offset
             self.watchers.appended()
 
     def log_rejected(self, first_offset: int, reason: ApiError) -> None:
-        """Refuses waiting producers, because the log took back all records from `first_offset` on."""
+        """Fails the waiting producers, because the log rolled back all records from `first_offset` onward."""
         self.waiting.rejected(first_offset, reason)
         if self.insync is not None:
             self._events.isr_due(self)

@@ -1,7 +1,7 @@
-"""Reads committed records of a partition from its other replicas, to repair damaged or missing ones of this node.
+"""Reads a partition's committed records from its other replicas, to repair damaged or missing local records.
 
-In: a partition and an offset. Out: whole batches with right checksums, from the first replica that has them on its disk
-or in its cache of the cloud tier. The requests are those of a consumer, which a damaged replica refuses.
+It returns whole batches with valid checksums, from the first replica that has them on disk or in its cloud tier cache.
+It fetches as a consumer, because a damaged replica rejects consumer fetches.
 """
 
 from __future__ import annotations
@@ -36,10 +36,9 @@ class ReplicaReader:
         self._image = image
 
     async def read(self, partition: Partition, offset: int, max_bytes: int, *, committed: bool = False) -> LogRead:
-        """Returns batches from the one on that has `offset`, or else from the next one.
+        """Returns batches starting with the one that contains `offset`, or otherwise the next one.
 
-        `committed`: with empty batches in place of those of aborted transactions. Raises `ApiError` if no replica has
-        the records.
+        With `committed`, aborted batches are replaced by empty ones. Raises `ApiError` if no replica has the records.
         """
         image = self._image()
         known = image.partition(partition.topic_id, partition.index)
@@ -89,9 +88,9 @@ class ReplicaReader:
 
 
 def without_aborted(batches: Buffer, aborted: Iterable[tuple[int, int]]) -> bytearray:
-    """Puts empty batches in place of aborted ones. `aborted`: first offsets and producer ids, as in a fetch response.
+    """Replaces aborted batches with empty ones. Raises `ProtocolError`.
 
-    Raises `ProtocolError`.
+    `aborted` has first offsets and producer IDs, as in a fetch response.
     """
     coming, skipped = sorted(aborted, reverse=True), set[int]()
     out, view = bytearray(), memoryview(batches)

@@ -1,13 +1,14 @@
-"""Limits the copying of replicas that are not in sync yet, so that it leaves capacity for clients (KIP-73).
+"""Throttles the replication of out-of-sync replicas, to leave capacity for clients (KIP-73).
 
-Takes transferred bytes and `now`, and tells if a partition has to wait. A transfer costs a pause of its own length,
-less one second. So a replica that has nearly caught up is not delayed any more, or it would never be in sync.
+The throttles take transferred bytes and `now`, and report whether a partition must wait. A transfer costs a pause of
+its own duration minus one second, so that a replica that has nearly caught up is no longer delayed and can join the
+ISR.
 
-- On the receiving node, partitions in a topic's `follower.replication.throttled.replicas` share
-  `follower.replication.throttled.rate` bytes per second. All others share `sprawl.rebuild.bytes.per.second`.
-- On the sending node, partitions in `leader.replication.throttled.replicas` share
-  `leader.replication.throttled.rate`. In-sync replicas are neither delayed nor counted. In Kafka they count, so that a
-  rate below the produced bytes would delay a copy for ever.
+- On the follower, partitions in a topic's `follower.replication.throttled.replicas` share
+  `follower.replication.throttled.rate` bytes/s. All others share `sprawl.rebuild.bytes.per.second`.
+- On the leader, partitions in `leader.replication.throttled.replicas` share `leader.replication.throttled.rate`.
+  In-sync replicas are neither delayed nor counted. Kafka counts them, so there a rate below the produce rate stalls a
+  reassignment forever.
 """
 
 from __future__ import annotations
@@ -47,12 +48,12 @@ class _Budget:
 
 
 class ReplicationThrottle:
-    """Limits the bytes that this node copies from others."""
+    """Limits the rate at which this broker fetches from leaders."""
 
     def __init__(
         self, node_id: int, rate: Callable[[], int], now: Callable[[], float], rebuild_rate: int = UNLIMITED
     ) -> None:
-        """Bytes a second: `rate` for the replicas that a topic names, `rebuild_rate` for the others."""
+        """`rate` applies to a topic's throttled replicas, and `rebuild_rate` to all others. Both are in bytes/s."""
         self._node_id = node_id
         self._now = now
         self._named = _Budget(rate)
@@ -60,7 +61,7 @@ class ReplicationThrottle:
 
     @property
     def state(self) -> tuple[bool, bool]:
-        """Returns which budgets are exhausted. `holds` gives the same answers as long as this is the same."""
+        """Returns which budgets are exhausted. The results of `holds` change only when this does."""
         now = self._now()
         return self._named.limited and self._named.exhausted(now), self._others.limited and self._others.exhausted(now)
 
@@ -82,16 +83,16 @@ class ReplicationThrottle:
 
 
 class LeaderThrottle:
-    """Limits the bytes that others copy from this node."""
+    """Limits the rate at which followers fetch from this broker."""
 
     def __init__(self, node_id: int, rate: Callable[[], int], now: Callable[[], float]) -> None:
-        """Bytes a second."""
+        """The rate is in bytes/s."""
         self._node_id = node_id
         self._now = now
         self._budget = _Budget(rate)
 
     def room(self, partition: Partition, follower: int) -> int:
-        """Returns the bytes that `follower` may have at once: none for now, or those of a second."""
+        """Returns the bytes that `follower` may fetch now, which is either none or one second's worth."""
         if not self._counts(partition, follower):
             return UNLIMITED
         return 0 if self._budget.exhausted(self._now()) else max(self._budget.rate(), 1)

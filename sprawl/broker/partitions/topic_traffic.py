@@ -1,4 +1,4 @@
-"""Counts the traffic of each topic through this node. `node/collectors/traffic.py` turns the counts into metrics."""
+"""Counts each topic's traffic through this broker. `node/collectors/traffic.py` exports the counts as metrics."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from sprawl.cluster.metadata.image import MetadataImage
 
 
 class TopicTraffic:
-    """Traffic of one topic through this node since its start."""
+    """One topic's traffic through this broker since startup."""
 
     __slots__ = ("bytes_in", "bytes_out", "failed_fetches", "failed_produces", "fetches", "produces", "records_in")
 

@@ -1,15 +1,15 @@
-"""Verification of transactions with their coordinator, before a producer's first append to a partition (KIP-890).
+"""Verifies a transaction with its coordinator before the producer's first append to a partition (KIP-890).
 
-Without it, a batch that arrives late would open a transaction that no marker ends.
+Otherwise a late batch could open a hanging transaction, which no marker ends.
 
     event                                             state of (partition, producer)
-    `TransactionGuard.admit` asks the coordinator     asked
-    the coordinator has the partition, or adds it     verified: `Partition.append` takes the batch
-    the coordinator refuses                           refused: `Partition.append` raises the reason
-    first batch appended, marker, new leader          forgotten
+    `TransactionGuard.admit` asks the coordinator     pending
+    the coordinator has the partition, or adds it     verified: `Partition.append` accepts the batch
+    the coordinator rejects it                        rejected: `Partition.append` raises the error
+    first batch appended, marker, or new leader       cleared
 
-An answer counts only for the `Verification` that was made before the question. A marker drops it, so that an answer
-from before the marker opens no transaction behind it.
+A response applies only to the `Verification` that was created before the request. A marker discards it, so that a
+response from before the marker cannot open a transaction after it.
 """
 
 from __future__ import annotations
@@ -48,7 +48,7 @@ _UNAVAILABLE: Final = frozenset(
 
 
 class TransactionVerifier(Protocol):
-    """The transaction coordinator of a transactional id, on this node or another."""
+    """The coordinator of a transactional ID, on this broker or another."""
 
     async def verify(
         self,
@@ -59,14 +59,14 @@ class TransactionVerifier(Protocol):
         *,
         add: bool,
     ) -> Mapping[TopicPartition, ErrorCode]:
-        """Returns the partitions that may not be written to, each with its error. Adds missing ones if `add`.
+        """Returns the partitions that may not be written to, each with its error. With `add`, it adds missing ones.
 
-        Raises `ApiError` if the coordinator gives no answer. Returns or raises within some seconds.
+        It completes within a few seconds, and raises `ApiError` if the coordinator does not respond.
         """
 
 
 class TransactionSupport(Enum):
-    """The protocol version of a client, by its Produce or TxnOffsetCommit request."""
+    """A client's transaction protocol version, derived from its Produce or TxnOffsetCommit request."""
 
     VERIFIED = auto()
     """The client adds partitions itself; the broker verifies that."""
@@ -84,7 +84,7 @@ class TransactionSupport(Enum):
 
 @dataclass(slots=True)
 class Verification:
-    """One producer's right to open a transaction in one partition."""
+    """One producer's permission to open a transaction in one partition."""
 
     producer_epoch: int
     lowest_sequence: int
@@ -96,7 +96,7 @@ class Verification:
 
 
 class Verifications:
-    """The verifications of one partition, while this node leads it."""
+    """The verifications of one partition, while this broker leads it."""
 
     def __init__(self) -> None:
         self._by_producer: dict[int, Verification] = {}
@@ -106,7 +106,7 @@ class Verifications:
         return known is not None and known.verified and known.producer_epoch == epoch
 
     def begin(self, header: BatchHeader, support: TransactionSupport) -> Verification:
-        """Call this before the coordinator is asked."""
+        """Starts a verification. Call it before sending the request to the coordinator."""
         known = self._by_producer.pop(header.producer_id, None)
         if known is None or known.producer_epoch != header.producer_epoch:
             known = Verification(header.producer_epoch, header.base_sequence, support)
@@ -117,7 +117,7 @@ class Verifications:
         return known
 
     def check(self, header: BatchHeader, *, known: bool) -> None:
-        """Raises `ApiError` if the batch may not open a transaction. `known`: the log has batches of this producer."""
+        """Raises `ApiError` if the batch may not open a transaction. `known` is True if the log has this producer."""
         found = self._by_producer.get(header.producer_id)
         if found is not None and found.refusal is not None:
             raise ApiError(found.refusal.code, found.refusal.message)
@@ -140,11 +140,11 @@ class Verifications:
             )
 
     def appended(self, producer_id: int) -> None:
-        """The transaction is open: the log knows it."""
+        """Clears the verification, because the log now tracks the open transaction."""
         self._by_producer.pop(producer_id, None)
 
     def ended(self, producer_id: int, marker_epoch: int) -> None:
-        """A marker was appended. In version 2 it has the next transaction's epoch, which may be verified already."""
+        """Called after a marker. In version 2, it has the next transaction's epoch, which may already be verified."""
         known = self._by_producer.get(producer_id)
         if known is None or (known.support is TransactionSupport.ADDED and known.producer_epoch == marker_epoch):
             return
@@ -152,7 +152,7 @@ class Verifications:
 
 
 class TransactionGuard:
-    """Asks the coordinator about batches that would open a transaction."""
+    """Verifies with the coordinator the batches that would open a transaction."""
 
     def __init__(self, verifier: TransactionVerifier, settings: Callable[[], TransactionConfig], clock: Clock) -> None:
         self._verifier = verifier
@@ -162,9 +162,9 @@ class TransactionGuard:
     async def admit(
         self, transactional_id: str, batches: Iterable[tuple[Partition, BatchHeader]], support: TransactionSupport
     ) -> None:
-        """Returns once the coordinator has answered for all batches, which are of one producer and epoch.
+        """Returns once the coordinator has responded for all batches, which share one producer and epoch.
 
-        `Partition.append` then takes each of them, or refuses it with the coordinator's reason.
+        `Partition.append` then accepts each of them, or rejects it with the coordinator's error.
         """
         wanted = [
             (partition, partition.verifications, partition.verifications.begin(header, support), header)
@@ -193,7 +193,7 @@ class TransactionGuard:
     async def _ask(
         self, transactional_id: str, header: BatchHeader, partitions: Sequence[TopicPartition], *, add: bool
     ) -> Mapping[TopicPartition, ErrorCode]:
-        """Adds partitions again while the coordinator ends the transaction before, because that takes little time."""
+        """Retries adding partitions while the coordinator is completing the previous transaction, which is quick."""
         settings = self._settings()
         deadline = self._clock.monotonic() + settings.add_partitions_to_txn_retry_backoff_max_ms / 1000
         while True:
@@ -210,7 +210,7 @@ class TransactionGuard:
 
 
 def _refusal(code: ErrorCode, support: TransactionSupport, partition: Partition) -> ApiError:
-    """Returns the error that the client handles rightly. Old ones retry NOT_ENOUGH_REPLICAS without new metadata."""
+    """Returns an error that the client handles correctly. Old ones retry NOT_ENOUGH_REPLICAS without new metadata."""
     told = code
     if code in _UNAVAILABLE or (code is ErrorCode.CONCURRENT_TRANSACTIONS and support is not TransactionSupport.ADDED):
         told = ErrorCode.NOT_ENOUGH_REPLICAS

@@ -1,7 +1,6 @@
-"""Joins the log on this node and the older records in the cloud tier to one log.
+"""Presents the local log and the older records in the cloud tier as a single log.
 
-In: offsets, times and leader epochs. Out: records, offsets and epochs of either part. `partition.py` decides how far a
-client may read.
+It looks up records, offsets and leader epochs in either part. `partition.py` decides how far a client may read.
 """
 
 from __future__ import annotations
@@ -25,7 +24,7 @@ class UnifiedLog:
         """The part that the cloud tier has; None without a tier."""
 
     def is_cold(self, offset: int) -> bool:
-        """Returns whether a record has left the disk."""
+        """Returns whether a record is no longer on the local disk."""
         return self._cold_at(offset) is not None
 
     def _cold_at(self, offset: int) -> RemoteLog | None:
@@ -37,9 +36,9 @@ class UnifiedLog:
     def read_now(
         self, offset: int, max_bytes: int, until: int, minimum_one: bool, with_aborted: bool = False
     ) -> LogRead | None:
-        """Reads without waiting for the disk or the tier; returns None if that is not possible. Raises `ApiError`.
+        """Reads without waiting for the disk or the tier, or returns None. Raises `ApiError`.
 
-        `with_aborted`: with the aborted transactions in what was read. They come from the tier if the records do.
+        `with_aborted` includes the aborted transactions in the range, which come from the tier if the records do.
         """
         cold = self._cold_at(offset)
         if cold is None:
@@ -54,7 +53,7 @@ class UnifiedLog:
     def part_now(
         self, offset: int, max_bytes: int, until: int, now_ms: int, minimum_one: bool, with_aborted: bool, verify: bool
     ) -> LogPart | LogRead | None:
-        """Returns records as `LogReader.part_now` does; None if `read_now` must read them."""
+        """Returns records like `LogReader.part_now`, or None if `read_now` must read them."""
         if self._cold_at(offset) is not None:
             return None
         found = self._reader.part_now(offset, max_bytes, until, now_ms, minimum_one=minimum_one, verify=verify)
@@ -83,7 +82,7 @@ class UnifiedLog:
             offset = read.next_offset  # behind a gap
 
     async def as_part(self, read: LogRead) -> LogPart | LogRead:
-        """Returns records that were just read as a part of a file, which needs no memory, if that is possible."""
+        """Converts records that were just read to a file region, which takes no memory, if possible."""
         part = self._reader.as_part(read)
         if part is not None or read.place is not None or self.cold is None:
             return part or read
@@ -91,11 +90,11 @@ class UnifiedLog:
         return read if aside is None else LogPart([aside], read.size, read.next_offset, read.aborted)
 
     def _add_aborted(self, found: LogRead | LogPart, offset: int) -> None:
-        """Must follow the read in the same turn of the event loop, because retention forgets transactions."""
+        """Must run in the same event loop iteration as the read, because retention discards aborted transactions."""
         found.aborted = self._log.aborted_transactions(offset, found.next_offset)
 
     def expect(self, offset: int, max_bytes: int) -> None:
-        """Lets the tier fetch records that will be read soon."""
+        """Makes the tier prefetch records that will be read soon."""
         cold = self._cold_at(offset)
         if cold is not None:
             cold.expect(offset, max_bytes)
@@ -103,7 +102,7 @@ class UnifiedLog:
     # -- by time --------------------------------------------------------------------------------------------------
 
     async def offset_for_timestamp(self, timestamp: int) -> Located | None:
-        """Returns the first record that is as new as `timestamp`. Raises `ApiError`."""
+        """Returns the first record whose timestamp is at least `timestamp`. Raises `ApiError`."""
         start = self._log.log_start_offset
         cold = self._cold_at(start)
         found = None if cold is None else await cold.first_at_or_after(timestamp, start)
@@ -119,7 +118,7 @@ class UnifiedLog:
     # -- by leader epoch ------------------------------------------------------------------------------------------
 
     def epoch_end(self, epoch: int) -> tuple[int, int]:
-        """The largest epoch not above `epoch` and the offset it ends at; (-1, -1) if there is none (KIP-101)."""
+        """Returns the largest epoch not above `epoch` and its end offset, or (-1, -1) if there is none (KIP-101)."""
         self._know_epochs()
         return self._log.epochs.end_offset_for(epoch, self._log.log_end_offset)
 
@@ -129,7 +128,7 @@ class UnifiedLog:
         return self._log.epochs.epoch_of(offset)
 
     def _know_epochs(self) -> None:
-        """Learns from the tier the epochs that a replica did not write itself, or has lost with its index."""
+        """Loads from the tier the epochs that a replica did not write itself, or lost with its index."""
         log, cold = self._log, self.cold
         if cold is not None and log.log_start_offset < log.local_start_offset:
             known = log.epochs.entries
@@ -140,7 +139,7 @@ class UnifiedLog:
 
 @dataclass(frozen=True, slots=True)
 class Beginning:
-    """The place at which an empty replica may begin, and the state that belongs to it."""
+    """The offset at which an empty replica can start, and the log state at that offset."""
 
     offset: int
     epochs: tuple[tuple[int, int], ...]
@@ -148,31 +147,31 @@ class Beginning:
 
 
 class RemoteLog(Protocol):
-    """The part of one partition that is in the cloud tier, at the same offsets.
+    """The part of one partition that is in the cloud tier, with the same offsets.
 
-    Methods may raise `ApiError`, and never block. A partition of a node without a tier has None.
+    Methods may raise `ApiError`, and never block. On a broker without a tier, a partition has None instead.
     """
 
     @property
     def end_offset(self) -> int:
-        """Exclusive: up to where the tier has the log. -1 if it has nothing of it."""
+        """The exclusive end offset of the tiered records, or -1 if there are none."""
 
     @property
     def epochs(self) -> tuple[tuple[int, int], ...]:
-        """(leader epoch, start offset), ascending, of what the tier has."""
+        """The (leader epoch, start offset) pairs of the tiered records, in ascending order."""
 
     def read_now(self, offset: int, max_bytes: int, until: int, minimum_one: bool) -> LogRead | None:
-        """Reads as `read` does; returns None if the records are not in memory."""
+        """Like `read`, but returns None if the records are not in memory."""
 
     async def read(self, offset: int, max_bytes: int, until: int, minimum_one: bool) -> LogRead:
-        """Reads as `LogReader.read` does. Returns no records if they are still on their way: ask again.
+        """Reads like `LogReader.read`. It returns no records while they are still downloading, and the caller retries.
 
-        `LogRead.aborted` has the aborted transactions in what was read. The tier knows all of them for each segment,
-        because segments are copied once they are below the last stable offset (`ClosedPart.aborted`).
+        `LogRead.aborted` has the aborted transactions in the range. Each tiered segment has all of its own, because
+        segments are uploaded only once they are below the last stable offset (`ClosedPart.aborted`).
         """
 
     async def put_aside(self, read: LogRead) -> FilePart | None:
-        """Moves records that `read` has returned from memory to a disk, until they are sent; None if that fails."""
+        """Spills records that `read` returned from memory to disk until they are sent. Returns None on failure."""
 
     def expect(self, offset: int, max_bytes: int) -> None:
         """Prefetches data for a read that will come soon."""
@@ -180,7 +179,7 @@ class RemoteLog(Protocol):
     async def first_at_or_after(self, timestamp: int, from_offset: int) -> Located | None: ...
 
     async def newest(self, from_offset: int) -> Located | None:
-        """The first of the records with the largest timestamp."""
+        """Returns the first record with the largest timestamp."""
 
     def beginning_now(self) -> Beginning | None:
-        """Returns the end of the tier's records. None while it is being looked up."""
+        """Returns the end of the tiered records, or None while it is being looked up."""

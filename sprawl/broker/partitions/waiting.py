@@ -1,4 +1,4 @@
-"""Requests that wait for a partition: producers for a commit, others for an offset. None waits for a timer alone."""
+"""Requests that wait for a partition to commit records or reach an offset. Events wake them, so none polls."""
 
 from __future__ import annotations
 
@@ -10,9 +10,9 @@ from sprawl_protocol.errors import ApiError
 
 
 class Waiter:
-    """Waits for the commits of one request, and calls `resume` once, after the last of them is settled.
+    """Waits for one request's commits, and calls `resume` once, after the last has completed.
 
-    A callback and not a future, because a future would add a turn of the event loop to each answer.
+    It uses a callback because a future would add an event loop iteration to every response.
     """
 
     __slots__ = ("open_commits", "resume")
@@ -22,13 +22,13 @@ class Waiter:
         self.open_commits = 0
 
     def expect(self, commit: Commit) -> None:
-        """Waits for one more commit, which is not settled and has no other waiter."""
+        """Adds a commit, which must be incomplete and have no other waiter."""
         commit.waiter = self
         self.open_commits += 1
 
 
 class Commit:
-    """The promise that records will be committed, or refused. Settled once, by the partition."""
+    """A promise that records will be committed or rejected. The partition completes it exactly once."""
 
     __slots__ = ("by_replicas", "error", "last_offset", "settled", "waiter")
 
@@ -41,7 +41,7 @@ class Commit:
         self.waiter: Waiter | None = None
 
     def settle(self, error: ApiError | None, in_round: Round | None = None) -> None:
-        """Resumes the waiter at the end of the round, or at once without a round."""
+        """Completes the commit, and resumes the waiter at the end of the round, or immediately if there is none."""
         assert not self.settled, "a commit is settled once"
         self.settled = True
         self.error = error
@@ -58,14 +58,14 @@ class Commit:
             in_round.add(waiter.resume)
 
     def when_settled(self, callback: Callable[[], None]) -> None:
-        """Takes one callback, and calls it at once if the commit is settled already."""
+        """Registers the single callback, and calls it immediately if the commit is already complete."""
         if self.settled:
             callback()
         else:
             Waiter(callback).expect(self)
 
     async def wait(self) -> None:
-        """Raises the `ApiError` it was refused with."""
+        """Waits for completion, and raises the `ApiError` if the records were rejected."""
         if not self.settled:
             waiting: asyncio.Future[None] = asyncio.get_running_loop().create_future()
             self.when_settled(lambda: None if waiting.done() else waiting.set_result(None))
@@ -75,7 +75,7 @@ class Commit:
 
 
 class Appended(Commit):
-    """The commit of appended records, with their place. `base_offset` is -1 for duplicates whose place is forgotten."""
+    """The commit of appended records, with their offsets. `base_offset` is -1 for a duplicate with unknown offsets."""
 
     __slots__ = ("base_offset", "log_append_time_ms", "log_start_offset")
 
@@ -87,10 +87,10 @@ class Appended(Commit):
 
 
 class WaitingRoom:
-    """Requests that wait for one partition: of producers, a follower's own fetcher, and readers of its end.
+    """The requests that are waiting on one partition: producers, the follower's fetcher, and readers of its end.
 
-    Gets the committed, durable and refused offsets, and wakes the requests that they concern, in the order of
-    their arrival. The partition decides on these offsets.
+    The partition reports its committed, durable and rejected offsets, and the affected requests are woken in arrival
+    order.
     """
 
     def __init__(self, node_round: Round) -> None:
@@ -156,11 +156,11 @@ class WaitingRoom:
             _wake(self.durables.pop(0)[1])
 
     def written(self, offset: int) -> None:
-        """Answers producers with acks=1 for all records below `offset`."""
+        """Completes the acks=1 commits of all records below `offset`."""
         self.writes = self._settle_below(self.writes, offset)
 
     def _settle_below(self, waiting: list[Commit], offset: int) -> list[Commit]:
-        """Settles commits in their order, and returns those that wait on."""
+        """Completes commits in order, and returns those that are still waiting."""
         settled = 0
         while settled < len(waiting) and waiting[settled].last_offset < offset:
             waiting[settled].settle(None, self._round)
@@ -175,7 +175,7 @@ class WaitingRoom:
         self.deletions = [each for each in self.deletions if not each[1].done()]
 
     def rejected(self, first_offset: int, reason: ApiError) -> None:
-        """Refuses commits whose records were taken back, from `first_offset` on."""
+        """Fails the commits of the records that were rolled back, from `first_offset` onward."""
         self.commits = self._without_refused(self.commits, first_offset, reason)
         self.writes = self._without_refused(self.writes, first_offset, reason)
         self.look_again()
@@ -190,13 +190,13 @@ class WaitingRoom:
         return kept
 
     def look_again(self) -> None:
-        """Wakes requests that wait for durable records which may be gone."""
+        """Wakes the requests that are waiting for records to become durable, because those may have been removed."""
         durable, self.durables = self.durables, []
         for _, future in durable:
             _wake(future)
 
     def refuse(self, reason: ApiError) -> None:
-        """Refuses all requests that only a leader can answer."""
+        """Fails all requests that only a leader can complete."""
         refused = [*self.commits, *self.writes]
         self.commits.clear()
         self.writes.clear()

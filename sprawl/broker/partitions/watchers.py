@@ -1,7 +1,7 @@
-"""Tells the readers of a partition that it has news.
+"""Notifies a partition's readers of changes.
 
-A call only marks: no watcher reads or answers inside it. So a partition may call in the middle of a change, and a
-reader of many partitions goes on once, when all of them have changed.
+A notification only sets a mark, and no watcher reads or responds inside it. A partition can therefore notify in the
+middle of a change, and a reader of many partitions resumes once, after all of them have changed.
 """
 
 from __future__ import annotations
@@ -14,12 +14,12 @@ class Watcher:
     __slots__ = ()
 
     def wake(self) -> None:
-        """Notes that the partition has more records or another state. It may remove the watcher."""
+        """Marks that the partition has more records or a new state. It may remove the watcher."""
         raise NotImplementedError
 
 
 class WatchCallback(Watcher):
-    """Stands for a reader that is not compiled, and so cannot inherit from `Watcher`."""
+    """An adapter for a reader that is not compiled, and therefore cannot inherit from `Watcher`."""
 
     def __init__(self, wake: Callable[[], None]) -> None:
         self._wake = wake
@@ -29,7 +29,7 @@ class WatchCallback(Watcher):
 
 
 class Watchers:
-    """The readers of one partition, in the order of their arrival."""
+    """The readers of one partition, in arrival order."""
 
     __slots__ = ("_of_appends", "_of_commits")
 
@@ -61,19 +61,19 @@ class Watchers:
             watcher.wake()
 
     def changed(self) -> None:
-        """Reports any other change: of the role, the ISR, the log's start or its health."""
+        """Reports any other change: of the role, the ISR, the log start offset or the log's health."""
         for watcher in self._of_commits | self._of_appends:
             watcher.wake()
 
 
 class FetchWait(Watcher):
-    """Lets a task wait until any of its partitions has more committed records or another state.
+    """Lets a task wait until any of its partitions has more committed records or a new state.
 
-    It misses no news between two waits:
+    Changes between two waits are not lost:
 
         with FetchWait([partition.watchers]) as more:
             while await more.within(seconds):
-                ...read, and be done if it is enough...
+                ...read, and stop if there is enough...
     """
 
     __slots__ = ("_has_news", "_waiting", "_watched")
@@ -97,7 +97,7 @@ class FetchWait(Watcher):
         self._end_wait()
 
     async def within(self, seconds: float) -> bool:
-        """Returns True as soon as there is news since the last call; False after `seconds`."""
+        """Returns True as soon as anything has changed since the last call, or False after `seconds`."""
         if not self._has_news:
             loop = asyncio.get_running_loop()
             waiting = self._waiting = loop.create_future()

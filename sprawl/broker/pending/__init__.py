@@ -1,4 +1,4 @@
-"""Holds the Produce and Fetch requests that wait: for records, for replicas, or for their turn.
+"""Delayed Produce and Fetch requests, which wait for records, for replicas, or for earlier requests.
 
-Kafka calls this the purgatory. Read `pending_fetch.py` and `produce_answer.py` first.
+Kafka calls this the purgatory. Start with `pending_fetch.py` and `produce_answer.py`.
 """

@@ -1,4 +1,4 @@
-"""Keeps the produce requests of one connection in their order while one of them waits before its append."""
+"""Keeps one connection's produce requests in order while one of them has to wait before its append."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ Work = Callable[[], Any]
 
 
 class Wait(NamedTuple):
-    """Part of a request that waits for something else than a thread."""
+    """A step of a request that waits for something other than a thread."""
 
     begin: Callable[[], Awaitable[Any]]
 
@@ -36,13 +36,13 @@ class _Waiting(NamedTuple):
 
 
 class AppendQueue:
-    """Appends the produce requests of one connection in their order, while one of them must wait.
+    """Appends one connection's produce requests in order, queuing later ones while one is waiting.
 
-    A request is a generator. It yields functions that take too long for the event loop, and waits, and gets their
-    results. The last step appends the records. Requests that come meanwhile wait here.
+    A request is a generator. It yields waits, and functions that are too slow for the event loop, and receives their
+    results. Its last step appends the records.
 
-    One task carries out all of them. With a task for each, which waited for the one before, requests of a bulk load
-    came faster than tasks followed each other. So nearly all of them waited, although few need a thread.
+    A single task runs the whole queue. With a chain of one task per request, a bulk load would arrive faster than the
+    tasks complete, so almost all requests would wait although few need a thread.
     """
 
     def __init__(self, in_thread: InThread) -> None:
@@ -56,7 +56,7 @@ class AppendQueue:
         return self._task is not None and not self._task.done()
 
     def add(self, appending: Generator[Step, Any, None], step: Step | None = None) -> asyncio.Future[None]:
-        """Returns a future that is done once the request is. If it is cancelled before, the records are dropped."""
+        """Queues a request, and returns a future for its completion. Cancelling the future drops the records."""
         done: asyncio.Future[None] = asyncio.get_running_loop().create_future()
         self._waiting.append(_Waiting(appending, step, done))
         if not self.busy:

@@ -1,8 +1,8 @@
-"""One fetch from its request to its response: it looks at the partitions that are due, waits for news, and answers.
+"""One fetch from request to response: it scans the due partitions, waits for changes, and responds.
 
-A fetch is answered once it has `min_bytes`, an error, or more than its limits let through, and else after
-`max_wait_ms`. Records come one of two ways, under the same limits. The few new ones of a reader that keeps up come
-straight from memory, without a task. All others come from `slow_reads.py`. `fetch.py` decides what a reader may get.
+A fetch completes once it has `min_bytes`, an error, or more than its limits allow, and otherwise after `max_wait_ms`.
+Records take one of two paths, under the same limits. The few new records of a caught-up reader come straight from
+memory, without a task, and all others come from `slow_reads.py`. `fetch.py` decides what a reader may see.
 """
 
 from __future__ import annotations
@@ -47,7 +47,7 @@ Work = Callable[[], Awaitable[None]]
 
 @dataclass(frozen=True, slots=True)
 class FetchServices:
-    """The parts of a node that all fetches use."""
+    """The broker services that all fetches share."""
 
     router: Router
     authorizer: Authorizer
@@ -64,7 +64,7 @@ class FetchServices:
 
 
 class PendingFetch(Later):
-    """Subclasses have the rules for one kind of reader."""
+    """A fetch in progress. Subclasses implement the rules for consumers and for followers."""
 
     def __init__(
         self, node: FetchServices, context: RequestContext, request: FetchRequest, session: FetchSession
@@ -92,13 +92,14 @@ class PendingFetch(Later):
     # -- what the kinds of readers decide ---------------------------------------------------------------------------
 
     def begin_look(self) -> None:
-        """Prepares a look at all partitions that are due."""
+        """Prepares a scan of all due partitions."""
         raise NotImplementedError
 
     def look_at(self, wanted: Wanted) -> Work | None:
-        """Adds the news of one partition, or returns the work that does. Raises `ApiError`.
+        """Adds one partition's changes to the response, or returns the work that does. Raises `ApiError`.
 
-        A partition that needs a further look without a change must be made due again."""
+        A partition that needs another scan without having changed must be marked as due again.
+        """
         raise NotImplementedError
 
     def new_slow_reads(self) -> SlowReads:
@@ -145,7 +146,7 @@ class PendingFetch(Later):
             self.settle(outcome)
 
     def _proceed(self, is_last: bool) -> FetchResponse | Awaitable[FetchResponse] | None:
-        """Looks at the partitions that are due. Returns None if the fetch waits for news, but never if `is_last`."""
+        """Scans the due partitions. Returns None if the fetch must wait, which it never does if `is_last`."""
         session = self.session
         if session.sent_until is not self.sent_until:
             return FetchResponse(session_id=session.id)
@@ -166,7 +167,7 @@ class PendingFetch(Later):
         return None
 
     async def _proceed_slowly(self, due: list[Wanted], first_work: Work, deadline: float) -> FetchResponse:
-        """Goes on in a task, which the client's quota of time is charged for."""
+        """Continues in a task, whose time is charged to the client's request quota."""
         session, news = self.session, asyncio.Event()
         enough = min(self.request.min_bytes, self.max_bytes)
         work: Work | None = first_work
@@ -198,7 +199,7 @@ class PendingFetch(Later):
             self._abandon()
 
     def _look(self, due: list[Wanted]) -> Work | None:
-        """Looks at partitions until none is left, one must be read slowly, or other requests must have their turn."""
+        """Scans partitions until none is left, one needs a slow read, or it is time to yield to other requests."""
         while due:
             self._turn_ends -= _LOOK_BYTES
             if self.size >= self._turn_ends:
@@ -217,7 +218,7 @@ class PendingFetch(Later):
         self._turn_ends = self.size + PASS_BYTES
 
     def _hold_memory(self) -> SlowReads:
-        """Counts the records that were read from memory, because the fetch keeps them while it waits."""
+        """Charges the records that were read from memory, because the fetch holds them while it waits."""
         slow = self._slow = self._slow or self.new_slow_reads()
         slow.hold(self.size)
         return slow
@@ -247,7 +248,7 @@ class PendingFetch(Later):
         return None
 
     async def read_slowly(self, wanted: Wanted, partition: Partition, until: int, max_bytes: int) -> None:
-        """Adds records behind those that the fetch has, as far as its limits and `max_bytes` let through."""
+        """Adds the records that follow those already fetched, within the fetch's limits and `max_bytes`."""
         session, slow = self.session, self._hold_memory()
         if session.sent_until is not self.sent_until:
             return
@@ -288,7 +289,7 @@ class PendingFetch(Later):
     # -- rows and the response --------------------------------------------------------------------------------------
 
     def tell_state(self, wanted: Wanted, partition: Partition) -> None:
-        """Adds a row without new records, unless the client knows the partition's state."""
+        """Adds a row without records, unless the client already has the partition's state."""
         if (
             partition.replica.high_watermark != wanted.told_high_watermark
             or partition.log.log_start_offset != wanted.told_log_start
@@ -311,7 +312,7 @@ class PendingFetch(Later):
         return row
 
     def put_verdict(self, wanted: Wanted, error: ErrorCode = ErrorCode.NONE) -> PartitionData:
-        """Returns a row in place of the partition's records. Each look repeats it while its cause lasts."""
+        """Returns a row that replaces the partition's records. Every scan repeats it while its cause persists."""
         self.sent_until.pop(wanted, None)
         if self._slow is not None:
             self._slow.gathered.pop(wanted, None)
@@ -326,7 +327,7 @@ class PendingFetch(Later):
         return row
 
     def refuse(self, wanted: Wanted, error: ErrorCode) -> None:
-        """Answers at once, with an error. Old clients get one that they retry in place of KAFKA_STORAGE_ERROR."""
+        """Responds immediately with an error. Old clients get a retriable one instead of KAFKA_STORAGE_ERROR."""
         if error is ErrorCode.KAFKA_STORAGE_ERROR and self.context.api_version < _STORAGE_ERROR_SINCE:
             error = ErrorCode.NOT_LEADER_OR_FOLLOWER
         self.put_verdict(wanted, error)
@@ -346,7 +347,7 @@ class PendingFetch(Later):
         return response
 
     def _abandon(self) -> None:
-        """Frees the session and the memory of a fetch that ends without its response."""
+        """Releases the session and memory of a fetch that ends without a response."""
         if self.session.sent_until is self.sent_until and self.session.is_answering:
             self.session.withdraw()
         if self._slow is not None:

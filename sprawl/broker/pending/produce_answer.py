@@ -1,4 +1,4 @@
-"""The answer to one produce request. It waits for the commits of all batches, and is then built in one piece."""
+"""The response to one produce request, which is built once all its batches are committed."""
 
 from __future__ import annotations
 
@@ -53,7 +53,7 @@ class ProduceAnswer(Later):
         self.batches.append(refused)
 
     def outcome(self) -> ProduceResponse | Later | None:
-        """Returns the answer, once all batches are appended or refused. Raises `Hangup`."""
+        """Returns the response, once all batches have been appended or rejected. Raises `Hangup`."""
         if self._request.acks == 0:
             self._hang_up_on_refusal()
             return None
@@ -72,7 +72,7 @@ class ProduceAnswer(Later):
         return self
 
     def _give_up(self) -> None:
-        """Answers at the request's timeout, which is only for other replicas."""
+        """Responds at the request's timeout, which applies only to replication."""
         if any(not batch.settled and not batch.by_replicas for batch in self.batches):
             self._timeout = self._request_timeouts.start(_SHORTEST_TIMEOUT, self._give_up)  # for this node's part
         else:
@@ -116,7 +116,7 @@ class ProduceAnswer(Later):
         return response
 
     def _hang_up_on_refusal(self) -> None:
-        """Closes the connection after a refusal with acks=0, because such a client expects no answer."""
+        """Closes the connection after an acks=0 error, because such a client expects no response."""
         batches = iter(self.batches)
         for topic in self._request.topic_data:
             for data in topic.partition_data:

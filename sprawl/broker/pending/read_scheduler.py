@@ -1,12 +1,12 @@
-"""Shares the event loop between producers and readers of records that have left the memory.
+"""Shares the event loop between producers and cold reads, whose records are no longer in memory.
 
-One event loop serves all clients. Reading and sending old records takes a good part of the time of a produce
-request, and many readers come at once, because all that wait for the same bytes of the cloud tier get them together.
-A new record would wait behind them at each of its steps. So readers pass one by one while no producer waits, with a
-gap for the next record between them.
+Reading and sending old records takes a substantial fraction of a produce request's latency, and such readers arrive in
+bursts, because all that wait for the same cloud tier data get it together. A new record would queue behind them at each
+of its steps. Readers therefore pass one at a time while no producer is waiting, with a gap for the next record between
+them.
 
-Readers must still outrun the producers, or a consumer that has fallen behind would never catch up. So produced bytes
-earn passes that do not wait: readers get at least `_AHEAD` times as many bytes as are produced.
+Readers must still outpace producers, or a lagging consumer would never catch up. Produced bytes therefore earn credit
+to pass without waiting, so that readers get at least `_AHEAD` times the produced bytes.
 """
 
 from __future__ import annotations
@@ -56,14 +56,14 @@ class ReadScheduler:
             self._look()
 
     async def reader_may(self) -> None:
-        """Returns when the caller may keep the event loop busy, until it awaits something."""
+        """Waits until the caller may use the event loop, which it can then do until its next await."""
         turn: asyncio.Future[None] = asyncio.get_running_loop().create_future()
         self._readers.append(turn)
         self._look()
         await turn  # goes on at once if it is done
 
     def _look(self) -> None:
-        """Lets the next reader pass if it may."""
+        """Releases the next reader if it is allowed to pass."""
         if self._resting or not self._readers:
             return
         if not self._producing:
@@ -79,7 +79,7 @@ class ReadScheduler:
             self._rest()
 
     def _pass(self) -> bool:
-        """Lets the next reader go on. Returns False if none waits."""
+        """Releases the next reader. Returns False if none is waiting."""
         while self._readers:
             turn = self._readers.popleft()
             if not turn.done():  # readers that were cancelled

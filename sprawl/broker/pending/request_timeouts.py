@@ -1,7 +1,7 @@
-"""Timeouts of requests that are mostly answered before their time: fetches, produce requests, commits of offsets.
+"""Cheap timeouts for requests that usually complete early: fetches, produce requests and offset commits.
 
-A timer of the event loop for each takes 3% of a busy node's time. But clients use few different timeouts,
-and requests with the same one are due in the order of their arrival. So they wait in one line, which has one timer.
+One event loop timer per request would take 3% of a busy broker's time. Clients use few distinct timeouts, and requests
+with the same one expire in arrival order, so each timeout value has one queue with a single timer.
 """
 
 from __future__ import annotations
@@ -44,7 +44,7 @@ class RequestTimeouts:
         self._loop: asyncio.AbstractEventLoop | None = None
 
     def now(self) -> float:
-        """Returns the event loop's time. To ask for the running loop takes a system call before Python 3.12."""
+        """Returns the event loop's time. Before Python 3.12, looking up the running loop costs a system call."""
         if self._loop is None:
             self._loop = asyncio.get_running_loop()
         return self._loop.time()

@@ -1,7 +1,7 @@
-"""Reads all records of a fetch but a few new ones in memory: backlogs, large batches, files and the cloud tier.
+"""The slow path of a fetch, for backlogs, large batches, files and the cloud tier.
 
-Such a read may wait for a disk, for the tier, for memory, or for producers to pause. Followers wait only for the disk,
-because producers may wait for their fetch.
+Such a read may wait for the disk, the tier, memory, or a pause in produce traffic. Followers wait only for the disk,
+because producers may be waiting for their fetch.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ MUCH: Final = 64 * 1024
 
 
 class GatheredRecords:
-    """The records of one partition that come in several buffers, or as a part of a file."""
+    """One partition's records, as several buffers or as a file region."""
 
     __slots__ = ("_aborted", "_buffers", "size")
 
@@ -69,7 +69,8 @@ class SlowReads:
     ) -> None:
         """`expect_cold` is called before the first wait for the cloud tier.
 
-        `is_piece`: another node holds memory for this fetch, which therefore must not wait for memory here."""
+        `is_piece` is True if another broker holds memory for this fetch, which therefore must not wait for memory here.
+        """
         self.held = AnswerRecords(memory)
         """Parts of files take no memory."""
         self.gathered: dict[Wanted, GatheredRecords] = {}
@@ -89,11 +90,11 @@ class SlowReads:
         """Size of the response from which on producers go first again. Many small partitions give way together."""
 
     def hold(self, size: int) -> None:
-        """Counts the memory of a response that has `size` bytes by now."""
+        """Charges the memory of a response that has grown to `size` bytes."""
         self.held.add(max(size - self._size_in_files - self.held.size, 0))
 
     def gathered_of(self, wanted: Wanted, row: PartitionData | None) -> GatheredRecords:
-        """Returns the records of a partition. They begin with those of its `row`, which may be replaced then."""
+        """Returns a partition's records, starting with those in its `row`, which can then be replaced."""
         gathered = self.gathered.get(wanted)
         if gathered is None:
             gathered = self.gathered[wanted] = GatheredRecords()
@@ -108,7 +109,7 @@ class SlowReads:
         self.held.clear()
 
     async def read(self, partition: Partition, offset: int, until: int, room: int, size: int) -> LogRead | LogPart:
-        """Returns up to `room` bytes for a response that has `size` bytes, or its first batch. Raises `ApiError`."""
+        """Returns up to `room` bytes, or the first batch, for a response of `size` bytes. Raises `ApiError`."""
         read: LogRead | LogPart | None
         try:
             if self._by_follower:
@@ -128,9 +129,10 @@ class SlowReads:
     def _part_of_file(
         self, partition: Partition, offset: int, until: int, room: int, minimum_one: bool
     ) -> LogPart | LogRead | None:
-        """Returns records as a part of their file, if the connection can send files and the part is large enough.
+        """Returns records as a file region, if the connection can send files and the region is large enough.
 
-        While memory is short, more fetches get files, because a file takes no memory."""
+        Under memory pressure, more fetches use file regions, because those take no memory.
+        """
         connection, short = self._connection, self._memory.short
         if connection is None or connection.takes_files is None:
             return None

@@ -1,7 +1,7 @@
-"""Transactional produce requests: they wait while the transaction coordinator is asked about new partitions (KIP-890).
+"""Holds transactional produce requests while the coordinator verifies their new partitions (KIP-890).
 
-A later request of the same producer waits behind an earlier one, so that its batches stay in their order. Requests of
-other producers pass, also on the same connection.
+A producer's later requests wait behind its earlier ones, so that its batches stay in order. Other producers' requests
+pass, even on the same connection.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ _ADDED_SINCE: Final = 12
 
 class TransactionalProduce:
     def __init__(self, router: Router, authorizer: Authorizer, guard: TransactionGuard | None) -> None:
-        """Without a `guard`, partitions refuse to open transactions, because there is no coordinator to ask."""
+        """Without a `guard`, partitions reject new transactions, because there is no coordinator to verify them."""
         self._router = router
         self._authorizer = authorizer
         self._guard = guard
@@ -38,7 +38,7 @@ class TransactionalProduce:
         """Last waiting request of each producer id, until its batches are appended."""
 
     def produce(self, context: RequestContext, request: ProduceRequest, append: Callable[[], Outcome]) -> Outcome:
-        """Calls `append` once the coordinator has answered, or at once if it need not be asked. Raises `ApiError`."""
+        """Calls `append` after the verification, or immediately if none is needed. Raises `ApiError`."""
         try:
             batches = self._transactional_batches(context, request)
         except ApiError as refusal:
@@ -63,7 +63,7 @@ class TransactionalProduce:
         return self._answer(waiting, request.acks)
 
     def _transactional_batches(self, context: RequestContext, request: ProduceRequest) -> Batches:
-        """Returns those batches that may be appended. `append` refuses the others. Raises `ApiError`."""
+        """Returns the batches that may be appended; `append` rejects the others. Raises `ApiError`."""
         name = request.transactional_id or ""
         sent = [
             (topic_data, data, header)
@@ -90,7 +90,7 @@ class TransactionalProduce:
     def _partition(
         self, context: RequestContext, topic_data: TopicProduceData, data: PartitionProduceData
     ) -> Partition | None:
-        """Returns None if this client may not write to it here."""
+        """Returns the partition, or None if this client may not write to it here."""
         name = self._router.topic_name(topic_data.name, topic_data.topic_id)
         if not name or not self._authorizer.authorize(context, Operation.WRITE, topic(name)):
             return None
@@ -114,8 +114,7 @@ class TransactionalProduce:
         return append()
 
     async def _answer(self, waiting: asyncio.Task[Outcome], acks: int) -> Response | None:
-        """Answers once the records are appended. If the client disconnects, its records are dropped, except with
-        acks=0."""
+        """Responds once the records are appended. If the client disconnects, they are dropped, except with acks=0."""
         return await answer_of(await (asyncio.shield(waiting) if acks == 0 else waiting))
 
     def _done(self, producer_id: int, done: asyncio.Task[Outcome]) -> None:
@@ -124,7 +123,7 @@ class TransactionalProduce:
 
 
 def _header_of(data: PartitionProduceData) -> BatchHeader | None:
-    """Returns None unless the batch is transactional. `append` refuses a damaged one."""
+    """Returns a transactional batch's header, and otherwise None. `append` rejects a corrupt batch."""
     try:
         header = read_header(data.records or b"")
     except ProtocolError:

@@ -1,4 +1,4 @@
-"""Replica placement: proposes the nodes that should hold each partition. Pure; the controller commits proposals.
+"""Replica placement, which proposes the brokers for each partition. The controller commits the proposals.
 
-Read `dht.py` first, the one-hop DHT: a hash maps each partition to its owners, bounded by fair shares.
+Start with `dht.py`, the one-hop DHT, in which a hash maps each partition to its owners with bounded load.
 """

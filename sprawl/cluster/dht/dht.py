@@ -1,9 +1,11 @@
-"""The one-hop DHT: hashing maps a partition to the nodes that own it, bounded by each node's fair share.
+"""The one-hop DHT, which hashes each partition to its owners, bounded by each broker's fair share.
 
-`propose` returns replicas for new partitions. `rebalance` returns the few moves that bring a cluster within its bounds
-again. Both only propose: the metadata quorum commits the result, and committed placements stay. All nodes compute the
-same result, because there is no randomness, clock or I/O. docs/inside/placement.md has the algorithm. `ring.py` orders
-the nodes, `placements.py` computes fair shares, and `rebalancing.py` corrects a placement.
+`propose` returns replicas for new partitions, and `rebalance` returns the few moves that bring a cluster back within
+its bounds. Both only propose: the metadata quorum commits the result, and committed placements are stable. There is no
+randomness, clock or I/O, so all brokers compute the same result.
+
+`ring.py` orders the brokers, `placements.py` computes fair shares, and `rebalancing.py` corrects a placement.
+docs/inside/placement.md describes the algorithm.
 """
 
 from __future__ import annotations
@@ -40,12 +42,12 @@ SHARES_RACK: Final = "shares a rack"
 
 
 class TooFewNodes(ValueError):
-    """The cluster has fewer nodes with weight than a partition should have replicas."""
+    """The replication factor exceeds the number of brokers with a positive weight."""
 
 
 @dataclass(frozen=True, slots=True)
 class Load:
-    """Replicas and preferred leaders per node id. A missing node has none."""
+    """Replica and preferred leader counts by broker ID. A missing broker has none."""
 
     replicas: Mapping[int, int] = field(default_factory=dict)
     leaders: Mapping[int, int] = field(default_factory=dict)
@@ -53,7 +55,7 @@ class Load:
 
 @dataclass(frozen=True, slots=True)
 class ReplicaMove:
-    """The replicas of one partition before and after a move, preferred leader first, and the reason."""
+    """One partition's replicas before and after a move, preferred leader first, and the reason for it."""
 
     topic_id: UUID
     partition: int
@@ -70,9 +72,9 @@ class ReplicaMove:
 def propose(
     topic_id: UUID, partitions: range, replication_factor: int, candidates: Sequence[Candidate], load: Load
 ) -> list[tuple[int, ...]]:
-    """Returns the node ids for each of `partitions`, preferred leader first.
+    """Returns the broker IDs for each of `partitions`, preferred leader first.
 
-    `load` counts what the candidates already hold, of all topics. Raises `TooFewNodes`.
+    `load` counts what the candidates already host, across all topics. Raises `TooFewNodes`.
     """
     ring = ring_of(tuple(candidates))
     if replication_factor > len(ring.candidates):
@@ -102,10 +104,9 @@ def propose(
 def rebalance(
     assignments: Assignments, candidates: Sequence[Candidate], budget: int | None = None
 ) -> list[ReplicaMove]:
-    """Returns the moves to make now: leader moves first, then replica moves, beginning with replicas on departed nodes.
+    """Returns the moves to make now: leader moves first, then replica moves, starting with departed brokers.
 
-    `budget` limits the replicas that move; reordering replicas is free. Returns no moves if the placement is within
-    bounds.
+    `budget` limits the replicas that move, while reordering is free. A placement within bounds needs no moves.
     """
     ring = ring_of(tuple(candidates))
     if not ring.candidates:
@@ -136,7 +137,7 @@ def rebalance(
 
 
 def crowded(assignments: Assignments, candidates: Sequence[Candidate]) -> set[tuple[UUID, int]]:
-    """Returns the partitions of which a host or a rack holds more replicas than necessary. `rebalance` spreads them."""
+    """Returns the partitions with more replicas on one host or rack than necessary. `rebalance` spreads them."""
     ring = ring_of(tuple(candidates))
     if not ring.candidates:
         return set()
@@ -150,9 +151,9 @@ def crowded(assignments: Assignments, candidates: Sequence[Candidate]) -> set[tu
 
 
 def fair_shares(factors: Mapping[int, int], candidates: Sequence[Candidate]) -> dict[int, tuple[float, float]]:
-    """Returns the replicas and leaders that `rebalance` aims at, for each node with weight.
+    """Returns the replica and leader counts that `rebalance` targets, for each broker with a positive weight.
 
-    `factors` is the number of partitions for each replication factor.
+    `factors` has the number of partitions per replication factor.
     """
     placements = Placements(ring_of(tuple(candidates)))
     if not placements.live:
@@ -161,7 +162,7 @@ def fair_shares(factors: Mapping[int, int], candidates: Sequence[Candidate]) -> 
 
 
 def ranking(topic_id: UUID, partition: int, candidates: Sequence[Candidate]) -> list[int]:
-    """Returns node ids in the order in which placement considers them for a partition."""
+    """Returns the broker IDs in the order in which placement considers them for a partition."""
     ring = ring_of(tuple(candidates))
     if not ring.candidates:
         return []
@@ -177,7 +178,7 @@ def _fair_shares(placements: Placements, factors: Mapping[int, int]) -> tuple[li
 
 
 def _place(placements: Placements, slot: int, replication_factor: int) -> None:
-    """Places a new partition: first a node with room for a replica and for a leader, then the other replicas."""
+    """Places a new partition, starting with a broker that has room for both a replica and a leader."""
     portion = placements.portion(replication_factor)
     leader = placements.leading_home(slot)
     replicas = [] if leader is None else [leader]
@@ -193,7 +194,7 @@ def _place(placements: Placements, slot: int, replication_factor: int) -> None:
 
 
 def _evacuate(placements: Placements, rebalancing: Rebalancing, draining: set[int]) -> None:
-    """Moves all replicas away from nodes that have left or have no weight, if other nodes can take them."""
+    """Moves all replicas off brokers that have left or have zero weight, if other brokers can take them."""
     gone = range(placements.live, len(placements.ids))
     held = placements.holdings(set(gone))
     for place in gone:
@@ -214,7 +215,7 @@ def _spread(placements: Placements, rebalancing: Rebalancing) -> None:
 
 
 def _surplus(placements: Placements, replicas: list[int]) -> Iterator[tuple[int, str]]:
-    """Yields the replicas of hosts and racks that hold too many, with the reason. `replicas` may change meanwhile."""
+    """Yields the excess replicas of hosts and racks, with the reason. `replicas` may change during iteration."""
     limits = placements.portion(len(replicas))
     rules = ((placements.host, limits.per_host, SHARES_HOST), (placements.rack, limits.per_rack, SHARES_RACK))
     for labels, limit, reason in rules:
@@ -226,8 +227,7 @@ def _surplus(placements: Placements, replicas: list[int]) -> Iterator[tuple[int,
 
 
 def _rehouse(placements: Placements, partition: int, leaving: int, reason: str) -> None:
-    """Moves one replica to the node that the ring and the load choose. If it was the preferred leader, another one
-    is."""
+    """Moves one replica to the broker chosen by ring and load. If it was the preferred leader, another takes over."""
     replicas = placements.replicas[partition]
     others = [place for place in replicas if place != leaving]
     coming = placements.home(placements.slots[partition], others, placements.portion(len(replicas)))
@@ -241,10 +241,10 @@ def _rehouse(placements: Placements, partition: int, leaving: int, reason: str) 
 
 
 def _with_topic(cluster: Bounds, topic: Sequence[float], present: Sequence[int]) -> Bounds:
-    """Limits the cluster's bounds for one topic.
+    """Narrows the cluster's bounds for one topic.
 
-    Each node gets its share of the topic, up to whole replicas, because partitions spread a topic's load. Only the rest
-    evens out what the nodes hold of other topics.
+    Each broker gets its share of the topic, rounded to whole replicas, because partitions exist to spread a topic's
+    load. Only the remainder is used to even out other topics.
     """
     least = [has + whole(share) for has, share in zip(present, topic, strict=True)]
     most = [has + share for has, share in zip(present, bounds(topic).tight, strict=True)]

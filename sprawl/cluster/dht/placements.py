@@ -1,11 +1,10 @@
-"""The placement that is being computed: partitions with their replicas, the counts per node, and the fair share of each
-node.
+"""A placement under construction: each partition's replicas, and each broker's counts and fair share.
 
-Records each change with its first reason. `home` and `may` never put two replicas of a partition on one node, and they
-keep to the limits per host and rack. The decisions are made elsewhere: `dht.py` asks for new homes, `rebalancing.py`
-for fair shares.
+It records each change with its original reason. `home` and `may` never put two replicas of a partition on one broker,
+and respect the limits per host and rack. `dht.py` and `rebalancing.py` make the decisions.
 
-Nodes are identified by their place: first those of the ring, then nodes that hold replicas but can get no new ones.
+Brokers are identified by an index, their *place*. Those in the ring come first, followed by brokers that host replicas
+but cannot receive new ones.
 """
 
 from __future__ import annotations
@@ -49,11 +48,11 @@ class Placements:
 
     @property
     def moved(self) -> int:
-        """Number of replicas to copy. A replica that moves twice is copied once."""
+        """The number of replicas to copy. A replica that moves twice is copied once."""
         return len(self.fresh)
 
     def portion(self, replication_factor: int) -> Portion:
-        """Returns the limits and shares for a replication factor, capped at the number of nodes."""
+        """Returns the limits and shares for a replication factor, capped at the number of brokers."""
         known = self._portions.get(replication_factor)
         if known is None:
             known = portion(self.ring.candidates, min(replication_factor, self.live))
@@ -61,7 +60,7 @@ class Placements:
         return known
 
     def place_of(self, node: int) -> int:
-        """Returns the place of a node. A node outside the ring gets a new place and a fair share of 0."""
+        """Returns a broker's index. A broker outside the ring gets a new one, and a fair share of 0."""
         place = self.places.get(node)
         if place is None:
             place = self.places[node] = len(self.ids)
@@ -73,7 +72,7 @@ class Placements:
         return place
 
     def add(self, slot: int, replicas: list[int]) -> None:
-        """Adds a partition with its present replicas, leader first."""
+        """Adds a partition with its current replicas, leader first."""
         self.replicas.append(replicas)
         self.slots.append(slot)
         for place in replicas:
@@ -82,7 +81,7 @@ class Placements:
             self.leads[replicas[0]] += 1
 
     def judge(self, replicas: Bounds, leaders: Bounds) -> None:
-        """Sets the bounds. They cover the nodes of the ring; the bounds of all others are 0."""
+        """Sets the bounds of the brokers in the ring. All other brokers have bounds of 0."""
         for counts in (replicas, leaders):
             beyond = len(self.ids) - len(counts.fair)
             counts.fair.extend([0.0] * beyond)
@@ -92,9 +91,9 @@ class Placements:
         self._open = None
 
     def home(self, slot: int, others: Sequence[int], portion: Portion) -> int | None:
-        """Returns the node for one more replica beside `others`: by the ring where there is room, else the emptiest.
+        """Returns the broker for a replica in addition to `others`: by ring order if there is room, else the emptiest.
 
-        Prefers nodes below their fair share, then nodes less than 5% above it, then any node that the limits allow.
+        It prefers brokers below their fair share, then those less than 5% above it, then any that the limits allow.
         """
         counts, tight, high = self.counts, self.bounds.tight, self.bounds.high
         order = self.ring.order(slot)
@@ -120,7 +119,7 @@ class Placements:
         return self._emptiest(range(self.live), others, portion) if node is None else node
 
     def leading_home(self, slot: int) -> int | None:
-        """Returns the first node in ring order that is below its fair share of both replicas and leaders."""
+        """Returns the first broker in ring order that is below its fair share of both replicas and leaders."""
         counts, tight, leads, may_lead = self.counts, self.bounds.tight, self.leads, self.lead_bounds.tight
         for place in self.ring.order(slot):
             if counts[place] < tight[place] and leads[place] < may_lead[place]:
@@ -128,7 +127,7 @@ class Placements:
         return None
 
     def readiest(self, places: Iterable[int]) -> int:
-        """Returns the node that leads least, relative to its fair share."""
+        """Returns the broker with the fewest leaders relative to its fair share."""
         fair = self.lead_bounds.fair
         return min(places, key=lambda place: (self.leads[place] + 1) / max(fair[place], 1e-9))
 
@@ -156,7 +155,7 @@ class Placements:
         self.changes += 1
 
     def lead(self, partition: int, place: int, reason: str) -> None:
-        """Makes a replica the preferred leader. It swaps places with the former one."""
+        """Makes a replica the preferred leader, by swapping it with the current one."""
         replicas = self.replicas[partition]
         at = replicas.index(place)
         former = replicas[0]
@@ -166,7 +165,7 @@ class Placements:
         self.reasons.setdefault(partition, reason)
 
     def named(self, partition: int) -> tuple[int, ...]:
-        """Returns the node ids of a partition's replicas, preferred leader first."""
+        """Returns the broker IDs of a partition's replicas, preferred leader first."""
         return tuple([self.ids[place] for place in self.replicas[partition]])
 
     def holdings(self, places: set[int]) -> dict[int, list[int]]:
@@ -210,7 +209,7 @@ class Placements:
 
 @dataclass(frozen=True, slots=True)
 class Portion:
-    """Limits and shares for partitions of one replication factor. Nodes are identified by their place."""
+    """The limits and shares for one replication factor, by broker index."""
 
     per_host: int  # most replicas of a partition on one host
     per_rack: int  # most replicas of a partition in one rack
@@ -228,11 +227,11 @@ class Bounds:
 
 
 def bounds(fair: Iterable[float]) -> Bounds:
-    """Returns the replicas and leaders that each node should have, and the tolerated deviation: 5% around fair shares
-    of whole replicas, and one replica around smaller shares.
+    """Returns each broker's target replica and leader counts, and the tolerated deviation.
 
-    A node can hold a partition only once, and a host or rack can hold only a limited number of its replicas. What small
-    or crowded nodes cannot take is divided among the others, so every share can be reached.
+    The tolerance is 5% around a fair share, or one replica around a small share. A broker can host a partition only
+    once, and a host or rack only a limited number of its replicas. Whatever small or crowded brokers cannot take is
+    divided among the others, so every share is achievable.
     """
     shares = list(fair)
     return Bounds(
@@ -248,11 +247,11 @@ def whole(share: float) -> int:
 
 
 def portion(nodes: Sequence[Candidate], replication_factor: int) -> Portion:
-    """`replication_factor` must not exceed the number of nodes, and all nodes must have weight.
+    """Computes a `Portion`. All brokers need a positive weight, and `replication_factor` must not exceed their count.
 
-    Replicas share a host only if there are too few hosts. They share a rack if there are too few racks. They also do if
-    a rack is so small that its nodes would get more than `STRAIN` times their share without racks. Full
-    weights decide that, so that a new rack does not count as small.
+    Replicas share a host or rack only if there are too few of them, or if a rack is so small that its brokers would get
+    more than `STRAIN` times their rack-unaware share. That uses full weights, so that a new rack does not count as
+    small.
     """
     racks = _racks(nodes)
     per_host = _level([len(host) for hosts in racks for host in hosts], replication_factor)
@@ -270,7 +269,7 @@ def portion(nodes: Sequence[Candidate], replication_factor: int) -> Portion:
 
 
 def _racks(nodes: Sequence[Candidate]) -> list[list[list[int]]]:
-    """Groups the places of nodes by rack and host. Hosts of the same name in two racks are two hosts."""
+    """Groups broker indices by rack and host. The same host name in two racks counts as two hosts."""
     racks: dict[str, dict[str, list[int]]] = {}
     for place, node in enumerate(nodes):
         racks.setdefault(node.rack, {}).setdefault(node.host, []).append(place)
@@ -280,7 +279,7 @@ def _racks(nodes: Sequence[Candidate]) -> list[list[list[int]]]:
 def _shares(
     nodes: Sequence[Candidate], racks: list[list[list[int]]], replication_factor: int, per_host: int, per_rack: int
 ) -> list[float]:
-    """Divides one partition by weight: among racks, then among the hosts of a rack, then among the nodes of a host."""
+    """Divides one partition by weight among racks, then among each rack's hosts, then among each host's brokers."""
     shares = [0.0] * len(nodes)
     host_caps = [[float(min(per_host, per_rack, len(host))) for host in hosts] for hosts in racks]
     host_weights = [[sum(nodes[place].weight for place in host) for host in hosts] for hosts in racks]
@@ -304,7 +303,7 @@ def _level(sizes: Iterable[int], needed: int) -> int:
 
 
 def _pour(amount: float, weights: Sequence[float], caps: Sequence[float]) -> list[float]:
-    """Divides `amount` by weight. The part above a cap goes to the others."""
+    """Divides `amount` by weight, and redistributes whatever exceeds a cap."""
     poured = [0.0] * len(weights)
     left = sum(weights)
     for place in sorted(range(len(weights)), key=lambda index: caps[index] / weights[index]):

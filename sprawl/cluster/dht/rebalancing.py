@@ -1,10 +1,10 @@
-"""Moves replicas and leaders towards fair shares, with as few moves as possible.
+"""Moves replicas and leaders toward their fair shares, with as few moves as possible.
 
-A node below its low bound gets more replicas, from the nodes furthest above their fair shares. A node above its high
-bound gives some away. A node takes the partitions for which the ring ranks it highest. If no single move helps, a chain
-of moves along a shortest path does. The search ends after `_EFFORT` steps.
+A broker below its lower bound takes replicas from the brokers furthest above their fair shares, and one above its upper
+bound gives some away. A broker takes the partitions for which the ring ranks it highest. If no single move helps, a
+chain of moves along a shortest path is used. The search stops after `_EFFORT` steps.
 
-Leaders are balanced in the same way, by reordering replicas as long as that helps.
+Leaders are balanced in the same way, by reordering replicas for as long as that helps.
 """
 
 from __future__ import annotations
@@ -37,7 +37,7 @@ class Rebalancing:
         return not self._affords(1)
 
     def replicas(self) -> None:
-        """Brings every node within its bounds."""
+        """Brings every broker's replica count within its bounds."""
         placements = self._placements
         counts, bounds = placements.counts, placements.bounds
         while not self.spent:
@@ -54,7 +54,7 @@ class Rebalancing:
                 return
 
     def leaders(self) -> None:
-        """Brings the leaders of every node within bounds. Moves replicas only if no reordering is enough."""
+        """Brings every broker's leader count within its bounds, moving replicas only if reordering is not enough."""
         placements = self._placements
         leads, bounds = placements.leads, placements.lead_bounds
         over = {place for place, lead in enumerate(leads) if lead > bounds.high[place]}
@@ -73,10 +73,10 @@ class Rebalancing:
     # -- replicas
 
     def _pull(self, place: int) -> None:
-        """Fills an empty node up to its fair share, and any other node to its low bound.
+        """Fills an empty broker to its fair share, and any other to its lower bound.
 
-        Takes replicas from nodes above their high bounds first, then from nodes above their fair shares. Takes from
-        other nodes only until the low bound is reached.
+        It takes replicas from brokers above their upper bounds first, then from those above their fair shares, and from
+        others only to reach the lower bound.
         """
         placements, bounds = self._placements, self._placements.bounds
         reason = UNDER if placements.counts[place] else NODE_JOINED
@@ -230,7 +230,7 @@ class Rebalancing:
                 led[taker].add(partition)
 
     def _trade_leader(self) -> bool:
-        """Moves a leader that no reordering can move, if necessary in exchange for a replica that follows."""
+        """Moves a leader that reordering cannot move, in exchange for a follower replica if necessary."""
         placements, leads, bounds = self._placements, self._placements.leads, self._placements.lead_bounds
         places = sorted(range(placements.live), key=lambda place: leads[place] - bounds.fair[place])
         givers = [place for place in reversed(places) if leads[place] > bounds.high[place]]
@@ -276,7 +276,7 @@ class Rebalancing:
         return self._path(givers, under.__contains__, edges) if under else []
 
     def _path(self, sources: Iterable[int], wanted: Callable[[int], bool], edges: _Edges) -> list[tuple[int, int, int]]:
-        """Finds a shortest path from a source to a wanted node: (partition, giver, taker), beginning at the source."""
+        """Finds a shortest path from a source to a wanted broker, as (partition, giver, taker) steps from the source."""
         reached: dict[int, tuple[int, int] | None] = dict.fromkeys(sources)
         waiting = deque(reached)
         while waiting:

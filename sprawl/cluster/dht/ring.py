@@ -1,11 +1,11 @@
-"""The ring: orders the nodes for each partition, by weighted rendezvous hashing over a table of slots.
+"""The ring, which ranks the brokers for each partition by weighted rendezvous hashing over a table of slots.
 
-Partition p belongs to the slot `hash(topic id) + p`, so a topic uses every slot once before it uses any slot twice. The
-score of a node for a slot is -weight / ln(u). The value u in (0, 1) is drawn from SHAKE-128 of the node's id. A node
-that joins or leaves therefore does not change the order of the others.
+Partition p maps to slot `hash(topic id) + p`, so a topic uses every slot once before it reuses any. A broker's score
+for a slot is -weight / ln(u), where u in (0, 1) is drawn from the SHAKE-128 of its ID. Adding or removing a broker
+therefore does not change the order of the others.
 
-The ring ignores load, racks and hosts, which `dht.py` handles. It has no randomness, clock or I/O. Orders are computed
-on first use and kept.
+The ring ignores load, racks and hosts, which `dht.py` handles. It has no randomness, clock or I/O. Rankings are
+computed on first use and cached.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ _WORD: Final = 2.0**32
 
 @dataclass(frozen=True, slots=True)
 class Candidate:
-    """A node that can hold replicas, in proportion to `weight`. A node with weight 0 is drained."""
+    """A broker that can host replicas in proportion to `weight`. A broker with weight 0 is drained."""
 
     id: int
     weight: float
@@ -39,7 +39,7 @@ class Candidate:
 
 
 class Ring:
-    """Identifies nodes by their index in `candidates`, which is sorted by node id."""
+    """Identifies brokers by their index in `candidates`, which is sorted by broker ID."""
 
     def __init__(self, candidates: Sequence[Candidate]) -> None:
         self.candidates: Final = tuple(sorted(candidates, key=lambda candidate: candidate.id))
@@ -50,7 +50,7 @@ class Ring:
         self._rows: list[tuple[int, ...]] = []
 
     def order(self, slot: int) -> array[int]:
-        """Returns the first `_DEPTH` nodes for `slot`, best first."""
+        """Returns the top `_DEPTH` brokers for `slot`, best first."""
         ranking = self._orders.get(slot)
         if ranking is None:
             keys = self._keys(slot)
@@ -59,7 +59,7 @@ class Ring:
         return ranking
 
     def favourites(self, node: int, slots: Iterable[int]) -> list[int]:
-        """Returns the slots in order of the node's draws, best first."""
+        """Returns the slots ordered by the broker's draws, best first."""
         identity = self.candidates[node].id
         draws = {block: _words(identity, block) for block in sorted({slot // _BLOCK for slot in slots})}
         return sorted(slots, key=lambda slot: draws[slot // _BLOCK][slot % _BLOCK], reverse=True)
@@ -79,17 +79,17 @@ class Ring:
 
 @lru_cache(maxsize=4)
 def ring_of(candidates: tuple[Candidate, ...]) -> Ring:
-    """Returns the ring of the nodes that have weight. Caches the last memberships."""
+    """Returns the ring of the brokers with a positive weight. Recent memberships are cached."""
     return Ring([candidate for candidate in candidates if candidate.weight > 0])
 
 
 def first_slot(topic_id: UUID) -> int:
-    """Returns the slot of partition 0; partition p is p slots further."""
+    """Returns the slot of partition 0. Partition p is p slots further."""
     return int.from_bytes(blake2b(topic_id.bytes, digest_size=8).digest(), "big") % SLOTS
 
 
 def _words(identity: int, block: int) -> array[int]:
-    """Returns the random words of a node for the slots of a block."""
+    """Returns a broker's random words for the slots of one block."""
     name = identity.to_bytes(8, "big", signed=True) + block.to_bytes(8, "big")
     drawn = array("I", shake_128(name).digest(4 * _BLOCK))
     if sys.byteorder == "big":

@@ -1,5 +1,5 @@
-"""Gossip between nodes: membership and load, by SWIM with Lifeguard.
+"""Gossips membership and load between brokers, using SWIM with Lifeguard.
 
-Read `swim.py` first: the protocol as a plain state machine. `gossip.py` gives it sockets and timers. Gossip only gives
-hints; the metadata quorum decides.
+Start with `swim.py`, the protocol's state machine. `gossip.py` adds sockets and timers. Gossip provides only hints, and
+the metadata quorum makes the decisions.
 """

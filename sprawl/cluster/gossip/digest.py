@@ -1,4 +1,4 @@
-"""The load digest of a node: a few rounded numbers in at most 256 bytes, which every node gets from every other.
+"""A broker's load digest: a few rounded numbers in at most 256 bytes, which are gossiped to all other brokers.
 
 Placement and routing use digests as hints. An unknown value is None, never 0.
 """
@@ -75,7 +75,7 @@ class _Digest(Struct, versions="0", flexible="0+"):
 
 
 def encode(digest: Digest) -> bytes:
-    """Encodes rates in KiB, disk space in MiB and parts in ten-thousandths, each limited to its range."""
+    """Encodes rates in KiB, disk space in MiB and fractions in ten-thousandths, each clamped to its range."""
     data = _Digest(
         cpu=_packed(digest.cpu, 1 / _PARTS, _PARTS, _UNKNOWN_16),
         net_in=_packed(digest.net_in, _UNIT, _MOST_32, _UNKNOWN_32),
@@ -117,7 +117,7 @@ def decode(data: Buffer) -> Digest:
 
 
 def _packed(value: float | None, unit: float, most: int, unknown: int) -> int:
-    """Rounds the value; None and NaN become `unknown`."""
+    """Rounds a value, and maps None and NaN to `unknown`."""
     if value is None or value != value:
         return unknown
     return round(min(max(value / unit, 0.0), most))

@@ -1,21 +1,21 @@
-"""Encrypts gossip packets: only nodes of the cluster can write or read them, each for one receiver and only once.
+"""Encrypts and authenticates gossip packets, and rejects replayed or misdirected ones.
 
 `open` returns the message and its sender, or raises `PacketRefused` with the reason. An accepted packet was written by
-a holder of the cluster's secret, for the present life of this node, and was not accepted before. Packets that were
-recorded earlier, for another node or before this node's start, are refused. No I/O.
+a holder of the cluster secret for this broker's current life, and has not been accepted before. Packets that were
+captured for another broker, or before this broker started, are rejected. The module does no I/O.
 
-    byte    bytes
+    offset  size
     0       1       format, 0x53
-    1       4       tag of the cluster: a hash of its id, which is not secret
-    5       4, 8    sender's node id, and its life
-    17      4, 8    receiver's node id, and its life
-    29      6       sequence number, from 1 on in each life of the sender, over all receivers
-    35      ...     the message, encrypted, and 16 bytes of Poly1305 (ChaCha20-Poly1305, RFC 8439)
+    1       4       cluster tag: a hash of the cluster ID, which is not secret
+    5       4, 8    sender's node ID and life
+    17      4, 8    receiver's node ID and life
+    29      6       sequence number, from 1 in each life of the sender, across all receivers
+    35      ...     the encrypted message and a 16-byte tag (ChaCha20-Poly1305, RFC 8439)
 
-All numbers are big-endian. The header is authenticated with the message. Each life of each node has its own key,
-derived by HKDF-SHA256 (RFC 5869): the salt is the cluster's id, the input is the secret, and info is a label, node id
-and life. The sequence number therefore makes every nonce unique under its key, even if an earlier run of the node
-reused numbers.
+All numbers are big-endian, and the header is authenticated together with the message. Each life of each broker has its
+own key, derived with HKDF-SHA256 (RFC 5869): the salt is the cluster ID, the input is the secret, and the info is a
+label, node ID and life. The sequence number therefore makes every nonce unique under its key, even if an earlier run of
+the broker used the same numbers.
 """
 
 from __future__ import annotations
@@ -50,7 +50,7 @@ KEY_BYTES: Final = 32
 
 
 class Reason(Enum):
-    """The reason to refuse a packet. The text goes to the log, with the next step where there is one."""
+    """The reason for rejecting a packet. Its text is logged, with the next step if there is one."""
 
     NO_GOSSIP = "not a gossip packet"
     TOO_LARGE = "larger than any gossip packet"
@@ -81,7 +81,7 @@ class OpenedPacket:
 
 
 class Window:
-    """The sequence numbers seen so far: the highest, and a bit for each one below it (RFC 4303, 3.4.3)."""
+    """The anti-replay window: the highest sequence number seen, and a bit for each one below it (RFC 4303, 3.4.3)."""
 
     __slots__ = ("_highest", "_seen")
 
@@ -123,7 +123,7 @@ class Envelope:
         self._sequence = 0
 
     def begin_life(self, life: int) -> None:
-        """Starts a new life with its own key, after this node's clock was set back."""
+        """Starts a new life with its own key, after this broker's clock was set back."""
         if life != self.life:
             self.life = life
             self._sequence = 0
@@ -146,7 +146,7 @@ class Envelope:
         return header + cipher.encrypt(_nonce(self._sequence), message, header)
 
     def open(self, packet: bytes) -> OpenedPacket:
-        """Decrypts a packet. Raises `PacketRefused`. Cheap checks come first, and only genuine packets change any
+        """Decrypts a packet, or raises `PacketRefused`. Cheap checks come first, and only authentic packets change
         state."""
         if len(packet) > MAX_BYTES:
             raise PacketRefused(Reason.TOO_LARGE)
@@ -193,10 +193,10 @@ def _nonce(sequence: int) -> bytes:
 
 
 def extract(secret: bytes, cluster_id: str) -> bytes:
-    """Derives the root key from the cluster's secret, which itself encrypts nothing."""
+    """Derives the root key from the cluster secret, which is never used for encryption directly."""
     return hmac.digest(cluster_id.encode(), secret, hashlib.sha256)
 
 
 def expand(root: bytes, info: bytes) -> bytes:
-    """Derives the key for one purpose. It reveals nothing about the keys for others."""
+    """Derives the key for one purpose, which reveals nothing about the keys for other purposes."""
     return HKDFExpand(hashes.SHA256(), KEY_BYTES, info).derive(root)

@@ -1,14 +1,14 @@
-"""Runs the SWIM protocol on the network: the sockets, timers and tasks around `Swim`.
+"""Runs the SWIM protocol on the network, with the sockets, timers and tasks around `Swim`.
 
-Gives the members, their load and membership events. These are hints; nothing may be decided on them alone. Datagrams
-use the UDP port with the number of the node's TCP port. Push-pulls of other nodes arrive through `accept`, called by
-the Kafka listener. Every task belongs to the task group in `_run` and ends with `stop`.
+It provides the members, their load and membership events, all of which are hints that no decision may rely on alone.
+Datagrams use the same port number as the broker's TCP listener, which passes incoming push-pulls to `accept`. Every
+task belongs to the task group in `_run`, and ends with `stop`.
 
     gossip = Gossip(runtime, me, cluster_id, secrets, host, port)
     gossip.set_seeds([("10.0.0.1", 9092)])
     await gossip.start()
     ...
-    await gossip.stop()                        # tells the other members that this node leaves
+    await gossip.stop()                        # announces that this broker is leaving
 """
 
 from __future__ import annotations
@@ -66,10 +66,10 @@ class Gossip:
         tls_to: TlsTo | None = None,
         on_event: Callable[[MemberEvent], None] = lambda _: None,
     ) -> None:
-        """Prepares gossip for member `me`, bound to `host` and `port`. Other nodes reach it at the addresses in `me`.
+        """Prepares gossip for the member `me`, bound to `host` and `port` and advertised at the addresses in `me`.
 
-        `me` needs no life, because each `start` begins a new one. Raises `ValueError` if `me` does not fit into a
-        packet. `on_event` is called on the event loop and must not block.
+        `me` needs no life, because each `start` creates one. Raises `ValueError` if `me` does not fit into a packet.
+        `on_event` is called on the event loop, and must not block.
         """
         check(me)
         self._runtime = runtime
@@ -112,7 +112,7 @@ class Gossip:
         self._running = asyncio.create_task(self._run(), name="gossip")
 
     async def stop(self, *, leave: bool = True) -> None:
-        """Ends every task. With `leave`, first tells the other members that this node leaves."""
+        """Stops all tasks. With `leave`, it first announces that this broker is leaving."""
         running, self._running = self._running, None
         if running is None:
             return
@@ -127,18 +127,18 @@ class Gossip:
             running.exception()  # already logged
 
     async def ended(self) -> None:
-        """Returns once gossip has been stopped. Raises the exception of a failed task, which is already logged."""
+        """Returns once gossip has stopped. Raises the exception of a failed task, which has already been logged."""
         if self._running is not None:
             await asyncio.wait([running := self._running])
             if not running.cancelled():
                 running.result()
 
     def set_seeds(self, seeds: Iterable[Address]) -> None:
-        """Sets the addresses of nodes to join. Unknown ones are tried again for as long as it takes."""
+        """Sets the addresses of the brokers to join. Those not reached yet are retried indefinitely."""
         self._seeds = list(dict.fromkeys(seeds))
 
     def accept(self, client_host: str) -> IncomingPushPull | None:
-        """Answers a push-pull that another node starts. Returns None while this node does not gossip."""
+        """Accepts a push-pull from another broker. Returns None while gossip is not running."""
         return None if self._exchanges is None else self._exchanges.accept(client_host)
 
     async def _run(self) -> None:
@@ -171,14 +171,14 @@ class Gossip:
     # -- membership -------------------------------------------------------------------------------------------------
 
     def members(self) -> list[tuple[GossipMember, State]]:
-        """Returns all remembered members, this node first."""
+        """Returns all known members, starting with this broker."""
         return self._swim.members()
 
     def known(self, node_id: int) -> tuple[GossipMember, State] | None:
         return self._swim.known(node_id)
 
     def digests(self) -> dict[int, Digest]:
-        """Returns the latest digest of each present node, by node id."""
+        """Returns the latest digest of each live member, by node ID."""
         found = {}
         for note in self._swim.digests():
             with contextlib.suppress(ProtocolError):  # written by a later version
@@ -186,7 +186,7 @@ class Gossip:
         return found
 
     def clocks(self) -> dict[int, int]:
-        """Returns the offset of each other node's wall clock to the monotonic clock of this one, in milliseconds."""
+        """Returns the offset of each peer's wall clock from this broker's monotonic clock, in milliseconds."""
         clocks = {}
         for note, heard_at in self._swim.digests_of_others():
             with contextlib.suppress(ProtocolError):  # written by a later version
@@ -297,7 +297,7 @@ class Gossip:
             self._timer = None
 
     def _sleep_on(self) -> None:
-        """Postpones the timer once the answer to a probe has come, so that `_tick` does not wake in vain."""
+        """Postpones the timer once a probe is acknowledged, so that `_tick` does not wake unnecessarily."""
         now = self._now()
         if self._timer is not None and now < self._due < self._swim.next_due:
             self._set_timer(now, self._swim.next_due)
@@ -313,7 +313,7 @@ class Gossip:
             self._wake.set()
 
     async def _seek(self, exchanges: Exchanges) -> None:
-        """Finds the cluster, and finds it again if this node is alone or a seed is missing."""
+        """Joins the cluster, and rejoins it whenever this broker is alone or a seed is missing."""
         mine: set[Address] = set()
         while True:
             present = {(member.host, member.gossip_port) for member, state in self.members() if state.present}

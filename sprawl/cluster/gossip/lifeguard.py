@@ -1,7 +1,7 @@
-"""Lifeguard: a node that may be unhealthy itself is slower to suspect others.
+"""Lifeguard, which makes a member that may itself be unhealthy slower to suspect others.
 
-Follows Dadgar, Phillips and Currey, "Lifeguard: Local Health Awareness for More Accurate Failure Detection", 2018.
-`LocalHealth` is the multiplier of LHA-Probe, and `Suspicion` the timer of LHA-Suspicion. The buddy system is in
+It follows Dadgar, Phillips and Currey, "Lifeguard: Local Health Awareness for More Accurate Failure Detection", 2018.
+`LocalHealth` is the multiplier of LHA-Probe, and `Suspicion` is the timer of LHA-Suspicion. The buddy system is in
 `swim.py`. Callers pass the time.
 """
 
@@ -20,7 +20,7 @@ _LAG_WORTH_NOTICE: Final = 0.2
 
 @dataclass(frozen=True, slots=True)
 class SwimSettings:
-    """Times in seconds. The defaults suit a data centre. All nodes of a cluster should use the same values."""
+    """Times are in seconds, and the defaults suit a data center. All brokers should use the same values."""
 
     probe_interval: float = 1.0
     probe_timeout: float = 0.5
@@ -51,7 +51,7 @@ class SwimSettings:
             raise ValueError("probe_timeout must be shorter than probe_interval")
 
     def suspicion_times(self, nodes: int) -> tuple[float, float]:
-        """Returns the shortest and the longest time that a suspicion waits for a refutation."""
+        """Returns the minimum and maximum time that a suspicion waits for a refutation."""
         least = self.suspicion_multiplier * max(1.0, log10(max(nodes, 1))) * self.probe_interval
         return least, least * (self.suspicion_stretch if self.lifeguard else 1)
 
@@ -59,12 +59,15 @@ class SwimSettings:
         return self.sync_interval * max(1, ceil(log(max(nodes, 1), 2)) - 4)
 
     def digest_pause(self, nodes: int) -> float:
-        """Grows with the cluster, so that digests fit into packets that are sent anyway (docs/inside/gossip.md)."""
+        """Returns the digest interval, which grows with the cluster so that digests fit into existing packets.
+
+        See docs/inside/gossip.md.
+        """
         return max(self.digest_interval, nodes / 20)
 
 
 class LocalHealth:
-    """Score from 0 (healthy) to `WORST`. Probe timeouts are multiplied by 1 + score."""
+    """A score from 0 (healthy) to `WORST`. Probe timeouts are multiplied by 1 + score."""
 
     __slots__ = ("_settings", "score")
 
@@ -81,7 +84,7 @@ class LocalHealth:
             self.score = min(WORST, max(0, self.score + change))
 
     def lagged(self, seconds: float) -> bool:
-        """Counts a lag of this node's event loop. Returns True if timers should be extended by it."""
+        """Records event loop lag. Returns True if timers should be extended by it."""
         timeout = self._settings.probe_timeout
         if not self._settings.lifeguard or seconds < _LAG_WORTH_NOTICE * timeout:
             return False
@@ -110,12 +113,12 @@ class Suspicion:
         return self._start + self._most - (self._most - self._least) * part
 
     def confirm(self, by: int) -> bool:
-        """Adds an accuser. Returns True if it is new and still counts, so that other nodes should hear of it."""
+        """Adds an accuser. Returns True if it is new and still shortens the timer, so that it is worth gossiping."""
         if by == NOBODY or by in self.accusers or len(self.accusers) > self._needed:
             return False
         self.accusers.add(by)
         return True
 
     def postpone(self, seconds: float) -> None:
-        """Extends the timer, because this node was not listening and may have missed the refutation."""
+        """Extends the timer, because this broker was stalled and may have missed the refutation."""
         self._start += seconds

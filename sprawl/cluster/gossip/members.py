@@ -1,9 +1,9 @@
-"""A cluster member, and the order that decides between two opinions about it.
+"""A cluster member, and the precedence between conflicting reports about it.
 
-The rank of an opinion is the member's life, then its incarnation within that life, then the gravity of the state. The
-highest rank wins. Opinions therefore form a lattice: all nodes end with the same one, in whatever order and however
-often they arrive. This is SWIM (Das, Gupta and Motivala 2002, section 4.2) extended by lives: a restarted node
-overrides all earlier opinions about it.
+Reports are ranked by the member's life, then by its incarnation within that life, then by the severity of the state,
+and the highest rank wins. They therefore form a lattice, and all members converge regardless of message order and
+duplication. This is SWIM (Das, Gupta and Motivala 2002, section 4.2) extended with *lives*, so that a restarted broker
+overrides all earlier reports about it.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ _LIFE_BITS: Final = 63
 
 
 class State(IntEnum):
-    """Ordered by gravity: of two opinions with the same incarnation, the greater state wins."""
+    """A member's state, ordered by severity. Of two reports with the same incarnation, the more severe one wins."""
 
     ALIVE = 0
     SUSPECT = 1
@@ -29,12 +29,12 @@ class State(IntEnum):
 
     @property
     def present(self) -> bool:
-        """True if the member is probed and gossiped to. A suspect may well be alive."""
+        """True if the member is probed and gossiped to. That includes suspects, which may be alive."""
         return self <= State.SUSPECT
 
 
 class Peer(NamedTuple):
-    """Destination of a packet. The packet is encrypted for one life of the node; another life cannot read it."""
+    """A packet's destination. The packet is encrypted for one life of the member, and no other life can read it."""
 
     node_id: int
     life: int
@@ -44,7 +44,7 @@ class Peer(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class GossipMember:
-    """The record of a node about itself. Only the node itself makes a new one, with a new incarnation."""
+    """A member's record about itself. Only the member creates a new one, with a new incarnation."""
 
     node_id: int
     directory_id: str
@@ -70,7 +70,7 @@ class GossipMember:
 
 @dataclass(frozen=True, slots=True)
 class Rumour:
-    """An opinion about a node, as sent to others. It carries `member` if the receiver may not know the node."""
+    """A report about a member, as it is gossiped. It includes `member` if the receiver may not know the member."""
 
     node_id: int
     state: State
@@ -86,13 +86,13 @@ class Rumour:
 
 
 def about(member: GossipMember, state: State, by: int = NOBODY, *, introduce: bool = False) -> Rumour:
-    """Makes a rumour about a member. It carries the full record if the member is alive, or with `introduce`."""
+    """Creates a rumor about a member, with the full record if the member is alive or `introduce` is set."""
     record = member if introduce or state is State.ALIVE else None
     return Rumour(member.node_id, state, member.life, member.incarnation, by, record)
 
 
 class MemberChange(Enum):
-    """A change of a member's state, as seen by this node."""
+    """A change in a member's state, as observed by this broker."""
 
     JOINED = "joined"
     """New, or returned after it was dead or had left."""
@@ -139,10 +139,10 @@ _TRANSITIONS: Final[dict[tuple[State | None, State], MemberChange]] = {
 
 
 def life_at(wall_ms: int, chance: int) -> int:
-    """Makes a new life, greater than earlier ones unless the clock was set back. `chance` makes it unique."""
+    """Creates a life that exceeds earlier ones, unless the clock was set back. `chance` makes it unique."""
     return ((wall_ms << RANDOM_BITS) | (chance & ((1 << RANDOM_BITS) - 1))) & ((1 << _LIFE_BITS) - 1)
 
 
 def life_after(life: int, chance: int) -> int:
-    """Makes a life greater than `life`, for a node that learns of its own greater life after a clock change."""
+    """Creates a life greater than `life`, for a broker that hears of its own greater life after a clock change."""
     return life_at((life >> RANDOM_BITS) + 1, chance)

@@ -1,8 +1,8 @@
-"""Messages between gossiping nodes, with their encoding and their sizes.
+"""The gossip messages, with their encoding and sizes.
 
-One message is one packet. Messages of all kinds carry as many rumours and digests as fit. Decoding raises only
-`ProtocolError`, whatever a holder of the cluster's key sends. The decoded message is never larger than its input.
-Tagged fields of later versions are skipped.
+Each message is one packet, and piggybacks as many rumors and digests as fit. Decoding raises only `ProtocolError`,
+whatever a holder of the cluster key sends, and the decoded message is never larger than its input. Tagged fields from
+later versions are skipped.
 """
 
 from __future__ import annotations
@@ -45,7 +45,7 @@ class MessageKind(IntEnum):
 
 @dataclass(frozen=True, slots=True)
 class DigestNote:
-    """The digest of a node, encoded by `digest.py`. The one with the greatest life and version wins."""
+    """A member's digest, encoded by `digest.py`. The one with the greatest life and version wins."""
 
     node_id: int
     life: int
@@ -65,7 +65,7 @@ class GossipMessage:
 
 @dataclass(frozen=True, slots=True)
 class GossipSnapshot:
-    """The whole state of a node, as exchanged by push-pull over TCP."""
+    """A member's full state, as exchanged by push-pull over TCP."""
 
     rumours: tuple[Rumour, ...]
     digests: tuple[DigestNote, ...]
@@ -159,7 +159,7 @@ def decode_snapshot(data: Buffer) -> GossipSnapshot:
 
 @lru_cache(maxsize=8192)
 def rumour_bytes(rumour: Rumour) -> int:
-    """Returns the bytes that the rumour adds to a packet."""
+    """Returns the bytes that the rumor adds to a packet."""
     records, opinions = _split((rumour,))
     return len(_Packet(records=records, opinions=opinions).encode(VERSION)) - len(_Packet().encode(VERSION))
 
@@ -179,8 +179,7 @@ def check(member: GossipMember) -> None:
 
 
 def _split(rumours: tuple[Rumour, ...]) -> tuple[list[_Record], list[_Opinion]]:
-    """Splits rumours into those with a member record and the others. Their order may change, because rumours
-    commute."""
+    """Splits rumors into those with and without a member record. Rumors commute, so their order may change."""
     records = [_record(rumour, rumour.member) for rumour in rumours if rumour.member is not None]
     return records, [_opinion(rumour) for rumour in rumours if rumour.member is None]
 

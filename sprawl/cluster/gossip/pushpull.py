@@ -1,10 +1,8 @@
-"""Push-pull: two nodes exchange their whole gossip state over TCP, after each has proved that it belongs to the
-cluster.
+"""Push-pull, in which two brokers authenticate each other and exchange their full gossip state over TCP.
 
-The result is the identity of the other node and its snapshot, or `PeerRefused` with the reason, which both sides
-get. The proof is the handshake of `base/security/peers.py`. The snapshots are encrypted with keys used only for this
-exchange. Every frame has one answer, so frames travel over the port for clients, in SaslAuthenticate requests with a
-SASL mechanism of their own.
+The result is the peer's identity and snapshot, or `PeerRefused` with a reason that both sides receive. Authentication
+is the handshake of `base/security/peers.py`, and the snapshots are encrypted with keys specific to this exchange. Every
+frame has one response, so frames can use the client port, in SaslAuthenticate requests with a dedicated mechanism.
 
     client                                         server
     hello                                  ------>
@@ -78,10 +76,10 @@ SendFrame = Callable[[bytes], Awaitable[bytes]]
 
 
 class Exchanges:
-    """Runs push-pulls in both directions: those started by this node, and those started by others.
+    """Runs outgoing and incoming push-pulls.
 
-    The received state goes to `Swim`, and failures are logged at a limited rate. The number of exchanges and their
-    duration are bounded, and there is only one per node at a time.
+    Received state goes to `Swim`, and failures are logged with a rate limit. Exchanges are bounded in number and
+    duration, with at most one per peer at a time.
     """
 
     def __init__(
@@ -107,19 +105,19 @@ class Exchanges:
         self._outgoing: set[tuple[str, int]] = set()
 
     def begin(self, host: str, port: int, node_id: int) -> None:
-        """Starts a push-pull with a known node. Skips it if too many are running; the next occasion follows soon."""
+        """Starts a push-pull with a known member, or skips it if too many are running, because another is due soon."""
         self._start(host, port, self._with_member(host, port, node_id))
 
     def check_tcp(self, host: str, port: int, node_id: int) -> None:
-        """Checks over TCP if a node is alive that does not answer over UDP."""
+        """Probes a member over TCP that does not respond over UDP."""
         self._start(host, port, self._with_member(host, port, node_id, only_check=True))
 
     def resolve(self, host: str, port: int, addresses: Addresses) -> None:
-        """Learns the address of a host by connecting to it."""
+        """Resolves a host's address by connecting to it."""
         self._start(host, port, self._resolved(host, port, addresses))
 
     async def join(self, host: str, port: int) -> bool:
-        """Exchanges state with a seed. Returns False if the seed is this node itself."""
+        """Exchanges state with a seed. Returns False if the seed is this broker."""
         try:
             await self._exchange(host, port)
         except ConnectedToItself:
@@ -158,7 +156,7 @@ class Exchanges:
         self._reached(server, port)
 
     async def _check_tcp(self, host: str, port: int) -> None:
-        """Learns the identity of the other node, without an exchange of state."""
+        """Verifies the peer's identity without exchanging state."""
         server, _ = await self._talk(host, port, lambda send: _proved(send, self._mine))
         self._reached(server, port)
 
@@ -215,7 +213,7 @@ class Exchanges:
             transport.close()
 
     def _welcome(self, client: PeerIdentity) -> None:
-        """Refuses a node that uses the id of another live node. Raises `PeerRefused`."""
+        """Raises `PeerRefused` for a peer that uses the ID of another live member."""
         known = self._swim.known(client.node_id)
         if known is not None and known[1] is State.ALIVE and known[0].directory_id != client.directory_id:
             raise PeerRefused(
@@ -235,9 +233,9 @@ class Exchanges:
 
 
 class Addresses:
-    """IP addresses of the members' hosts, for sending datagrams.
+    """The IP addresses of the members' hosts, for sending datagrams.
 
-    Resolves no names itself. It learns an address from the remote end of a TCP connection, or from a received packet.
+    It does no DNS lookups, and instead takes each address from a TCP connection or a received packet.
     """
 
     def __init__(self) -> None:
@@ -291,9 +289,9 @@ async def _proved(send: SendFrame, mine: GossipCredentials) -> tuple[PeerIdentit
 
 
 class IncomingPushPull:
-    """The server side of a push-pull: answers three frames. It tells a refusal to the client and to `refused`.
+    """The server side of a push-pull, which responds to three frames, and reports a rejection to `refused` too.
 
-    `welcome` may raise `PeerRefused`. `merged` takes the client's snapshot and returns the one to send.
+    `welcome` may raise `PeerRefused`. `merged` takes the client's snapshot, and returns the one to send.
     """
 
     def __init__(
@@ -381,7 +379,7 @@ def _cipher(mine: GossipCredentials, secret: bytes, hello: bytes, challenge: byt
 
 
 class NoGossipPeer(Exception):
-    """The remote end does not gossip, does not gossip yet, or is no node."""
+    """The remote end is not a broker, or is not gossiping."""
 
 
 # TimeoutError is a subclass of OSError. Resolving an invalid host name raises ValueError.

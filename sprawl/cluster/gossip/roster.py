@@ -1,7 +1,7 @@
-"""The other members as this node knows them, and the effect of rumours on them.
+"""This broker's view of the other members, and the effect of rumors on it.
 
-Applies rumours, records events, and picks the members to probe and to gossip to. It sends nothing, and does not contain
-this node, which `swim.py` handles.
+The roster applies rumors, records events, and selects the members to probe and gossip to. It sends nothing, and does
+not contain the local broker, which `swim.py` handles.
 """
 
 from __future__ import annotations
@@ -51,7 +51,7 @@ class Roster:
 
     @property
     def present(self) -> int:
-        """Number of present members, without this node."""
+        """The number of alive or suspected members, excluding this broker."""
         return len(self._round)
 
     @property
@@ -59,7 +59,7 @@ class Roster:
         return len(self.entries) - len(self._round)
 
     def apply(self, rumour: Rumour, now: float) -> bool:
-        """Applies a rumour. Returns True if other nodes should hear of it too."""
+        """Applies a rumor. Returns True if it should be gossiped further."""
         entry = self.entries.get(rumour.node_id)
         if entry is None:
             return self._meet(rumour, now)
@@ -93,7 +93,7 @@ class Roster:
         return self._rng.choice(dead) if dead else None
 
     def expired(self, now: float) -> Iterator[Rumour]:
-        """Yields rumours that declare members dead whose suspicion has expired."""
+        """Yields the rumors that declare members dead after their suspicion has expired."""
         for node_id, suspicion in list(self.suspicions.items()):
             if now >= suspicion.ends:
                 yield about(self.entries[node_id].member, State.DEAD)
@@ -105,8 +105,7 @@ class Roster:
                 self.events.append(MemberEvent(MemberChange.FORGOTTEN, entry.member))
 
     def _meet(self, rumour: Rumour, now: float) -> bool:
-        """Adds a new member if it is present. Dead members are not added, because push-pulls would bring them back
-        forever."""
+        """Adds a new member unless it is dead, because push-pulls would otherwise keep dead members around forever."""
         if rumour.member is None or not rumour.state.present or len(self.entries) >= self._settings.most_members:
             return False
         self.entries[rumour.node_id] = RosterEntry(rumour.member, rumour.state, now, rumour.by)

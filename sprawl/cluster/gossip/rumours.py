@@ -1,8 +1,8 @@
-"""The rumours and load digests that this node passes on.
+"""The queues of rumors and load digests that this broker gossips.
 
-`take` fills a packet: items sent least often come first, and among those the newest. Each item is sent a limited number
-of times, which grows with the logarithm of the cluster's size. A newer item about the same node replaces it (SWIM,
-section 4.1).
+`take` fills a packet with the items that were sent least often, newest first. Each item is retransmitted a limited
+number of times, which grows logarithmically with the cluster size. A newer item about the same member replaces it
+(SWIM, section 4.1).
 """
 
 from __future__ import annotations
@@ -24,13 +24,15 @@ _MULTIPLIER: Final = 1
 
 
 def retransmit_limit(multiplier: int, nodes: int) -> int:
-    """Returns how often each node sends an item. If all nodes send it k times at random, a node misses it with
-    probability exp(-k)."""
+    """Returns how often each member sends an item.
+
+    If all members send it k times to random peers, a member misses it with probability exp(-k).
+    """
     return min(_MOST_TIMES, ceil(multiplier * (1 + log10(nodes))))
 
 
 class GossipQueue(Generic[T]):
-    """Holds one item per node, in rows by the number of times it was sent."""
+    """Holds one item per member, bucketed by the number of times it was sent."""
 
     __slots__ = ("_row_of", "_rows", "_size_of")
 
@@ -53,9 +55,9 @@ class GossipQueue(Generic[T]):
             del self._rows[row][node_id]
 
     def take(self, room: int, limit: int, to: int) -> list[T]:
-        """Takes items of at most `room` bytes in total. An item is removed after it was taken `limit` times.
+        """Takes items totaling at most `room` bytes, and removes an item once it has been taken `limit` times.
 
-        Skips items about the receiver `to`: in a small cluster they would waste much of the traffic.
+        It skips items about the receiver `to`, which would waste much of the traffic in a small cluster.
         """
         taken: list[tuple[int, int, T]] = []
         misfits = 0
@@ -84,10 +86,10 @@ class GossipQueue(Generic[T]):
 
 
 class LatestDigests:
-    """The latest load digest of each node, and the queue of digests to pass on.
+    """Each member's latest load digest, and the queue of digests to gossip.
 
-    Digests are opaque bytes here. They fill the space that rumours leave in a packet. A lost digest does no harm: a new
-    version follows soon, and push-pull exchanges all of them.
+    Digests are opaque bytes here, and fill the space that rumors leave in a packet. Losing one is harmless, because a
+    new version follows soon and push-pull exchanges all of them.
     """
 
     def __init__(self, settings: SwimSettings) -> None:
@@ -99,7 +101,7 @@ class LatestDigests:
         self._sent_at = float("-inf")
 
     def set_mine(self, me: GossipMember, content: bytes, now: float, nodes: int, *, urgent: bool) -> DigestNote | None:
-        """Returns the new digest if it is to be sent, and None if the last one was sent too recently."""
+        """Returns the new digest if it should be sent, or None if the last one was sent too recently."""
         old = self._latest.get(me.node_id)
         version = old.version + 1 if old is not None and old.life == me.life else 1
         mine = DigestNote(me.node_id, me.life, version, content)
@@ -111,8 +113,7 @@ class LatestDigests:
         return mine
 
     def merge(self, notes: Iterable[DigestNote], now: float, snapshot_of: int | None = None) -> None:
-        """`snapshot_of`: the node that told all digests it had. Those of other nodes may be minutes old if UDP is
-        blocked."""
+        """Merges digests. `snapshot_of` is the push-pull peer, whose copies of others may be minutes old without UDP."""
         for note in notes:
             held = self._latest.get(note.node_id)
             if held is None and len(self._latest) >= self._settings.most_members:
@@ -134,8 +135,10 @@ class LatestDigests:
         self._outbox.drop(node_id)
 
     def but(self, me: int) -> list[tuple[DigestNote, float]]:
-        """Returns the latest digest of each other node that came without delay, and the time at which it came. Others
-        may have sent one of an earlier run of this node."""
+        """Returns each other member's latest promptly delivered digest, with its arrival time.
+
+        This broker is excluded, because peers may have sent a digest from its previous run.
+        """
         return [heard for node_id, heard in self._prompt.items() if node_id != me]
 
     def all(self) -> tuple[DigestNote, ...]:

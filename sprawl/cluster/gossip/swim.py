@@ -1,19 +1,19 @@
-"""SWIM with Lifeguard: detects failed members by probing them in turn, and spreads the result by gossip.
+"""SWIM with Lifeguard, which detects failed members by round-robin probing and gossips the result.
 
-Input: messages with their senders, push-pull snapshots, time, and the lag of this node's event loop. Output: messages
-to send, nodes to push-pull with, and events. The class has no I/O, clock or randomness of its own. Its results are
-hints; nothing may be decided on them alone.
+Its inputs are messages with their senders, push-pull snapshots, time, and event loop lag. Its outputs are messages to
+send, members to push-pull with, and events. The class has no I/O, clock or randomness of its own. Its results are hints
+that no decision may rely on alone.
 
-A probe over time (without the factors of local health):
+A probe proceeds as follows, before scaling by local health:
 
-    0                     PING to the next member of this round, with our suspicion of it, if any (the buddy system)
-    probe_timeout         no ACK: RELAY to some other members, which PING it for us and answer ACK or NACK; also a TCP
-                          check, or a push-pull with a suspected member, so that it can refute
-    probe_interval        still no ACK: SUSPECT, spread to all; silent relays count against this node's own health
-    + suspicion           no refutation: DEAD. The suspect refutes with a new incarnation
+    0                     PING the next member of this round, including any suspicion of it (the buddy system)
+    probe_timeout         no ACK: RELAY through a few other members, which PING it and return ACK or NACK; also a TCP
+                          check, or a push-pull with a suspected member so that it can refute
+    probe_interval        still no ACK: gossip SUSPECT; silent relays count against the local health score
+    + suspicion           no refutation: DEAD. A suspect refutes with a new incarnation
 
-Papers: SWIM (Das, Gupta and Motivala, DSN 2002); Lifeguard (Dadgar, Phillips and Currey, DSN-W 2018). Extensions known
-from memberlist: NEWS packets between probes, push-pull, and TCP as the last resort of a probe.
+The papers are SWIM (Das, Gupta and Motivala, DSN 2002) and Lifeguard (Dadgar, Phillips and Currey, DSN-W 2018). As in
+memberlist, there are also NEWS packets between probes, push-pull, and a TCP fallback for probes.
 """
 
 from __future__ import annotations
@@ -101,7 +101,7 @@ class Swim:
     # -- input ------------------------------------------------------------------------------------------------------
 
     def receive(self, message: GossipMessage, source: Peer, now: float) -> None:
-        """Handles a message. `source` has proved that it is that node and holds the cluster's key."""
+        """Handles a message from `source`, which has been authenticated with the cluster key."""
         for rumour in message.rumours:
             self._apply(rumour, now)
         self._digests.merge(self._of_present(message.digests), now)
@@ -119,11 +119,11 @@ class Swim:
                 pass
 
     def merge(self, snapshot: GossipSnapshot, now: float) -> None:
-        """Merges the snapshot of a push-pull.
+        """Merges a push-pull snapshot.
 
-        Members that the other node holds dead become suspects here, if they are present for this node. After a
-        partition, each side would otherwise declare the live members of the other side dead. As suspects they can
-        refute. A node that was alone does not pass on the members that it learns here, because the others know them.
+        Members that the peer considers dead, but this broker does not, become suspects so that they can refute.
+        Otherwise each side of a healed partition would declare the other side's live members dead. A broker that was
+        alone does not gossip the members that it learns here, because the others already have them.
         """
         joining = not self._roster.entries
         for rumour in snapshot.rumours:
@@ -135,8 +135,7 @@ class Swim:
             self._digests.merge(self._of_present(snapshot.digests), now, sender.node_id)
 
     def reached(self, node_id: int, now: float) -> bool:
-        """Notes a successful push-pull or TCP check. Returns True if the member has answered over TCP only for several
-        probes."""
+        """Records a successful push-pull or TCP check. Returns True if only TCP has worked for several probes."""
         probe = self._probe
         if probe is None or probe.target.node_id != node_id:
             return False
@@ -146,7 +145,7 @@ class Swim:
         return self._only_over_tcp[node_id] >= _UDP_BLOCKED_AFTER
 
     def tick(self, now: float) -> None:
-        """Runs due timers. Call it at `next_due`; report delays with `lag`."""
+        """Runs the due timers. Call it at `next_due`, and report delays with `lag`."""
         if self.left:
             self._spread_news(now)
             return
@@ -159,8 +158,7 @@ class Swim:
         self._arrange_syncs(now)
 
     def lag(self, seconds: float) -> None:
-        """Notes that this node's event loop was late by `seconds`, so answers may have arrived that are still
-        unread."""
+        """Records that the event loop was `seconds` late, so that responses may have arrived but not been read."""
         if not self.health.lagged(seconds):
             return
         if self._probe is not None:
@@ -170,7 +168,7 @@ class Swim:
             suspicion.postpone(seconds)
 
     def leave(self, now: float) -> None:
-        """Announces that this node leaves. It stops probing and answering; a few more ticks spread the announcement."""
+        """Announces that this broker is leaving. It stops probing and responding, and a few more ticks spread the news."""
         if self.left:
             return
         self.left = True
@@ -181,9 +179,9 @@ class Swim:
         self._next_news = now + self._settings.gossip_interval
 
     def set_digest(self, content: bytes, now: float, *, urgent: bool = False) -> None:
-        """Sets this node's digest. It is sent if a digest interval has passed, or a tenth of it for an urgent one.
+        """Sets this broker's digest, which is sent once per digest interval, or ten times as often if urgent.
 
-        An urgent digest gets packets of its own. With the probes alone, a node may miss several digests in a row.
+        An urgent digest gets its own packets, because a member could miss several in a row if they only rode on probes.
         """
         note = self._digests.set_mine(self.me, content, now, self._roster.present + 1, urgent=urgent)
         if urgent and note is not None:
@@ -207,7 +205,7 @@ class Swim:
 
     @property
     def waits_for_answers(self) -> bool:
-        """True if a stall of this node could be mistaken for the silence of another one."""
+        """True if a local stall could be mistaken for another member's silence."""
         return self._probe is not None or bool(self._roster.suspicions)
 
     def take_messages(self) -> list[tuple[Peer, GossipMessage]]:
@@ -215,12 +213,12 @@ class Swim:
         return taken
 
     def take_syncs(self) -> list[Peer]:
-        """Returns the nodes to push-pull with."""
+        """Returns the members to push-pull with."""
         taken, self._syncs = self._syncs, []
         return taken
 
     def take_tcp_checks(self) -> list[Peer]:
-        """Returns the nodes to check over TCP, without an exchange of state."""
+        """Returns the members to check over TCP, without exchanging state."""
         taken, self._tcp_checks = self._tcp_checks, []
         return taken
 
@@ -236,7 +234,7 @@ class Swim:
     # -- membership -------------------------------------------------------------------------------------------------
 
     def members(self) -> list[tuple[GossipMember, State]]:
-        """Returns all remembered members, this node first."""
+        """Returns all known members, starting with this broker."""
         mine = (self.me, State.LEFT if self.left else State.ALIVE)
         return [mine, *((entry.member, entry.state) for entry in self._roster.entries.values())]
 
@@ -245,12 +243,11 @@ class Swim:
         return None if entry is None else (entry.member, entry.state)
 
     def digests(self) -> tuple[DigestNote, ...]:
-        """Returns the latest digest of each present member, this node included."""
+        """Returns the latest digest of each live member, including this broker."""
         return tuple(note for note in self._digests.all() if self._is_present(note.node_id))
 
     def digests_of_others(self) -> list[tuple[DigestNote, float]]:
-        """Returns the latest digest of each other present member that came without delay, and the time at which it
-        came."""
+        """Returns each other live member's latest promptly delivered digest, with its arrival time."""
         return self._digests.but(self.me.node_id)
 
     # -- probing ----------------------------------------------------------------------------------------------------
@@ -323,7 +320,7 @@ class Swim:
                 self._digests.forget(rumour.node_id)
 
     def _refute(self, rumour: Rumour) -> None:
-        """Refutes a rumour about this node with an incarnation that overrides it (SWIM, section 4.2)."""
+        """Refutes a rumor about this broker with a higher incarnation (SWIM, section 4.2)."""
         other = rumour.member
         if self.left or rumour.rank <= (self.me.life, self.me.incarnation, State.ALIVE):
             return
@@ -350,7 +347,7 @@ class Swim:
             self._send(member.peer, MessageKind.NEWS)
 
     def _send(self, to: Peer, kind: MessageKind, number: int = 0, subject: int = -1) -> None:
-        """Sends a message with as many rumours as fit, first of all this node's suspicion of the receiver itself."""
+        """Sends a message with as many rumors as fit, starting with any suspicion of the receiver itself."""
         room = MESSAGE_BYTES - FIXED_BYTES
         rumours: list[Rumour] = []
         entry = self._roster.entries.get(to.node_id)
@@ -383,12 +380,12 @@ class Swim:
                 self._syncs.append(dead.peer)
 
     def _known(self, source: Peer) -> Peer:
-        """Returns the address in the member's record, instead of the source address of its packet."""
+        """Returns the address in the member's record, rather than its packet's source address."""
         entry = self._roster.entries.get(source.node_id)
         return entry.member.peer if entry is not None and entry.member.life == source.life else source
 
     def _of_present(self, notes: Iterable[DigestNote]) -> list[DigestNote]:
-        """Leaves out digests of dead members. They may be hours old, and contain the time of their making."""
+        """Omits the digests of dead members, which may be hours old and contain their creation time."""
         return [note for note in notes if self._is_present(note.node_id)]
 
     def _is_present(self, node_id: int) -> bool:
@@ -411,10 +408,10 @@ class Relayed:
 
 
 class Relays:
-    """Pings that this node sends for other nodes (SWIM's ping-req, Lifeguard's nack).
+    """The pings that this broker sends on behalf of others (SWIM's ping-req, Lifeguard's nack).
 
-    Tracks the node that asked, and the answer it is due. The number of open pings is bounded. Further requests get no
-    answer, which the asking node counts against its own health.
+    It tracks each requester and the response that is due. Open pings are bounded, and excess requests get no response,
+    which the requester counts against its own health.
     """
 
     def __init__(self, settings: SwimSettings) -> None:
@@ -433,14 +430,14 @@ class Relays:
         return True
 
     def answered(self, own: int, by: int) -> Relayed | None:
-        """Returns the relayed ping that this ACK answers, or None."""
+        """Returns the relayed ping that this ACK responds to, or None."""
         relay = self._open.get(own)
         if relay is None or relay.subject != by:
             return None
         return self._open.pop(own)
 
     def overdue(self, now: float) -> list[tuple[Peer, MessageKind, int, int]]:
-        """Returns NACKs for the nodes whose relayed pings have no answer yet."""
+        """Returns NACKs for the requesters whose relayed pings are still unacknowledged."""
         nacks = []
         for own, relay in list(self._open.items()):
             if now >= relay.ends:

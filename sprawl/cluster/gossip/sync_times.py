@@ -1,16 +1,18 @@
-"""Finds disks that are far slower than those of the other nodes, from the sync times that all nodes gossip.
+"""Detects disks that are much slower than their peers, from the fsync latencies that all brokers gossip.
 
-Plain classes: measurements and `now` (monotonic seconds) in, verdicts out. `node/wiring/disks_feature.py` acts on them.
+The classes take measurements and `now` in monotonic seconds, and do no I/O. `node/wiring/disks_feature.py` acts on
+their results.
 
-    well -- far slower --> suspected -- later reports agree --> slow -- well for a whole probation --> well
-      ^                        |
-      +---- not far slower ----+
+    healthy -- much slower --> suspected -- later reports agree --> slow -- healthy throughout probation --> healthy
+       ^                           |
+       +----- not much slower -----+
 
-- A node compares with the other machines, each of which counts once, because the nodes of a machine may share a disk.
-  In a cluster on one machine, it compares with the other nodes.
-- More than half of the others must be far faster. A node without a report is not faster.
-- Only reports that arrive some seconds after the suspicion confirm it. A slowness that all disks share shows by then.
-- A disk is well again only far below the limits that made it slow. Each relapse doubles its probation.
+- A broker is compared with the other hosts, each of which counts once because its brokers may share a disk. In a
+  single-host cluster, it is compared with the other brokers.
+- More than half of the others must be much faster. A broker without a report does not count as faster.
+- Only reports that arrive a few seconds after the suspicion confirm it, by when a shared slowdown is visible on all
+  disks.
+- A disk is healthy again only well below the thresholds that made it slow. Each relapse doubles its probation.
 """
 
 from __future__ import annotations
@@ -40,7 +42,7 @@ _DOUBTFUL_SECONDS: Final = 0.05
 
 
 class SyncGauge:
-    """Turns the counters of a `SyncMeter` into the present time of a sync. One unusual interval does not change it."""
+    """Derives the current fsync latency from a `SyncMeter`'s counters, ignoring a single outlier interval."""
 
     def __init__(self) -> None:
         self._ended = 0
@@ -50,7 +52,7 @@ class SyncGauge:
         """True if the last interval had at most one sync, which may have been the probe."""
 
     def sample(self, ended: int, seconds: float, longest_open: float | None, loop_lag: float) -> None:
-        """Ends an interval. `loop_lag` is the delay of this call."""
+        """Ends an interval. `loop_lag` is how late this call is."""
         count, total = ended - self._ended, seconds - self._seconds
         self._ended, self._seconds = ended, seconds
         self.is_idle = count <= 1
@@ -66,7 +68,7 @@ class SyncGauge:
 
     @property
     def sync_ms(self) -> float | None:
-        """None before the first sync, and while the event loop is too late to tell."""
+        """The latency, or None before the first fsync and while event loop lag makes it unreliable."""
         known = [sample for sample in self._samples if sample is not None]
         return 1000 * median_low(known) if known else None
 
@@ -80,7 +82,7 @@ class _SyncReport:
 
 
 class DiskComparison:
-    """Every node has one, so that a new controller knows the slow disks at once."""
+    """Compares disks. Every broker runs one, so that a new controller identifies slow disks immediately."""
 
     def __init__(self) -> None:
         self.slow: frozenset[int] = frozenset()
@@ -96,8 +98,10 @@ class DiskComparison:
     def compare(
         self, digests: Mapping[int, Digest], machines: Mapping[int, str], aside: Set[int], limit_ms: float, now: float
     ) -> None:
-        """Sets `slow`. `machines` has the nodes that run. `aside` are the nodes that have stepped aside. Syncs below
-        `limit_ms` are never slow."""
+        """Updates `slow`. `machines` has the live brokers, and `aside` those that have given up their leaderships.
+
+        An fsync below `limit_ms` is never slow.
+        """
         self._machines = machines
         self._note_reports(digests, now)
         self._note_returns(frozenset(aside), now)
@@ -124,12 +128,12 @@ class DiskComparison:
         self.slow = frozenset(confirmed | (self._aside - recovered))
 
     def awaits_reports(self, now: float) -> bool:
-        """Returns True while a new suspicion needs further reports of all nodes."""
+        """Returns True while a new suspicion needs further reports from all brokers."""
         return any(now - since <= _URGENT_SECONDS for since in self._suspected_since.values())
 
     @property
     def sync_times(self) -> dict[int, float]:
-        """Milliseconds by node, as last reported by the nodes that run."""
+        """The latest fsync latency of each live broker, in milliseconds."""
         return {node: report.sync_ms for node, report in sorted(self._reports.items())}
 
     def _note_reports(self, digests: Mapping[int, Digest], now: float) -> None:

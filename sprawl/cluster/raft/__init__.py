@@ -1,5 +1,5 @@
-"""The metadata quorum: elects a leader, and replicates the metadata log by the pull-based Raft of KIP-595.
+"""The metadata quorum, which elects a leader and replicates the metadata log with KIP-595's pull-based Raft.
 
-Read `raft.py` first (the state machine), then `metadata_log.py` (storage) and `quorum.py` (the asyncio shell).
-The loggers are named `sprawl.quorum.*`, because operators set their levels by these names.
+Start with `raft.py` (the state machine), then read `metadata_log.py` (storage) and `quorum.py` (the asyncio shell). The
+loggers are named `sprawl.quorum.*`, because operators set their levels by those names.
 """

@@ -1,12 +1,12 @@
-"""Decides whether a new node founds a cluster or joins one.
+"""Decides whether a new broker bootstraps a cluster or joins one.
 
-A node without seeds founds a cluster. A node with seeds joins the cluster of the first seed that has one. If no seed
-has one, the node with the least id founds it, once every node of this first group has agreed. Each node looks at its
-own seeds, and agrees only to the node that it would have chosen itself. Two nodes could found only if a third agreed to
-both. So no node founds a cluster while a seed is unreachable, because that seed may belong to one.
+A broker without seeds bootstraps a cluster, and one with seeds joins the cluster of the first seed that has one. If no
+seed has one, the broker with the lowest ID bootstraps it, once every broker of this initial group has agreed. Each
+broker checks its own seeds, and agrees only to the one that it would have chosen itself, so two could bootstrap only if
+a third agreed to both. Nobody bootstraps while a seed is unreachable, because that seed may belong to a cluster.
 
-The nodes know the cluster's id and secret already. They ask with the quorum's own requests: a metadata fetch shows
-whether there is a cluster, and a pre-vote in epoch 0 asks for agreement.
+The brokers already share the cluster ID and secret, and use the quorum's own requests: a metadata fetch reveals whether
+a cluster exists, and a pre-vote in epoch 0 asks for agreement.
 """
 
 from __future__ import annotations
@@ -50,7 +50,7 @@ _NO_EPOCH: Final = 0
 
 
 class Bootstrap:
-    """Answers the other nodes as the quorum will later; has no log and no epoch."""
+    """Responds to quorum requests before the quorum exists. It has no log and no epoch."""
 
     def __init__(self, me: PeerIdentity, seeds: Sequence[Address], peers: PeerConnections) -> None:
         self._me = me
@@ -62,7 +62,7 @@ class Bootstrap:
         self._told: dict[Address, str] = {}
 
     async def founds(self) -> bool:
-        """Returns True if this node founds the cluster. Waits until that is certain."""
+        """Waits until it is certain whether this broker bootstraps the cluster, and returns True if it does."""
         while True:
             met: dict[Address, PeerIdentity] = {}
             for seed in self._seeds:

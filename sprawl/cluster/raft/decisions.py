@@ -1,4 +1,4 @@
-"""Effects and answers that the Raft state machine (`raft.py`) returns. Effects must be carried out in order."""
+"""The effects and responses that the Raft state machine (`raft.py`) returns. Effects must be executed in order."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from sprawl_protocol.errors import ErrorCode
 
 @dataclass(frozen=True, slots=True)
 class Keep:
-    """Make the state durable. Later decisions, and the answer to the event, must wait for it."""
+    """Persist the state. Later effects, and the response to the event, must wait until it is durable."""
 
     state: QuorumState
 
@@ -28,7 +28,7 @@ class AskForVote:
 
 @dataclass(frozen=True, slots=True)
 class Announce:
-    """BeginQuorumEpoch: announces the leader to a voter that does not fetch."""
+    """Send BeginQuorumEpoch to a voter that is not fetching."""
 
     voter: ReplicaKey
     epoch: int
@@ -36,7 +36,7 @@ class Announce:
 
 @dataclass(frozen=True, slots=True)
 class Lead:
-    """This replica leads `epoch` from now on: it must append the epoch's first record at once."""
+    """This replica now leads `epoch`, and must append the epoch's first record immediately."""
 
     epoch: int
     granted_by: tuple[int, ...]
@@ -50,7 +50,7 @@ class StopLeading:
 
 @dataclass(frozen=True, slots=True)
 class Follow:
-    """Fetch from `leader_id`. NOBODY: no leader is known."""
+    """Fetch from `leader_id`, which is NOBODY if no leader is known."""
 
     leader_id: int
     epoch: int
@@ -58,7 +58,7 @@ class Follow:
 
 @dataclass(frozen=True, slots=True)
 class CommittedUpTo:
-    """Everything below is committed."""
+    """All records below this offset are committed."""
 
     high_watermark: int
 

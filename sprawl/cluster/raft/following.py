@@ -1,9 +1,9 @@
-"""Keeps this replica's metadata log equal to the leader's: fetch, check, append, sync, fetch again.
+"""Replicates the leader's metadata log in a loop: fetch, verify, append, fsync.
 
-One task does this for the replica's whole life. Only this task truncates or replaces the log. Without a known leader it
-asks the other nodes. It fetches from an offset only once all records below are on stable storage, because the leader
-takes the fetch for an acknowledgement. If its disk hangs, it fetches without its directory id, which acknowledges
-nothing. So the node still learns that others lead its partitions.
+One task does this for the replica's whole life, and only that task truncates or replaces the log. Without a known
+leader, it polls the other brokers. It fetches from an offset only once all earlier records are on stable storage,
+because the leader treats the fetch as an acknowledgement. If its disk hangs, it fetches without its directory ID, which
+acknowledges nothing, so that the broker still learns when it loses its leaderships.
 """
 
 from __future__ import annotations
@@ -58,8 +58,8 @@ class Follower:
         installed: Callable[[Snapshot], None],
         heard: Callable[[int], None],
     ) -> None:
-        """`others` returns nodes that may know the leader. `installed` is called when a snapshot has replaced the log.
-        `heard` is called with the leader's high watermark, after the leader's records are appended."""
+        """`others` returns the brokers that may know the leader. `installed` is called when a snapshot has replaced the
+        log, and `heard` is called with the leader's high watermark after its records are appended."""
         self._replica = replica
         self._peers = peers
         self._addresses = addresses
@@ -86,7 +86,7 @@ class Follower:
             asking.reschedule(0)
 
     async def run(self) -> None:
-        """Raises errors after which the node cannot continue: `UnreadableRecordError`, `ApiError`, `OSError`."""
+        """Runs the loop. Raises only fatal errors: `UnreadableRecordError`, `ApiError`, `OSError`."""
         while True:
             self._changed.clear()
             raft = self._replica.raft
@@ -100,7 +100,7 @@ class Follower:
     # -- who leads ------------------------------------------------------------------------------------------------
 
     async def _find_leader(self) -> None:
-        """Asks one node after the other for the leader. Voters also learn it by voting; observers have no other way."""
+        """Polls the brokers for the leader. Voters also discover it through elections, but observers cannot."""
         nodes = [each for each in self._others() if each != self._replica.me.node_id]
         guesses: list[int | Address] = [*nodes, *self._addresses.seeds]
         if guesses:
@@ -184,7 +184,7 @@ class Follower:
             self._heard(data.high_watermark)
 
     async def _once_there_is_room(self, work: Awaitable[None]) -> None:
-        """Waits while the disk is full. The log is unchanged then, and the leader will send the same records again."""
+        """Waits while the disk is full. The log is unchanged, so the leader will send the same records again."""
         try:
             await work
         except (ApiError, OSError) as problem:
@@ -214,7 +214,7 @@ class Follower:
         return self._fetch_request
 
     async def _append(self, data: PartitionData) -> None:
-        """Every batch is checked before it is taken. Raises `UnreadableRecordError`, `ApiError`."""
+        """Verifies and appends each batch. Raises `UnreadableRecordError`, `ApiError`."""
         if data.records is None or not len(data.records):
             return
         replica = self._replica
@@ -237,7 +237,7 @@ class Follower:
             await self._pause()
 
     async def _sync(self) -> None:
-        """Waits until the log is durable. On a slow disk, returns earlier, and the sync goes on. Raises `ApiError`."""
+        """Waits until the log is durable. On a slow disk it returns early, and the fsync continues. Raises `ApiError`."""
         while True:
             with suppress(TimeoutError):
                 async with asyncio.timeout(_SYNC_SECONDS):
@@ -289,7 +289,7 @@ class Follower:
     # -- waiting ------------------------------------------------------------------------------------------------------
 
     async def _while_mending(self, work: Awaitable[T]) -> T:
-        """The log is between two states: nothing that looks at it is decided meanwhile."""
+        """Suspends all decisions that depend on the log, while it is being truncated or replaced."""
         self._replica.mended.clear()
         try:
             return await work
@@ -297,7 +297,7 @@ class Follower:
             self._replica.mended.set()
 
     async def _unless_changed(self, work: Awaitable[T]) -> T | None:
-        """Returns None if another leader is to be followed before there is an answer."""
+        """Awaits a response, or returns None if the leader changes first."""
         scope = asyncio.timeout(None)
         try:
             async with scope:

@@ -1,7 +1,7 @@
-"""Tracks the metadata log's meaning: the committed image, the newest image, and the voters at both points.
+"""Tracks the state that the metadata log describes: the committed image, the latest image, and the voters at both.
 
-Batches come in as this replica's log receives them, together with the high watermark. The newest image includes records
-that may still be taken back. Plain state, without I/O or decisions.
+It receives batches as they are appended, together with the high watermark. The latest image includes uncommitted
+records, which may still be truncated. The class has no I/O, and makes no decisions.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ from sprawl_protocol.messages import LeaderChangeMessage, VotersRecord
 
 @dataclass(frozen=True, slots=True)
 class Step:
-    """One committed batch and its changes. All nodes that read the batch from the log get the same step."""
+    """One committed batch and its changes. Every broker that reads the batch from the log gets the same step."""
 
     batch: MetadataBatch
     before: MetadataImage
@@ -45,14 +45,14 @@ class MetadataHistory:
         """The last committed set of voters, then the uncommitted sets; each with the offset of its record."""
 
     def restore(self, image: MetadataImage, voters: Voters) -> None:
-        """Begin from a snapshot."""
+        """Starts from a snapshot."""
         self.image = image
         self._uncommitted.clear()
         self._voters = [(image.offset, voters)]
 
     @property
     def voters(self) -> Voters:
-        """The newest in the log, committed or not (KIP-853)."""
+        """The latest voters in the log, whether committed or not (KIP-853)."""
         return self._voters[-1][1]
 
     @property
@@ -64,7 +64,7 @@ class MetadataHistory:
         return self._uncommitted[-1].batch.last_offset + 1 if self._uncommitted else self.image.offset + 1
 
     def take(self, batch: MetadataBatch, image: MetadataImage | None = None) -> None:
-        """A batch has come into the log, behind all others."""
+        """Appends a batch. It stays uncommitted until `commit` passes it."""
         assert batch.base_offset >= self.end_offset, f"offset {batch.base_offset} is behind {self.end_offset}"
         self._uncommitted.append(_Entry(batch, image))
         for control in batch.controls:
@@ -72,7 +72,7 @@ class MetadataHistory:
                 self._voters.append((batch.base_offset, Voters.of_record(control)))
 
     def truncate(self, offset: int) -> None:
-        """Everything at and behind `offset` has been cut off the log."""
+        """Drops the batches at and after `offset`."""
         assert offset > self.image.offset, f"offset {offset} would take back what is committed"
         while self._uncommitted and self._uncommitted[-1].batch.last_offset >= offset:
             self._uncommitted.pop()
@@ -82,7 +82,8 @@ class MetadataHistory:
     def commit(self, high_watermark: int, told: Callable[[Step], None] | None = None) -> MetadataImage:
         """Commits all batches below the high watermark, and calls `told` for each.
 
-        Raises `DeltaError` if the log contradicts itself."""
+        Raises `DeltaError` if the log is inconsistent.
+        """
         while self._uncommitted and self._uncommitted[0].batch.last_offset < high_watermark:
             entry = self._uncommitted.popleft()
             before, voters = self.image, self.committed_voters

@@ -1,4 +1,4 @@
-"""Lets a metadata fetch wait for news. It is apart from `serving.py`, because it is compiled with its base class."""
+"""Long-polls a metadata fetch. It is separate from `serving.py`, because it is compiled with its base class."""
 
 from __future__ import annotations
 
@@ -10,9 +10,9 @@ from sprawl_protocol.messages import FetchResponse
 
 
 class IdleFetch(Later):
-    """A metadata fetch that has nothing to answer yet, as nearly all in a cluster at rest.
+    """A metadata fetch with nothing to return yet, like almost all fetches in an idle cluster.
 
-    It waits without a task. Either a timer answers it, or the log has news, and the fetch goes on in the general way.
+    It waits without a task, until either a timer completes it or the log changes and it continues on the general path.
     """
 
     __slots__ = ("_answer", "_fetch", "_timer", "_waiting")
@@ -24,8 +24,8 @@ class IdleFetch(Later):
         answer: Callable[[], FetchResponse],
         fetch: Callable[[], Awaitable[FetchResponse]],
     ) -> None:
-        """`waiting`: callbacks to call on news. `answer` builds the response after `seconds` without news. `fetch`
-        answers once there is news."""
+        """`waiting` holds the callbacks to run on a change. `answer` builds the response after `seconds` without one,
+        and `fetch` builds it after a change."""
         super().__init__()
         self._waiting = waiting
         self._answer = answer

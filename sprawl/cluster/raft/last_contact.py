@@ -1,7 +1,7 @@
-"""Stores the time at which this node last had all committed metadata, for the plan of `recover-quorum`.
+"""Stores when this broker last had all committed metadata, for the plan of `recover-quorum`.
 
-An idle cluster writes no metadata, so the log does not tell. The file is not synced. After a power failure it may say
-too little, or nothing, but never too much.
+An idle cluster writes no metadata, so the log does not show this. The file is not fsynced, so after a power failure its
+time may be too early or missing, but never too late.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ _DIGITS: Final = 16
 
 
 async def note_contacts(quorum: MetadataQuorum, runtime: Runtime, directory: str) -> None:
-    """Runs until it is cancelled. A node that is the whole cluster writes nothing."""
+    """Stores the time periodically until cancelled. A single-broker cluster writes nothing."""
     clock, noted = runtime.clock, None
     while True:
         await sleep(_SECONDS)
@@ -42,7 +42,7 @@ async def note_contacts(quorum: MetadataQuorum, runtime: Runtime, directory: str
 
 
 def last_contact_ms(files: FileSystem, directory: str) -> int:
-    """Returns 0 if no time is stored. Raises `OSError`."""
+    """Returns the stored time, or 0 if there is none. Raises `OSError`."""
     path = f"{directory}/{_FILE}"
     lines = files.read_bytes(path).splitlines(keepends=True) if files.exists(path) else []
     return next((int(line[:_DIGITS]) for line in reversed(lines) if line == _line(line[:_DIGITS])), 0)

@@ -1,10 +1,10 @@
-"""The metadata log on one node's disk: partition 0 of `__cluster_metadata`, and the snapshots beside its segments.
+"""The metadata log on one broker's disk: partition 0 of `__cluster_metadata`, with its snapshots.
 
-In: batches to append, images to keep as snapshots. Out: what a start finds (`load`), and how far the log is durable. It
-does not know what the quorum is about to decide, nor who leads: it keeps what it is given.
+It stores the batches and images that it is given, loads them at startup (`load`), and reports its durable offset. It is
+independent of the quorum's roles and decisions.
 
-Two snapshots are kept, and the log from the older one on: if the newer one cannot be read, the older one and the log
-still say everything. A snapshot counts only with its footer; the log is cut only after the file is durable.
+It keeps two snapshots, and the log from the older one onward, so that the state can be rebuilt if the newer one is
+unreadable. A snapshot is valid only with its footer, and the log is trimmed only after the file is durable.
 """
 
 from __future__ import annotations
@@ -35,15 +35,15 @@ _ACKNOWLEDGED_MOST_BYTES: Final = 64 * 1024
 
 
 class MetadataLogError(OSError):
-    """The metadata on this disk cannot be used. The node must not start. The text has the next step for an operator."""
+    """The metadata on this disk is unusable, so the broker must not start. The message has the operator's next step."""
 
 
 class DamagedMetadataError(MetadataLogError):
-    """A part of the metadata log is damaged or missing. Other voters, if there are any, have a copy."""
+    """Part of the metadata log is corrupt or missing. Any other voters have a copy."""
 
 
 def metadata_topic_config(config: BrokerConfig) -> TopicConfig:
-    """The settings to open the metadata topic's log with: always synced, never expired."""
+    """Returns the metadata log's settings: always fsynced, and never expired."""
     return replace(
         TopicConfig(),
         segment_bytes=config.metadata_log_segment_bytes,
@@ -57,7 +57,7 @@ def metadata_topic_config(config: BrokerConfig) -> TopicConfig:
 
 @dataclass(frozen=True, slots=True)
 class LoadedMetadata:
-    """State that a start finds on the disk."""
+    """The state that startup finds on disk."""
 
     image: MetadataImage
     """Image of the newest snapshot; empty if there is none."""
@@ -77,7 +77,7 @@ class MetadataLog:
         cluster_id: str,
         set_aside: Callable[[Log], Awaitable[Log]] | None = None,
     ) -> None:
-        """`directory`: where the segments are. `set_aside` puts an empty log in the place of a damaged one."""
+        """`directory` contains the segments. `set_aside` replaces a damaged log with an empty one."""
         self._replica = replica
         self._directory = directory
         self._runtime = runtime
@@ -98,35 +98,32 @@ class MetadataLog:
 
     @property
     def written_offset(self) -> int:
-        """Exclusive. Records below it are final, unless the whole log fails."""
+        """The exclusive end of the written records, which are never rolled back unless the whole log fails."""
         return self._replica.written_offset
 
     @property
     def durable_offset(self) -> int:
-        """Exclusive."""
+        """The exclusive end of the records on stable storage."""
         return self._replica.durable_offset
 
     @property
     def failure(self) -> str | None:
-        """Returns the reason why the log cannot be trusted; None for a sound log."""
+        """Returns the reason why the log cannot be trusted, or None if it is intact."""
         return self._replica.failed or self._replica.damaged
 
     @property
     def writable(self) -> bool:
-        """False from the first append that found the disk full until there is room again."""
+        """False from the first append that finds the disk full until there is space again."""
         return self.failure is None and not self._replica.full
 
     @property
     def last_epoch(self) -> int:
-        """Returns the epoch of the last batch, or of the snapshot before it; 0 if there is neither."""
+        """Returns the epoch of the last batch or of the preceding snapshot, or 0 if there is neither."""
         latest = self._replica.epochs.latest
         return latest if latest >= 0 else 0 if self._base is None else self._base.epoch
 
     def end_of_epoch(self, epoch: int) -> tuple[int, int]:
-        """The largest epoch here that is not above `epoch`, and where it ends.
-
-        (-1, -1) if only a snapshot could say; `epoch` itself, ending at 0, if there is nothing so old.
-        """
+        """Implements `RaftLog.end_of_epoch`."""
         entries = self._replica.epochs.entries
         if not entries or epoch < entries[0][0]:
             if self.start_offset == 0:
@@ -137,8 +134,8 @@ class MetadataLog:
         return self._replica.epochs.end_offset_for(min(epoch, entries[-1][0]), self.end_offset)
 
     def follow(self, advanced: Callable[[], None], rejected: Callable[[int, ApiError], None]) -> None:
-        """`advanced` is called when `durable_offset` or `failure` changes. `rejected` is called when appended batches
-        could not be written, with the offset from which they are gone."""
+        """Registers callbacks. `advanced` is called when `durable_offset` or `failure` changes, and `rejected` with the
+        first offset of batches that could not be written and were rolled back."""
 
         def durable() -> None:
             self._acknowledged.note(self.durable_offset)
@@ -162,7 +159,7 @@ class MetadataLog:
     # Following
 
     def append_replicated(self, buffer: Buffer) -> None:
-        """Whole batches of the leader, checked by the caller. Raises `ApiError` if nothing was appended."""
+        """Appends the leader's batches, which the caller has verified. Raises `ApiError` if nothing was appended."""
         held = bytearray(buffer)
         self._bytes_appended += len(held)
         self._replica.append_replicated(memoryview(held), headers(held))
@@ -172,12 +169,12 @@ class MetadataLog:
         await self._replica.make_stable()
 
     async def truncate(self, offset: int) -> None:
-        """Cut off everything at and behind `offset`. Raises `ApiError`, `OSError`."""
+        """Removes everything at and after `offset`. Raises `ApiError`, `OSError`."""
         self._acknowledged.lower(offset)
         await self._replica.truncation.truncate_to(offset)
 
     async def read(self, offset: int, max_bytes: int) -> list[Buffer]:
-        """Batches from `offset` on that are certain to stay in this log. Raises `ApiError`."""
+        """Returns the batches from `offset` onward that cannot be rolled back. Raises `ApiError`."""
         return list((await self._replica.reader.read(offset, max_bytes, self._replica.written_offset)).buffers)
 
     # Reading at start
@@ -245,7 +242,7 @@ class MetadataLog:
     # Snapshots
 
     def _newest_snapshot(self, log_start: int) -> Snapshot | None:
-        """The newest that can be read; None if there is none and the log goes back to its birth."""
+        """Returns the latest readable snapshot, or None if there is none and the log is complete from offset 0."""
         unreadable = ""
         for each in reversed(self._snapshots()):
             path = self._path(each)
@@ -268,9 +265,10 @@ class MetadataLog:
         return sorted(each for each in found if each is not None)
 
     async def write_snapshot(self, snapshot: Snapshot) -> int:
-        """Stores a snapshot, and deletes older snapshots and needless segments. Returns the snapshot's size.
+        """Stores a snapshot, deletes older snapshots and obsolete segments, and returns the snapshot's size.
 
-        Raises `OSError`, `ApiError`; the log then keeps all segments."""
+        After `OSError` or `ApiError`, the log keeps all segments.
+        """
         image = snapshot.image
         made = MetadataSnapshotId(image.offset + 1, image.epoch)
         now_ms = self._runtime.clock.wall_ms()
@@ -301,13 +299,13 @@ class MetadataLog:
         return next(reversed(self._snapshots()), None)
 
     def snapshot_bytes(self, snapshot: MetadataSnapshotId) -> bytes:
-        """Raises `OSError` if there is no such snapshot (any more)."""
+        """Returns a snapshot's bytes. Raises `OSError` if it does not exist."""
         return self._runtime.files.read_bytes(self._path(snapshot))
 
     async def install(self, data: bytes, made: MetadataSnapshotId) -> Snapshot:
-        """Take the leader's snapshot in the place of this log, which lacks what the snapshot holds.
+        """Replaces this log with the leader's snapshot. After a crash, startup finds either the old or the new state.
 
-        Raises `UnreadableRecordError`, `OSError`, `ApiError`; after a crash the next start has the old or the new.
+        Raises `UnreadableRecordError`, `OSError`, `ApiError`.
         """
         snapshot = read_snapshot(data, made, self._cluster_id)
         files = self._runtime.files
@@ -324,7 +322,7 @@ class MetadataLog:
 
     @property
     def _install_mark(self) -> str:
-        """Path of the file that exists while a snapshot replaces the log. The snapshot may then be ahead of the log."""
+        """The path of the marker that exists while a snapshot is replacing the log, and may be ahead of it."""
         return f"{self._directory}/snapshot-under-installation"
 
     def _path(self, snapshot: MetadataSnapshotId) -> str:
@@ -332,13 +330,13 @@ class MetadataLog:
 
 
 class Acknowledged:
-    """Stores the offset up to which a voter has acknowledged the metadata log, in a file beside the log.
+    """Stores the offset up to which a voter has acknowledged the metadata log, in a file next to the log.
 
-    After a restart, a log that ends before this offset has lost records that a leader counts on. The voter must know
-    this by itself: if the leader is away, the voter could otherwise elect a leader that lacks the same records.
+    After a restart, a log that ends before this offset has lost records that a leader relies on. The voter must detect
+    that locally, because with the leader offline it could otherwise elect one that lacks the same records.
 
-    Each offset is appended with one short write and no sync. The file survives the death of the process. A power
-    failure may take the newest offsets, so that the file says too little, but never too much.
+    Each offset is appended with one short write and no fsync, so the file survives a process crash. After a power
+    failure its offset may be too low, but never too high.
     """
 
     def __init__(self, files: FileSystem, path: str) -> None:
@@ -348,14 +346,14 @@ class Acknowledged:
         self._noted = -1
 
     def last(self) -> int:
-        """Returns the offset that an earlier process stored; 0 if there is none. Raises `OSError`."""
+        """Returns the offset that a previous process stored, or 0. Raises `OSError`."""
         if not self._files.exists(self.path):
             return 0
         lines = self._files.read_bytes(self.path).splitlines(keepends=True)
         return next((int(line[:20]) for line in reversed(lines) if line == _line(line[:20])), 0)
 
     def note(self, offset: int) -> None:
-        """Smaller than before: the log is about to be cut there."""
+        """Stores an offset. A lower one than before means that the log is about to be truncated there."""
         if offset == self._noted:
             return
         try:
@@ -375,7 +373,7 @@ class Acknowledged:
             self.note(offset)
 
     def close(self) -> None:
-        """Closes the file, because the node gives up its directory."""
+        """Closes the file, because the broker is releasing its directory."""
         if self._file is not None:
             self._file.close()
         self._file, self._noted = None, -1

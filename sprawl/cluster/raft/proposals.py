@@ -1,12 +1,12 @@
-"""The leader's side of the metadata quorum: asking for votes, beginning an epoch, and writing proposals.
+"""The candidate's and leader's side of the quorum: requesting votes, starting an epoch, and writing proposals.
 
-All proposals of one turn of the event loop, or made while the disk is busy, become one batch with one sync. The next
-batch is written only when the previous one is durable here. So a power failure tears at most one batch, and no batch
-follows it. An offset is given out once, and only to records in the log. If the disk refuses a batch, `proposed` drops
-it and all later proposals.
+All proposals from one event loop iteration, or made while the disk is busy, form one batch with one fsync. The next
+batch is written only once the previous one is durable locally, so a power failure tears at most the last batch. An
+offset is assigned once, and only to records in the log. If the disk rejects a batch, it and all later proposals are
+dropped from `proposed`.
 
-A proposal is encoded before it changes `proposed`, so a record that cannot be stored fails only its own request. After
-any other failure of a write, all open proposals fail and the leader resigns. The next leader starts from the log.
+A proposal is encoded before it changes `proposed`, so an unencodable record fails only its own request. After any other
+write failure, all pending proposals fail and the leader resigns. The next leader starts from the log.
 """
 
 from __future__ import annotations
@@ -103,14 +103,14 @@ class Proposals:
 
     @property
     def commit_delay(self) -> float:
-        """Seconds for which the oldest open proposal has waited; 0 if none is open."""
+        """The age in seconds of the oldest pending proposal, or 0 if there is none."""
         oldest = next(iter(self._proposed_at.values()), None)
         return 0.0 if oldest is None else self._clock.monotonic() - oldest
 
     # -- leading ------------------------------------------------------------------------------------------------
 
     def open(self, epoch: int, controls: Sequence[Control]) -> asyncio.Future[MetadataImage]:
-        """This replica leads `epoch`, which begins with `controls`. Raises `DeltaError`."""
+        """Starts accepting proposals as the leader of `epoch`, which begins with `controls`. Raises `DeltaError`."""
         assert not self._unwritten and not self._uncommitted, "proposals of a former epoch have been closed"
         self._epoch = epoch
         self.refusal = None
@@ -120,7 +120,7 @@ class Proposals:
         return begun
 
     def close(self, refusal: ApiError) -> None:
-        """No longer leading: only the next leader knows whether the proposals are committed."""
+        """Fails pending proposals after losing leadership. Only the next leader can tell whether they were committed."""
         self.refusal = refusal
         lost = [*self._uncommitted, *self._unwritten]
         self._uncommitted.clear()
@@ -138,7 +138,7 @@ class Proposals:
         return self._enqueue(records, ()) if records else self.all_committed()
 
     def change_quorum(self, controls: Sequence[Control]) -> asyncio.Future[MetadataImage]:
-        """Proposes control records of the quorum: a new leader or new voters. Raises as `propose`."""
+        """Proposes the quorum's control records, for a new leader or new voters. Raises like `propose`."""
         if self.refusal is not None:
             raise self.refusal
         return self._enqueue((), controls)
@@ -176,7 +176,7 @@ class Proposals:
             asyncio.get_running_loop().call_soon(self._write)
 
     def _write(self) -> None:
-        """Writes all gathered proposals as one batch."""
+        """Writes all queued proposals as one batch."""
         self._write_scheduled = False
         if not self._unwritten or self._log.durable_offset != self._log.end_offset:
             return
@@ -193,7 +193,7 @@ class Proposals:
             asyncio.get_running_loop().call_soon(self._owner.append_failed, failure)
 
     def _next_batch(self) -> list[_Proposal]:
-        """Returns the first unwritten proposals, and leaves them queued. Control records get a batch of their own."""
+        """Returns the first unwritten proposals without dequeuing them. Control records get their own batch."""
         taken: list[_Proposal] = []
         count = size = 0
         for proposal in self._unwritten:
@@ -219,10 +219,7 @@ class Proposals:
                 self._uncommitted += [self._unwritten.popleft() for _ in taken]
 
     def rejected(self, first_offset: int, problem: ApiError) -> None:
-        """Nothing from `first_offset` on is in the log, so nothing that was decided upon it is either.
-
-        Its proposers may try again.
-        """
+        """Fails the proposals from `first_offset` onward, and all that built on them. Their proposers may retry."""
         lost = [each for each in self._uncommitted if each.image.offset >= first_offset]
         for _ in lost:
             self._uncommitted.pop()
@@ -236,7 +233,7 @@ class Proposals:
     # -- committing ---------------------------------------------------------------------------------------------------
 
     def committed(self, high_watermark: int) -> None:
-        """Call it once the subscribers know the image."""
+        """Completes the committed proposals. Call it after the subscribers have received the image."""
         while self._uncommitted and self._uncommitted[0].image.offset < high_watermark:
             proposal = self._uncommitted.popleft()
             _resolve(proposal.committed, proposal.image)
@@ -266,13 +263,14 @@ def _resolve(future: asyncio.Future[MetadataImage], result: MetadataImage | ApiE
 
 
 class LeaderTerm:
-    """This node's time as the leader of the metadata quorum: its first records, and its subscribers.
+    """This broker's term as the quorum leader: its first records, and its subscribers.
 
-    A leader is in charge once the first records of its epoch are committed. Only then does its image hold all records
-    that earlier leaders have committed."""
+    A leader is *in charge* once the first records of its epoch are committed, because only then does its image include
+    everything that earlier leaders committed.
+    """
 
     def __init__(self, replica: QuorumReplica, proposals: Proposals, founding: Sequence[MetadataRecord]) -> None:
-        """`founding` are records that a new cluster begins with."""
+        """`founding` has the initial records of a new cluster."""
         self._founding = founding
         self._replica = replica
         self._proposals = proposals
@@ -281,13 +279,13 @@ class LeaderTerm:
         self._told: list[Callable[[bool], None]] = []
 
     def subscribe(self, callback: Callable[[bool], None]) -> None:
-        """Called with True once this node is in charge, which may be now; with False when it is over."""
+        """Calls back with True once this broker is in charge, possibly immediately, and with False when the term ends."""
         self._told.append(callback)
         if self.in_charge:
             callback(True)
 
     def begin(self, lead: Lead) -> asyncio.Future[MetadataImage]:
-        """The epoch's first records are on their way into the log. Done once they are committed."""
+        """Starts appending the epoch's first records, and completes once they are committed."""
         log.info("this node leads the metadata quorum in epoch %d", lead.epoch)
         is_new, voters = self._replica.log.end_offset == 0, self._replica.history.voters
         controls: list[Control] = [
@@ -306,7 +304,7 @@ class LeaderTerm:
         return self._proposals.propose(self._founding)
 
     async def take_charge(self, begun: asyncio.Future[MetadataImage], epoch: int) -> bool:
-        """Prepares the term once the epoch has `begun`. Returns False if the epoch ends before that."""
+        """Prepares the term once the epoch has `begun`. Returns False if the epoch ends first."""
         try:
             await begun
         except ApiError as problem:
@@ -329,9 +327,9 @@ class LeaderTerm:
 
 
 class VoteRequests:
-    """Sends requests to the other voters: for votes, for a new epoch, and for its end (KIP-595).
+    """Sends Vote, BeginQuorumEpoch and EndQuorumEpoch requests to the other voters (KIP-595).
 
-    Answers become events of the state machine, which also decides when to ask a silent voter again.
+    Responses become events for the state machine, which also decides when to retry an unresponsive voter.
     """
 
     def __init__(
@@ -373,7 +371,7 @@ class VoteRequests:
             replica.decide(lambda raft, now: raft.epoch_seen(known.leader_epoch, known.leader_id, now))
 
     async def give_up(self, epoch: int, successors: Sequence[ReplicaKey]) -> None:
-        """Announces the end of `epoch` to the successors. Their order says which one stands for election first."""
+        """Announces the end of `epoch` to the successors, whose order determines who stands for election first."""
         request = requests.end_epoch_request(self._replica.cluster_id, self._replica.me, epoch, list(successors))
         told = (
             self._peers.request(key.node_id, request, expect=EndQuorumEpochResponse, timeout=PATIENCE, lane=_LANE)

@@ -1,12 +1,13 @@
-"""Replicates the metadata log and publishes the committed image on every node.
+"""Replicates the metadata log, and publishes the committed image on every broker.
 
-The protocol is KIP-595's with pre-votes (KIP-996) and changes of voters (KIP-853):
+The protocol is KIP-595, with pre-votes (KIP-996) and dynamic voters (KIP-853):
 
-    raft.py       state machine    replica.py    start from disk, effects, snapshots    history.py  images by offset
-    following.py  tasks of others  proposals.py  tasks of candidates and of the leader  serving.py  answers to others
+    raft.py       the state machine                 replica.py    startup, effects and snapshots
+    history.py    images by offset                  following.py  the tasks of followers and observers
+    serving.py    responses to other replicas       proposals.py  the tasks of candidates and the leader
 
-There are two images. `image` contains committed records only, and is the only one that other code may use. `proposed`
-also contains records under way. The controller decides on it, so that its decisions build on each other.
+There are two images. `image` has only committed records, and is the only one that other code may use. `proposed` also
+has pending records, and the controller decides against it so that its decisions build on each other.
 """
 
 from __future__ import annotations
@@ -67,7 +68,7 @@ class MetadataQuorum:
         dependencies: QuorumDependencies,
         founding: Sequence[MetadataRecord] = (),
     ) -> None:
-        """A new cluster begins with its features and the `founding` records."""
+        """A new cluster starts with its features and the `founding` records."""
         self.me = ReplicaKey(identity.node_id, uuid_of(identity.directory_id))
         self.node_id = identity.node_id
         self._log = metadata_log
@@ -109,7 +110,7 @@ class MetadataQuorum:
 
     @property
     def current_at(self) -> float | None:
-        """The last known monotonic time at which this node had all committed records."""
+        """The latest monotonic time at which this broker is known to have had all committed records."""
         now = self._clock.monotonic()
         return now if self.leading and self._replica.raft.surely_leads(now) else self._follower.current_at
 
@@ -120,7 +121,7 @@ class MetadataQuorum:
 
     @property
     def commit_delay(self) -> float:
-        """Seconds for which the oldest uncommitted proposal has waited. Only the controller has proposals."""
+        """The age in seconds of the oldest uncommitted proposal. Only the controller has proposals."""
         return self._proposals.commit_delay
 
     @property
@@ -130,7 +131,7 @@ class MetadataQuorum:
 
     @property
     def leading(self) -> bool:
-        """True if this node is the active controller, as far as it knows."""
+        """True if this broker currently considers itself the active controller."""
         return self._replica.leading
 
     async def until_leading(self) -> None:
@@ -139,7 +140,7 @@ class MetadataQuorum:
 
     @property
     def in_charge(self) -> bool:
-        """True if this node also has committed everything that it found, so that it may decide."""
+        """True if this broker leads and has committed its inherited log, so that it may make decisions."""
         return self._term.in_charge
 
     def check_in_charge(self) -> None:
@@ -148,7 +149,7 @@ class MetadataQuorum:
             raise ApiError(ErrorCode.NOT_CONTROLLER, "This node is not the controller.")
 
     def check_surely_in_charge(self) -> None:
-        """Raises `ApiError` also if another node may have become the controller, as after a pause of this process."""
+        """Like `check_in_charge`, but also raises if another broker may have taken over, as after a process pause."""
         is_sure = not self._replica.started or self._replica.decide(Raft.surely_leads)
         self.check_in_charge()
         if not is_sure:
@@ -162,7 +163,7 @@ class MetadataQuorum:
 
     @property
     def leader_id(self) -> int:
-        """Node id of the leader; NOBODY (-1) if none is known."""
+        """The leader's broker ID, or NOBODY (-1) if it is unknown."""
         return self._replica.raft.leader_id if self._replica.started else NOBODY
 
     @property
@@ -171,17 +172,17 @@ class MetadataQuorum:
 
     @property
     def epoch_start(self) -> int:
-        """The first offset of the epoch that this node leads."""
+        """The first offset of the epoch that this broker leads."""
         return self._replica.raft.epoch_start
 
     @property
     def voters(self) -> Voters:
-        """The newest in the log."""
+        """The latest voters in the log."""
         return self._history.voters
 
     @property
     def has_lost_log(self) -> bool:
-        """True while a damaged log is fetched anew. This node does not vote meanwhile."""
+        """True while a damaged log is being refetched, during which this broker does not vote."""
         return self._replica.started and self._replica.raft.state.log_lost
 
     @property
@@ -189,15 +190,15 @@ class MetadataQuorum:
         return self._history.voters == self._history.committed_voters
 
     def subscribe(self, callback: Subscriber) -> None:
-        """Called with the image before and after, whenever something was committed, in order, on the event loop."""
+        """Calls back with the old and new image after each commit, in order, on the event loop."""
         self._subscribers.append(callback)
 
     def witness(self, callback: Callable[[Step], None]) -> None:
-        """Calls back for each batch that is committed from now on, before the subscribers hear of all together."""
+        """Calls back for each batch committed from now on, before the subscribers are notified of them all."""
         self._witnesses.append(callback)
 
     async def until(self, holds: Callable[[MetadataImage], bool]) -> MetadataImage:
-        """The first committed image that `holds`."""
+        """Returns the first committed image for which `holds` is true."""
         if holds(self.image):
             return self.image
         reached: asyncio.Future[MetadataImage] = asyncio.get_running_loop().create_future()
@@ -205,15 +206,16 @@ class MetadataQuorum:
         return await reached
 
     def on_leadership(self, callback: Callable[[bool], None]) -> None:
-        """Calls back with True once this node leads and has committed its whole log; with False when it steps down."""
+        """Calls back with True once this broker leads and has committed its whole log, and False when it steps down."""
         self._term.subscribe(callback)
 
     # Starting and stopping
 
     async def start(self) -> None:
-        """Loads the log and joins the quorum. A lone voter returns once its log is committed; others see `caught_up`.
+        """Loads the log and joins the quorum. A sole voter returns once its log is committed; others use `caught_up`.
 
-        Raises `MetadataLogError`, `FeatureError` or `ApiError` if the node cannot start from its disk."""
+        Raises `MetadataLogError`, `FeatureError` or `ApiError` if the broker cannot start from its disk.
+        """
         self._failure = asyncio.get_running_loop().create_future()
         dependencies = self._dependencies
         founders = Voters({} if dependencies.joining else {self.me: dependencies.my_address()})
@@ -231,12 +233,11 @@ class MetadataQuorum:
         return self._caught_up.is_set()
 
     async def caught_up(self) -> None:
-        """Return once this node has everything that was committed when it first heard from a leader."""
+        """Returns once this broker has everything that was committed when it first heard from a leader."""
         await self._caught_up.wait()
 
     async def stop(self) -> None:
-        """Hands over the leadership, refuses unwritten proposals, waits for written ones, and stores a snapshot for a
-        fast start."""
+        """Resigns, fails unwritten proposals, waits for written ones, and stores a snapshot for a fast restart."""
         if self._stopping:
             return
         self._stopping = True
@@ -262,24 +263,26 @@ class MetadataQuorum:
         await self.give_way("this node is shutting down")
 
     async def give_way(self, reason: str) -> None:
-        """Lets another voter lead, if there is one. This node may be elected again."""
+        """Resigns if there is another voter. This broker may be elected again."""
         if self._replica.leading and self._replica.raft.successors():
             await self._resign(reason)
 
     def spare_disk(self, spares: bool) -> None:
-        """Tells whether this node's disk is slow. The node then follows the metadata without waiting for the disk, and
-        lets other voters stand for election first."""
+        """Sets whether this broker's disk is slow.
+
+        If so, it follows the metadata without waiting for the disk, and lets other voters stand for election first.
+        """
         self._replica.raft.spares_disk = spares
 
     def _resign(self, reason: str) -> Coroutine[Any, Any, None]:
-        """Steps down at once. Returns a coroutine that informs the other voters, so that they need no timeout."""
+        """Steps down immediately. Returns a coroutine that notifies the other voters, which saves them a timeout."""
         raft = self._replica.raft
         epoch, successors = raft.epoch, raft.successors()
         self._replica.decide(lambda raft, now: raft.resign(reason, now))
         return self._votes.give_up(epoch, successors)
 
     async def failed(self) -> str:
-        """Returns, with the reason, when this node can no longer follow the metadata and must stop."""
+        """Returns the reason once this broker can no longer follow the metadata, and must stop."""
         assert self._failure is not None, "start() comes first"
         return await asyncio.shield(self._failure)
 
@@ -291,18 +294,18 @@ class MetadataQuorum:
     # Proposing
 
     def propose(self, records: Sequence[MetadataRecord]) -> asyncio.Future[MetadataImage]:
-        """Commit `records`, all or none, behind everything proposed before. Await it for an image that holds them.
+        """Atomically commits `records` after all earlier proposals. Awaiting it returns an image that includes them.
 
-        They are in `proposed` at once. Without records: done once everything proposed before is committed.
-        Raises `ApiError`, at once or when awaited: NOT_CONTROLLER if this node does not lead, or leads no more.
-        `UnencodableError` is raised at once, and leaves `proposed` unchanged.
+        They are in `proposed` immediately. Without records, it completes once all earlier proposals are committed.
+        Raises `ApiError` with NOT_CONTROLLER, immediately or when awaited, if this broker is not or no longer the
+        leader. `UnencodableError` is raised immediately, and leaves `proposed` unchanged.
         """
         return self._proposals.propose(records)
 
     async def change_voters(self, voters: Voters) -> None:
-        """Returns once committed. One change at a time, and none before this leader's epoch has begun (KIP-853).
+        """Changes the voters, and returns once that is committed. Raises `ApiError`.
 
-        Raises `ApiError`.
+        Only one change runs at a time, and none before this leader's epoch has begun (KIP-853).
         """
         raft = self._replica.raft
         if self._proposals.refusal is not None:
@@ -313,9 +316,10 @@ class MetadataQuorum:
         await self._proposals.change_quorum([voters.to_record()])
 
     def has_caught_up(self, key: ReplicaKey, within: float) -> bool:
-        """Returns True if a replica had all records at some moment of the last `within` seconds. For the leader.
+        """On the leader, returns True if a replica had all records at some point in the last `within` seconds.
 
-        A replica with all records waits for news, and shows only with its next fetch that it still has them."""
+        A caught-up replica long-polls, so only its next fetch shows that it still has everything.
+        """
         since = self._clock.monotonic() - within - self._replica.timeouts.fetch_wait(voter=False)
         return self._replica.raft.fetching.has_caught_up(key, since)
 
@@ -368,12 +372,12 @@ class MetadataQuorum:
             self._fail(f"this node cannot follow the metadata: {problem!r}")
 
     def other_nodes(self) -> list[int]:
-        """Returns the nodes that may know the leader."""
+        """Returns the brokers that may know the leader."""
         told = self._dependencies.addresses.reported
         return sorted({*self.voters.ids, *self.image.brokers, *told} - {self.node_id})
 
     def _heard(self, high_watermark: int) -> None:
-        """Notes the high watermark in an answer of the leader."""
+        """Records the high watermark from a leader's response."""
         if 0 < high_watermark <= self._replica.raft.high_watermark:
             self._caught_up.set()
 
@@ -387,7 +391,7 @@ class MetadataQuorum:
         self.service.news()
 
     def _log_rejected(self, first_offset: int, problem: ApiError) -> None:
-        """The disk refused an append: nothing from `first_offset` on is in the log."""
+        """Handles a failed append, after which nothing from `first_offset` onward is in the log."""
         self._proposals.rejected(first_offset, problem)
         self.append_rejected(problem)
 
@@ -397,7 +401,7 @@ class MetadataQuorum:
             self._resign_after(problem)
 
     def append_failed(self, problem: ApiError) -> None:
-        """Resigns, also as the only voter: the next term starts from the log, without the failed proposals."""
+        """Resigns, even as the only voter, so that the next term starts from the log without the failed proposals."""
         if self._log.end_offset != self._history.end_offset:
             self._fail(f"the metadata in memory no longer matches the log; restart the broker: {problem.message}")
         elif not self._check_failure():
@@ -422,7 +426,7 @@ class MetadataQuorum:
             self._spawn(self._resign("this node is no longer a voter"), "hand over the quorum's lead")
 
     def _tell_witnesses(self, step: Step) -> None:
-        """Only logs errors, because the same bug would otherwise stop every node at the same batch."""
+        """Notifies the witnesses. Errors are only logged, because one bug would stop every broker at the same batch."""
         for callback in self._witnesses:
             try:
                 callback(step)
@@ -431,7 +435,7 @@ class MetadataQuorum:
                 log.exception("metadata: an observer failed at offset %d and missed the change; this is a bug", offset)
 
     def _tell(self, before: MetadataImage, after: MetadataImage) -> None:
-        """Fails the node if a subscriber fails, because that part of the node would lag behind for good."""
+        """Notifies the subscribers. An error fails the broker, because that component would stay stale forever."""
         broken = ""
         for subscriber in self._subscribers:
             try:
@@ -461,7 +465,7 @@ class MetadataQuorum:
         return reason is not None
 
     def _fail(self, reason: str) -> None:
-        """The outcome of open proposals is unknown. New ones are refused."""
+        """Fails the quorum. Pending proposals have an unknown outcome, and new ones are rejected."""
         if self._failure is None or self._failure.done():
             return
         log.error("%s", reason)
@@ -472,7 +476,7 @@ class MetadataQuorum:
     # Telling
 
     def describe(self) -> QuorumDescription:
-        """Describes the quorum. Only the leader knows the offsets of other replicas."""
+        """Describes the quorum. Only the leader has the offsets of other replicas."""
         return describe(self._replica.raft, self.voters, self._log.end_offset, self._clock)
 
 

@@ -1,8 +1,8 @@
-"""The pull-based Raft of KIP-595 as a plain state machine: elects the quorum's leader and commits records.
+"""KIP-595's pull-based Raft as a pure state machine, which elects the quorum's leader and commits records.
 
-Everything that changes a replica's role, epoch or vote is in this file. Events and `now` (monotonic seconds) come in
-as method calls. `take_effects` returns what to do, in order. There is no I/O here: `RaftLog` describes the replica's
-log, and `replica.py` carries out the effects.
+Everything that changes a replica's role, epoch or vote is in this file. Events and `now` (monotonic seconds) arrive as
+method calls, and `take_effects` returns the ordered effects. There is no I/O: `RaftLog` describes the replica's log,
+and `replica.py` executes the effects.
 
     UNATTACHED ---- timeout ----> PROSPECTIVE -- majority of pre-votes --> CANDIDATE -- majority of votes --> LEADER
         ^  ^                        |     ^                                   |                                 |
@@ -13,23 +13,23 @@ log, and `replica.py` carries out the effects.
                                                                  or no majority has fetched: UNATTACHED
 
 Safety:
-- An epoch has one leader. A replica votes once per epoch, and stores its vote (`Keep`) before it answers.
-- A leader has all committed records, because voters vote only for logs that are not behind their own (Raft, 5.4.1).
-- Only records of the leader's own epoch are committed by counting replicas. Older ones are committed with them
-  (Raft, 5.4.2).
-- An offset counts for a replica once it is on stable storage there.
-- A replica that lost its log counts as absent until it has all records of its leader. Some of the records that it had
-  acknowledged may be committed, and may be on no other disk but the leader's (`QuorumState.log_lost`).
 
-Stability: pre-votes (KIP-996) keep a node that was cut off from disturbing the others. Check-quorum stops a leader that
-is cut off. Replicas wait longer for each other while some are slow (`Slowness`).
+- An epoch has one leader. A replica votes once per epoch, and persists its vote (`Keep`) before it responds.
+- A leader has all committed records, because voters vote only for logs that are at least as up to date as their own
+  (Raft, 5.4.1).
+- Only records of the leader's own epoch are committed by counting replicas. Older ones are committed with them (Raft,
+  5.4.2).
+- An offset counts for a replica once it is on that replica's stable storage.
+- A replica that lost its log counts as absent until it has caught up with its leader, because some records that it
+  acknowledged may be committed and exist only on the leader's disk (`QuorumState.log_lost`).
 
-A replica with a slow disk (`spares_disk`) stands for election only after some seconds without a leader, when the
-others seem unable to lead.
+For stability, pre-votes (KIP-996) keep a partitioned replica from disrupting the others, and check-quorum deposes a
+partitioned leader. Timeouts grow while some replicas are slow (`Slowness`). A replica with a slow disk (`spares_disk`)
+stands for election only after several seconds without a leader, when the others appear unable to lead.
 
-Voters change one at a time. Each replica counts the voters of the newest record in its own log, committed or not
-(KIP-853). So replicas may count different voters for a while, and may need a replica that is no voter by its own log
-(Raft thesis, 4.2.2). Such a replica answers requests for votes, and stands for election if its log is the longer one.
+Voters change one at a time. Each replica uses the latest voters record in its own log, whether committed or not
+(KIP-853). Replicas may therefore briefly disagree on the voters, and may need one that is not a voter according to its
+own log (Raft thesis, 4.2.2). Such a replica responds to vote requests, and stands for election if its log is longer.
 """
 
 from __future__ import annotations
@@ -71,7 +71,7 @@ class Role(Enum):
 
 @dataclass(frozen=True, slots=True)
 class RaftTimeouts:
-    """Seconds."""
+    """Raft's timeouts, in seconds."""
 
     election: float = 0.5
     """Least seconds between elections. Each wait is longer by a random part of up to the same length."""
@@ -79,23 +79,23 @@ class RaftTimeouts:
     """Seconds for which a follower accepts a silent leader."""
 
     def fetch_wait(self, *, voter: bool) -> float:
-        """Returns the seconds for which a leader without news may hold back its answer to a fetch.
+        """Returns the seconds for which a leader may long-poll a fetch.
 
-        Observers wait longer, because none of them stands for election, and most nodes of a large cluster are
-        observers."""
+        Observers wait longer, because they never stand for election and make up most of a large cluster.
+        """
         return (0.4 if voter else 0.6) * self.fetch
 
     @property
     def check_quorum(self) -> float:
-        """Seconds for which a leader continues without fetches from a majority."""
+        """The seconds for which a leader continues without fetches from a majority."""
         return 1.5 * self.fetch
 
 
 class Slowness:
-    """Extends the timeouts of a replica while others answer late, because their machines are overloaded.
+    """Extends a replica's timeouts while its peers respond late because their hosts are overloaded.
 
-    An election does not make a machine faster, and delays all changes of the cluster. After each silence that has
-    ended, the replica accepts one and a half times as much for a minute, at most three times the usual timeout.
+    An election does not make a host faster, and delays all metadata changes. After a silence ends, the replica
+    tolerates 1.5 times that duration for a minute, up to three times the normal timeout.
     """
 
     def __init__(self, usual: float) -> None:
@@ -103,7 +103,7 @@ class Slowness:
         self._longest = self._noted = 0.0
 
     def silence_ended(self, seconds: float, now: float) -> None:
-        """Ignores long silences: the other replica was cut off or down."""
+        """Records a silence, but ignores long ones, which mean that the peer was partitioned or down."""
         if seconds <= 3 * self._usual and (seconds >= self._longest or self._over(now)):
             self._longest, self._noted = seconds, now
 
@@ -125,7 +125,7 @@ class Raft:
         jitter: Callable[[], float],
         now: float,
     ) -> None:
-        """`state` is what was kept. A replica that led begins anew: its epoch is over. `jitter`: 0 to 1, by chance."""
+        """`state` is the persisted state. A former leader does not resume its epoch. `jitter` is random, from 0 to 1."""
         self.me = me
         self.state = state
         self.role = Role.UNATTACHED
@@ -203,7 +203,7 @@ class Raft:
         return self.spares_disk and not self._alone and now - self._led_at < _ABSTAIN_TIMEOUTS * self._timeouts.fetch
 
     def surely_leads(self, now: float) -> bool:
-        """Returns False if the followers may have elected a successor, because they were silent for their timeout."""
+        """Returns False if the followers have been silent for their timeout, and may have elected a successor."""
         return self._hears_majority(now - self._timeouts.fetch)
 
     def _hears_majority(self, since: float) -> bool:
@@ -211,7 +211,7 @@ class Raft:
         return len(voters) - len(self.fetching.silent(voters, since)) >= voters.majority
 
     def _check_quorum(self, now: float) -> None:
-        """A leader that no majority fetches from steps down: its successor may lead already."""
+        """Steps down if a majority has stopped fetching, because a successor may already be leading."""
         voters, limit = self._voters(), self._timeouts.check_quorum * self._slow_followers.factor(now)
         if not self._hears_majority(now - limit):
             self._stop_leading(f"no majority of the voters has fetched for {limit:.1f} s", now)
@@ -277,10 +277,10 @@ class Raft:
     # -- the leader's word ----------------------------------------------------------------------------------------
 
     def epoch_seen(self, epoch: int, leader_id: int, now: float) -> None:
-        """Another replica is in `epoch`, and believes that `leader_id` leads it.
+        """Handles another replica's report that it is in `epoch`, with `leader_id` as the leader.
 
-        A candidate has waited for that leader long enough: only a later epoch, or the leader's own word
-        (`epoch_begun`), changes its mind. Otherwise replicas could name a dead leader to each other forever.
+        A candidate has already timed out on that leader, so only a later epoch or the leader's own announcement
+        (`epoch_begun`) makes it follow again. Otherwise replicas could point each other at a dead leader forever.
         """
         if epoch < self.epoch or leader_id == self.me.node_id:
             return
@@ -290,7 +290,7 @@ class Raft:
             self._become_unattached(epoch, now)
 
     def epoch_begun(self, leader_id: int, epoch: int, now: float) -> ErrorCode:
-        """BeginQuorumEpoch: `leader_id` says that it leads."""
+        """Handles BeginQuorumEpoch, in which `leader_id` announces its leadership."""
         if epoch < self.epoch:
             return ErrorCode.FENCED_LEADER_EPOCH
         if (leader_id, epoch) != (self.leader_id, self.epoch) and leader_id != self.me.node_id:
@@ -298,7 +298,7 @@ class Raft:
         return ErrorCode.NONE
 
     def epoch_ended(self, leader_id: int, epoch: int, successors: list[ReplicaKey], now: float) -> ErrorCode:
-        """EndQuorumEpoch: the leader steps down. The first of its preferred successors stands at once, the others in
+        """Handles EndQuorumEpoch. The first preferred successor stands for election immediately, and the others in
         turn."""
         if epoch < self.epoch:
             return ErrorCode.FENCED_LEADER_EPOCH
@@ -312,7 +312,8 @@ class Raft:
     def leader_heard(
         self, leader_id: int, epoch: int, high_watermark: int, now: float, *, caught_up: bool = False
     ) -> None:
-        """Notes the leader's answer to a fetch. `caught_up`: this replica has synced all records of the leader."""
+        """Handles the leader's fetch response. `caught_up` is True if this replica has fsynced all the leader's
+        records."""
         if self.role is Role.FOLLOWER and (leader_id, epoch) == (self.leader_id, self.epoch):
             heard_epoch, heard_at = self._last_heard
             if heard_epoch == epoch:
@@ -329,7 +330,7 @@ class Raft:
     # -- leading --------------------------------------------------------------------------------------------------
 
     def fetch_requested(self, replica: ReplicaKey, epoch: int, offset: int, last_epoch: int, now: float) -> FetchAnswer:
-        """A replica fetches from `offset` on; it has everything below on stable storage, the last in `last_epoch`."""
+        """Handles a fetch from `offset`, below which the replica has everything durably, ending in `last_epoch`."""
         if epoch < self.epoch:
             return FetchAnswer(FetchVerdict.REFUSED, ErrorCode.FENCED_LEADER_EPOCH)
         if epoch > self.epoch:
@@ -353,7 +354,7 @@ class Raft:
         return FetchAnswer(FetchVerdict.READ)
 
     def advance(self) -> None:
-        """This replica's log, or another's, has grown: what does a majority have?"""
+        """Advances the high watermark to the offset that a majority has, after any replica's log has grown."""
         if self.role is not Role.LEADER:
             return
         reached = self.fetching.held_by_majority(self._voters(), self._log.durable_offset)
@@ -366,9 +367,9 @@ class Raft:
             self._effects.append(CommittedUpTo(offset))
 
     def slept(self, seconds: float, now: float) -> None:
-        """Makes a leader step down that did not run for as long as its followers wait for it.
+        """Makes a leader step down after it was paused for as long as its followers' timeout.
 
-        Requests in its sockets may be older than the election of a successor, so they prove nothing.
+        Requests in its socket buffers may predate a successor's election, so they prove nothing.
         """
         if self.role is not Role.LEADER or seconds <= self._timeouts.fetch or len(self._voters()) == 1:
             return
@@ -377,12 +378,12 @@ class Raft:
         self._slow_followers.silence_ended(seconds, now)
 
     def resign(self, reason: str, now: float) -> None:
-        """Step down by choice: this node stops, is no voter any more, or its disk takes nothing."""
+        """Steps down voluntarily, because this broker is stopping, is no longer a voter, or cannot write to its disk."""
         if self.role is Role.LEADER:
             self._stop_leading(reason, now)
 
     def successors(self) -> list[ReplicaKey]:
-        """The other voters, those with the longest logs first."""
+        """Returns the other voters, longest log first."""
         return self.fetching.successors(self._voters())
 
     # -- transitions ------------------------------------------------------------------------------------------------
@@ -406,7 +407,7 @@ class Raft:
         self._effects.append(Follow(leader_id, epoch))
 
     def _become_prospective(self, now: float) -> None:
-        """Ask whether the others would vote, before anything is disturbed."""
+        """Starts a pre-vote, which checks whether the others would vote without disrupting them."""
         if self.state.log_lost:
             self._become_unattached(self.epoch, now)
             return
@@ -474,7 +475,7 @@ class Raft:
 
 
 class RaftLog(Protocol):
-    """The replica's log, as far as `Raft` uses it. Offsets are exclusive ends. `MetadataLog` implements it."""
+    """The part of the replica's log that `Raft` uses, which `MetadataLog` implements. End offsets are exclusive."""
 
     @property
     def end_offset(self) -> int: ...
@@ -484,16 +485,16 @@ class RaftLog(Protocol):
     def start_offset(self) -> int: ...
     @property
     def last_epoch(self) -> int:
-        """Returns the epoch of the last batch, or of the snapshot before the log; 0 if there is neither."""
+        """Returns the epoch of the last batch or of the preceding snapshot, or 0 if there is neither."""
 
     @property
     def writable(self) -> bool:
-        """True if the disk accepts new records, as far as known."""
+        """True unless the disk is known to be rejecting new records."""
 
     def end_of_epoch(self, epoch: int) -> tuple[int, int]:
-        """The largest epoch in the log that is not above `epoch`, and where it ends.
+        """Returns the largest epoch in the log that is not above `epoch`, and its end offset.
 
-        (-1, -1) if only a snapshot could say; `epoch` itself, ending at 0, if the log has nothing so old.
+        It returns (-1, -1) if that epoch is within a snapshot, and (`epoch`, 0) if the log has nothing that old.
         """
 
 
@@ -506,12 +507,10 @@ class FetchProgress:
 
 
 class QuorumFetching:
-    """The replicas that fetch from the quorum's leader, as it knows them: what a majority has, who is silent, who is
-    ahead.
-    """
+    """The leader's view of the fetching replicas: the majority's offset, and which are silent or furthest ahead."""
 
     def __init__(self, me: ReplicaKey, others: Iterable[ReplicaKey] = (), now: float = 0.0) -> None:
-        """`others` count as if they had just fetched everything: they have that long to begin."""
+        """`others` count as having just fetched everything, which gives them one timeout to start."""
         self._me = me
         self.progress = {key: FetchProgress(last_fetch=now, last_caught_up=now) for key in others}
 
@@ -521,7 +520,7 @@ class QuorumFetching:
         return progress
 
     def silent(self, voters: Voters, since: float) -> list[ReplicaKey]:
-        """The other voters that have not fetched later than that."""
+        """Returns the other voters that have not fetched since the given time."""
         return sorted(
             key
             for key in voters.keys - {self._me}
@@ -544,5 +543,5 @@ class QuorumFetching:
         return _NOT_FETCHED if progress is None else progress.end_offset
 
     def successors(self, voters: Voters) -> list[ReplicaKey]:
-        """The other voters, those with the longest logs first."""
+        """Returns the other voters, longest log first."""
         return sorted(voters.keys - {self._me}, key=lambda key: (-self._held_by(key, _NOT_FETCHED), key))

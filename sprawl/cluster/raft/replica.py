@@ -1,9 +1,9 @@
-"""This node's replica of the metadata: the Raft state machine beside the log it decides about.
+"""This broker's metadata replica, which connects the Raft state machine to its log.
 
-`decide` passes one event to the state machine and carries out its effects in order: the vote is on disk before any
-other node hears of it. This module never waits. `MetadataQuorum` starts all work that waits, such as requests to other
-voters. While the log is truncated or replaced by a snapshot (`mended`), no timer runs that could make this replica a
-leader.
+`decide` passes one event to the state machine and executes its effects in order, so that a vote is on disk before any
+other broker hears of it. This module never waits; `MetadataQuorum` starts all asynchronous work, such as requests to
+other voters. While the log is being truncated or replaced by a snapshot (`mended`), no timer runs that could make this
+replica the leader.
 """
 
 from __future__ import annotations
@@ -40,7 +40,7 @@ class QuorumReplica:
         act: Callable[[Effect], None],
         fail: Callable[[str], None],
     ) -> None:
-        """`act` carries out all effects but `Keep`. `fail` gets the reason why this replica cannot go on."""
+        """`act` executes all effects except `Keep`. `fail` receives the reason for a fatal error."""
         self.cluster_id = cluster_id
         self.me = me
         self.log = log
@@ -83,9 +83,9 @@ class QuorumReplica:
             self._timer.cancel()
 
     def decide(self, event: Callable[[Raft, float], R]) -> R:
-        """Passes one event to the state machine, and carries out the effects before its answer is used.
+        """Passes one event to the state machine, and executes the effects before the response is used.
 
-        A new vote is durable only after `until_stored`. Raises `OSError` if the node has failed to store it.
+        A new vote is durable only after `until_stored`. Raises `OSError` if the broker has failed to store it.
         """
         raft, now = self.raft, self.clock.monotonic()
         slept, self._decided_at = now - self._decided_at, now
@@ -95,14 +95,14 @@ class QuorumReplica:
         return answer
 
     async def until_stored(self) -> None:
-        """Waits until epoch and vote are durable. Other nodes must not learn of a vote before. Raises `ApiError`."""
+        """Waits until the epoch and vote are durable, which must precede sending the vote. Raises `ApiError`."""
         try:
             await self._state.until_stored()
         except OSError as problem:
             raise ApiError(ErrorCode.KAFKA_STORAGE_ERROR, str(problem)) from None
 
     def note_begun(self) -> None:
-        """The log has held a committed record: from now on an empty log is a lost log."""
+        """Records that the log has held a committed record, so that an empty log now means a lost log."""
         raft = self.raft
         if not raft.state.begun:
             raft.state = replace(raft.state, begun=True)
@@ -132,7 +132,7 @@ class QuorumReplica:
             raise
 
     def _set_timer(self) -> None:
-        """Leaves a timer that ends too early as it is, because each answer of the leader moves the deadline."""
+        """Sets the timer, but keeps one that fires too early, because every leader response moves the deadline."""
         deadline = max(self.raft.deadline, 0)
         if self._timer is not None:
             if self._timer_at <= deadline:
@@ -161,11 +161,11 @@ class QuorumReplica:
 async def restore(
     metadata_log: MetadataLog, kept: SmallState, history: MetadataHistory, me: ReplicaKey, founders: Voters
 ) -> tuple[QuorumState, int]:
-    """Loads the metadata log and the stored epoch and vote when a node starts.
+    """Loads the metadata log, and the stored epoch and vote, at startup.
 
-    Returns the state, and how many bytes were read behind the last snapshot. `founders`: who votes if there is nothing
-    yet. A damaged log is dropped if other voters have its records. Otherwise the node does not start: raises
-    `MetadataLogError`, `FeatureError` or `ApiError` with the next step.
+    Returns the state, and the bytes replayed after the last snapshot. `founders` are the voters of a new cluster. A
+    damaged log is dropped if other voters have its records. Otherwise startup fails with `MetadataLogError`,
+    `FeatureError` or `ApiError`, whose message has the next step.
     """
     loaded, state = await _load(metadata_log, kept)
     if metadata_log.end_offset == 0:
@@ -208,7 +208,7 @@ async def _load(metadata_log: MetadataLog, kept: SmallState) -> tuple[LoadedMeta
 
 
 def _check_that_it_is_mine(voters: Voters, me: ReplicaKey) -> None:
-    """Raises `MetadataLogError` if the only voter was this node with another directory: nobody could ever lead."""
+    """Raises `MetadataLogError` if the only voter is this broker with another directory, because nobody could lead."""
     if [each.node_id for each in voters.keys] == [me.node_id] and me not in voters:
         (owner,) = voters.keys
         raise MetadataLogError(
@@ -220,7 +220,7 @@ def _check_that_it_is_mine(voters: Voters, me: ReplicaKey) -> None:
 
 @dataclass(frozen=True, slots=True)
 class SnapshotPolicy:
-    """Limits after which a snapshot is due."""
+    """The thresholds at which a snapshot is due."""
 
     max_bytes: int = 20 * 1024 * 1024
     """Bytes of records since the last snapshot."""
@@ -231,9 +231,9 @@ class SnapshotPolicy:
 
 
 class Snapshotting:
-    """Decides when to write a snapshot of the metadata, and writes one at a time.
+    """Decides when to write a metadata snapshot, and writes one at a time.
 
-    A snapshot shortens the next start and lets the log drop its beginning.
+    A snapshot speeds up the next startup, and allows the log's prefix to be deleted.
     """
 
     def __init__(
@@ -249,7 +249,7 @@ class Snapshotting:
         self._task: asyncio.Task[None] | None = None
 
     def started(self, replayed: int) -> None:
-        """`replayed`: so many bytes of the log were read behind the last snapshot."""
+        """Initializes the count with `replayed`, the bytes read after the last snapshot."""
         self._bytes = replayed
         self._since_ms = self._clock.wall_ms()
 
@@ -257,7 +257,7 @@ class Snapshotting:
         self._bytes += self._log.take_bytes_appended()
 
     def installed(self) -> None:
-        """The leader's snapshot has taken the place of the log."""
+        """Records that the leader's snapshot has replaced the log."""
         self._bytes = 0
 
     def write_if_due(self) -> None:
@@ -268,7 +268,7 @@ class Snapshotting:
             self._task = asyncio.create_task(self._write(), name="metadata snapshot")
 
     async def settled(self) -> None:
-        """Returns once the present write has ended or failed."""
+        """Returns once the current write has finished or failed."""
         if self._task is not None:
             await asyncio.gather(self._task, return_exceptions=True)
 
@@ -277,7 +277,7 @@ class Snapshotting:
             await self._write()
 
     async def _write(self) -> None:
-        """A failure is logged and leaves the log as long as it is; the next commit tries again."""
+        """Writes a snapshot. A failure is logged and leaves the log untrimmed, and the next commit retries."""
         image, size = self._history.image, self._bytes
         try:
             written = await self._log.write_snapshot(Snapshot(image, self._history.committed_voters.to_record()))

@@ -92,7 +92,7 @@ def vote_response(answer: VoteAnswer) -> VoteResponse:
 
 
 def vote_answer(response: VoteResponse) -> VoteAnswer | None:
-    """None if the voter refused to take the request into account."""
+    """Returns the vote, or None if the voter rejected the request."""
     if response.error_code or not response.topics or not response.topics[0].partitions:
         return None
     data = response.topics[0].partitions[0]
@@ -216,7 +216,7 @@ def fetch_response(data: PartitionData, leader_id: int, epoch: int, address: Add
 
 
 def fetched(response: FetchResponse) -> PartitionData:
-    """Raises `ApiError` if the whole request was refused."""
+    """Decodes a fetch response. Raises `ApiError` if the whole request was rejected."""
     if response.error_code:
         raise ApiError(ErrorCode(response.error_code), "the fetch was refused")
     if not response.responses or not response.responses[0].partitions:

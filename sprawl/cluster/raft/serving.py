@@ -1,8 +1,7 @@
-"""Answers requests of the other replicas: votes, new and ended epochs, fetches and snapshots.
+"""Serves other replicas' requests: votes, the start and end of epochs, fetches and snapshots.
 
-Only authenticated nodes may ask. A fetch without new records waits for them, up to its own limit. Replicas get records
-that may still be taken back; observers get committed ones only. `describe` tells what the leader knows about the
-replicas.
+Only authenticated brokers may send them. A fetch without new records long-polls, up to its own limit. Voters also get
+uncommitted records, while observers get only committed ones. `describe` reports the leader's view of the replicas.
 """
 
 from __future__ import annotations
@@ -63,7 +62,7 @@ class QuorumService:
         """Callbacks of waiting fetches."""
 
     def news(self) -> None:
-        """Wakes waiting fetches, because the log has grown, more is committed, or the leader changed."""
+        """Wakes waiting fetches, because the log has grown, more is committed, or the leader has changed."""
         for wake in list(self._waiting):
             wake()
 
@@ -89,9 +88,10 @@ class QuorumService:
         return requests.vote_response(answer)
 
     def _meant(self, node_id: int, directory_id: UUID) -> bool:
-        """Returns True if the request is for this voter, and not for a former voter whose disk was lost.
+        """Returns True if the request is for this voter, and not for its predecessor whose disk was lost.
 
-        The former voter may have voted already. Requests of old versions name no directory."""
+        The predecessor may already have voted. Old request versions do not specify a directory.
+        """
         me = self._replica.me
         return node_id in (NOBODY, me.node_id) and directory_id in (NO_ID, me.directory_id)
 
@@ -123,14 +123,14 @@ class QuorumService:
     # -- fetching ---------------------------------------------------------------------------------------------------
 
     def fetch(self, request: FetchRequest) -> Awaitable[FetchResponse] | Later:
-        """Waits for news for as long as the request says. Raises `ApiError`."""
+        """Serves a fetch, waiting for changes up to the request's limit. Raises `ApiError`."""
         seconds = min(max(request.max_wait_ms, 0) / 1000, _MAX_WAIT)
         fetch = partial(self._fetch, request, self._replica.clock.monotonic() + seconds)
         data = self._nothing_new(request) if seconds else None
         return fetch() if data is None else IdleFetch(self._waiting, seconds, partial(self._response, data), fetch)
 
     def _nothing_new(self, request: FetchRequest) -> PartitionData | None:
-        """Returns the answer without news, or None if there are news. Raises `ApiError`."""
+        """Returns an empty response, or None if there is something new. Raises `ApiError`."""
         replica = self._replica
         if not replica.leading or not replica.mended.is_set():
             return None
@@ -238,7 +238,7 @@ def _end(waiting: asyncio.Future[bool], news: bool) -> None:
 
 @dataclass(frozen=True, slots=True)
 class ReplicaProgress:
-    """One voter or observer, as the leader knows it."""
+    """The leader's view of one voter or observer."""
 
     node_id: int
     directory_id: UUID
@@ -258,10 +258,9 @@ class QuorumDescription:
 
 
 def describe(raft: Raft, voters: Voters, end_offset: int, clock: Clock) -> QuorumDescription:
-    """Voters and observers as this node knows them, for DescribeQuorum (KIP-595, KIP-836). Only the leader knows the
-    progress of others.
+    """Describes the voters and observers for DescribeQuorum (KIP-595, KIP-836).
 
-    `end_offset`: of this node's own log.
+    Only the leader has the progress of other replicas. `end_offset` is that of this broker's log.
     """
     now, now_ms = clock.monotonic(), clock.wall_ms()
 

@@ -1,5 +1,4 @@
-"""Access control: ACLs, SCRAM users and delegation tokens. `BrokerNode` sets up authentication before it has metadata.
-"""
+"""Access control: ACLs, SCRAM users and delegation tokens. `BrokerNode` sets up authentication before it has metadata."""
 
 from __future__ import annotations
 

@@ -1,15 +1,14 @@
-"""Runs compaction: chooses the next log, and writes its segments anew by the rules of `compaction.py`.
+"""The log cleaner, which chooses the next log to compact and rewrites its segments by the rules of `compaction.py`.
 
-In: logs, how far they are committed, settings. Out: logs whose closed segments have the newest record of each key. The
-cleaner takes one log at a time, run of segments by run of segments, and the event loop for some milliseconds at a time.
+It compacts one log at a time, one run of segments at a time, and yields the event loop every few milliseconds.
 
-A log is due when the share of bytes that were never compacted reaches `min.cleanable.dirty.ratio`, or when a record has
-waited for `max.compaction.lag.ms` (KIP-354). Records stay as they are in the active segment, from the last stable
-offset on, and while they are younger than `min.compaction.lag.ms`. A topic's table gets a day to read them.
+A log is due when its dirty ratio reaches `min.cleanable.dirty.ratio`, or when a record has waited for
+`max.compaction.lag.ms` (KIP-354). Records are left alone in the active segment, from the last stable offset onward, and
+while they are younger than `min.compaction.lag.ms`. A topic's Iceberg table gets one day to read them.
 
-After a crash at any step the list of aborted transactions fits the segments. Their records go with a swap of segments
-(`log/segment_replacement.py`). The index forgets the transaction in a later run, and the marker goes in one after that,
-whose swap begins with a flush of the index.
+The index of aborted transactions stays consistent with the segments after a crash at any step. Aborted records are
+removed by a segment swap (`log/segment_replacement.py`). A later run removes the transaction from the index, and the
+run after that removes the marker, in a swap that starts by flushing the index.
 """
 
 from __future__ import annotations
@@ -52,7 +51,7 @@ _RETRY_SECONDS: Final = (10.0, 30.0, 90.0, 600.0)
 
 
 def retry_seconds(failures: int) -> float:
-    """Returns the pause after so many failed runs in a row. The first is short, because erasures have deadlines."""
+    """Returns the backoff after this many consecutive failures. The first is short, because erasures have deadlines."""
     return _RETRY_SECONDS[min(failures, len(_RETRY_SECONDS)) - 1]
 
 
@@ -102,7 +101,7 @@ class Due:
 
 
 def must_stay(config: TopicConfig, age_ms: int, end: int, lacking: int | None) -> bool:
-    """Returns True if records before the offset `end` must not be compacted yet. `lacking`: see `RetentionLimits`."""
+    """Returns True if records before offset `end` must not be compacted yet. See `RetentionLimits` for `lacking`."""
     if lacking is not None and end > lacking and age_ms < min(WAITS_FOR_TABLE_MS, config.max_compaction_lag_ms):
         return True
     return config.min_compaction_lag_ms > max(age_ms, 0)
@@ -111,7 +110,7 @@ def must_stay(config: TopicConfig, age_ms: int, end: int, lacking: int | None) -
 def due(
     log: Log, stable_offset: int, now_ms: int, lacking: int | None = None, *, for_tombstones: bool = False
 ) -> Due | None:
-    """None: nothing, for now. `stable_offset`: the last stable one. `lacking`: see `RetentionLimits`. Pure."""
+    """Returns how far a log can be compacted now, or None. See `RetentionLimits` for `lacking`."""
     config = log.config
     if not config.compacts or log.damaged is not None or log.failed is not None:
         return None
@@ -154,7 +153,7 @@ async def learn_keys(
 async def compacted(
     compactor: Compactor, batch: memoryview, header: BatchHeader, in_thread: InThread
 ) -> Iterator[Buffer]:
-    """Returns what is to be written now. Raises `ProtocolError`."""
+    """Returns the bytes to write now. Raises `ProtocolError`."""
     left: Buffer | None = batch
     if compactor.looks_into(header):
         try:
@@ -176,9 +175,9 @@ class Cleaner:
         unwritten: Callable[[Log], int | None],
         expirable_until: Callable[[Log], int],
     ) -> None:
-        """`settings`: those in force now. `logs`: not those of the cluster's own topics, whose writers keep them
-        small. `unwritten`: see `RetentionLimits`. `expirable_until` returns the offset from which on another copy of
-        the log may still need tombstones and markers."""
+        """`settings` returns the current settings. `logs` excludes internal topics, whose writers keep them small. See
+        `RetentionLimits` for `unwritten`. `expirable_until` returns the offset from which another copy of the log may
+        still need tombstones and markers."""
         self._expirable_until = expirable_until
         self._waiting: dict[Log, WaitingTombstones] = {}
         self._settings = settings
@@ -195,16 +194,16 @@ class Cleaner:
 
     @property
     def set_aside(self) -> int:
-        """Number of logs that could not be compacted, and are not tried again yet."""
+        """The number of logs that failed to compact, and are waiting for a retry."""
         now = self._clock.monotonic()
         return sum(until > now for until in self._set_aside.values())
 
     def max_dirty_percent(self) -> float:
-        """The largest share of bytes that were never compacted, over the logs that are due; 0 if none is."""
+        """The highest dirty ratio among the logs that are due, or 0 if none is."""
         return 100.0 * max((one.ratio for log in self._logs() if (one := self._due(log)) is not None), default=0.0)
 
     async def run(self) -> None:
-        """Ends with the node."""
+        """Runs until the broker stops."""
         if not self._settings().enabled:
             await asyncio.Event().wait()
         while True:
@@ -213,7 +212,7 @@ class Cleaner:
                 pass
 
     async def _pause(self) -> None:
-        """Goes by the settings of each moment, so that a pause that is far too long can be corrected."""
+        """Sleeps while rereading the settings, so that an excessive backoff can be corrected."""
         began = self._clock.monotonic()
         while True:
             left = began + max(self._settings().backoff, _LEAST_PAUSE) - self._clock.monotonic()
@@ -239,7 +238,7 @@ class Cleaner:
         return due(log, stable_offset, now_ms, self._unwritten(log), for_tombstones=for_tombstones)
 
     async def clean(self, work: Due) -> bool:
-        """One run over one log. False: it did not succeed, which the log says; it is tried again later."""
+        """Compacts one log once. On failure, it logs the reason, schedules a retry and returns False."""
         log, before = work.log, work.log.size_bytes
         try:
             await log.replacement.mend(log.config.index_interval_bytes)
@@ -271,7 +270,7 @@ class Cleaner:
         return True
 
     async def _keys(self, work: Due) -> tuple[KeyMap, int]:
-        """Learns the keys of records that were never compacted. Returns them, and the offset at which memory ended."""
+        """Builds the key map of the dirty records. Returns it, and the offset at which its memory limit was reached."""
         keys = KeyMap(self._settings().most_keys)
         for segment in work.log.segments.all[:]:
             if segment.next_offset <= work.start or segment.next_offset > work.until:
@@ -286,7 +285,7 @@ class Cleaner:
         return keys, work.until
 
     def _runs(self, log: Log, until: int) -> list[list[Segment]]:
-        """Returns the segments that become one: as many small ones as fit."""
+        """Groups the segments into runs, each of which is merged into one segment."""
         runs: list[list[Segment]] = []
         size = 0
         for segment in log.segments.all[:]:
@@ -318,7 +317,7 @@ class Cleaner:
         )
 
     async def _compact(self, log: Log, run: Sequence[Segment], rules: Rules, unfinished: set[int]) -> bool:
-        """False: the segments have changed, or cannot be replaced at present."""
+        """Compacts one run. Returns False if its segments have changed, or cannot be replaced now."""
         compactor = Compactor(rules, run[0].base_offset, log.epochs.within, _aborted_in(log, run), unfinished)
         new = log.replacement.begin(run)
         try:

@@ -1,29 +1,29 @@
-"""Compacts a log: keeps the newest record of each key (`cleanup.policy=compact`).
+"""The rules of log compaction (`cleanup.policy=compact`), which keeps the latest record of each key.
 
-In: first all batches that are new since the last run, from which a `KeyMap` learns the newest offset of each key; then
-all batches of the log, in order. Out: the bytes that take their place. Pure.
+A `KeyMap` first reads the dirty batches to find each key's latest offset. The compactor then takes all batches of the
+log in order, and returns the bytes that replace them. Neither does I/O.
 
-- A record goes if a newer one has its key, or if it has no key.
-- A tombstone (no value) stays until its batch's delete horizon, `delete.retention.ms` after it was first compacted, so
-  that a consumer that reads along sees the deletion. The batch carries the horizon (attribute bit 6, in place of the
-  base timestamp: KIP-534). Where older records of its key may be left (`broker/tiers/upload/compacting.py`), it stays.
-- Offsets stay. A batch with records left keeps its range of offsets. Whole batches that go leave an empty batch over
-  all of their offsets. So a compacted log has no gaps, a missing batch is still known from a compacted one, and the
-  rest of storage needs no rule for compaction. (Kafka leaves gaps. Its clients know empty batches, since Kafka keeps
-  one for the newest sequence number of a producer.)
-- The batch with a producer's newest sequence number leaves an empty batch with that number (KIP-98), so that the
-  producers' states can be derived from the files again.
+- A record is removed if a later one has its key, or if it has no key.
+- A tombstone stays until its batch's delete horizon, `delete.retention.ms` after it was first compacted, so that an
+  active consumer sees the deletion. The horizon is stored in the batch's base timestamp, flagged by attribute bit 6
+  (KIP-534). A tombstone also stays while older records of its key may remain (`broker/tiers/upload/compacting.py`).
+- Offsets are preserved. A batch with remaining records keeps its offset range, and fully removed batches are replaced
+  by an empty batch that spans their offsets. A compacted log therefore has no gaps, a missing batch can be
+  distinguished from a compacted one, and the rest of the storage engine needs no special case. Kafka leaves gaps
+  instead, but its clients handle empty batches, because it keeps one for each producer's latest sequence number.
+- The batch with a producer's latest sequence number leaves an empty batch with that number (KIP-98), so that producer
+  state can be rebuilt from the files.
 
-Transactions, after Kafka's `CleanedTransactionMetadata`. All that is compacted lies below the last stable offset, so
-that each transaction there is decided:
+Transactions follow Kafka's `CleanedTransactionMetadata`. Compaction stops at the last stable offset, so every
+transaction that it sees is complete:
 
-- Records of aborted transactions go, and never count as the newest of their key. Committed ones count like others.
-- A marker stays as long as a batch of its transaction does, because without it the transaction would seem to be open.
-  Then it gets a delete horizon, as a tombstone does, and goes once that is past.
-- The index lists an aborted transaction until the horizon of its marker is past. The marker goes in the run after
-  that: a consumer that was told of the transaction skips the producer's records until it sees the marker.
-- The marker with a producer's newest epoch stays, if the producer has no batch behind it; so does the last record
-  before the last stable offset, because consumers wait for the end of the log.
+- Aborted records are removed, and never count as the latest of their key. Committed records count like any others.
+- A marker stays as long as any batch of its transaction, which would otherwise appear to be open. It then gets a delete
+  horizon like a tombstone, and is removed once that has passed.
+- The index lists an aborted transaction until its marker's horizon has passed. The marker is removed one run later,
+  because a consumer that has received the aborted transaction skips the producer's records until it sees the marker.
+- The marker with a producer's latest epoch stays if the producer has no later batch. So does the last record before the
+  last stable offset, because consumers wait for the end of the log.
 """
 
 from __future__ import annotations
@@ -52,10 +52,10 @@ BYTES_PER_KEY: Final = 200
 
 
 class KeyMap:
-    """The newest offset of each key. Keys longer than 40 bytes count by a digest of 41 bytes (BLAKE2b)."""
+    """The latest offset of each key. Keys longer than 40 bytes are stored as a 41-byte BLAKE2b digest."""
 
     def __init__(self, most: int) -> None:
-        """`most`: so many keys are noted, and some thousand more."""
+        """`most` is the number of keys to hold, which may be exceeded by a few thousand."""
         self._last: dict[bytes, int] = {}
         self._most = most
         self.left_some = False
@@ -65,11 +65,11 @@ class KeyMap:
         return len(self._last)
 
     def has_room_for(self, header: BatchHeader) -> bool:
-        """There is always room for the first batch, of which the last keys may be passed over."""
+        """Returns whether a batch fits. The first batch always does, although its last keys may be skipped."""
         return not self._last or len(self._last) + header.record_count <= self._most
 
     def note(self, content: Buffer, header: BatchHeader) -> None:
-        """The records of a batch, of offsets behind all that were noted. Raises `ProtocolError`."""
+        """Adds a batch's keys. Its offsets must follow all earlier ones. Raises `ProtocolError`."""
         last, base = self._last, header.base_offset
         for some in keyed_records(bytes(content), header.record_count):
             if len(last) > self._most:
@@ -80,7 +80,7 @@ class KeyMap:
                     last[key if len(key) <= _LONGEST_KEPT else _digest(key)] = base + offset
 
     def newest_of(self, keys: Iterable[bytes | None], offsets: Iterable[int], base: int) -> list[int]:
-        """The records, counted from 0, that have a key without a newer record."""
+        """Returns the zero-based indices of the records that are the latest of their key."""
         find = self._last.get
         return [
             at
@@ -95,7 +95,7 @@ def _digest(key: bytes) -> bytes:
 
 @dataclass(frozen=True, slots=True)
 class Rules:
-    """Settings of one run over one log."""
+    """The settings of one compaction run over one log."""
 
     newest: KeyMap
     until: int
@@ -119,7 +119,7 @@ class Rules:
     """True on the disk of a tiered log: a new replica needs the ends of the transactions that the tier has."""
 
     def note_waiting(self, header: BatchHeader) -> None:
-        """Notes a batch whose tombstones stay."""
+        """Records a batch whose tombstones are retained."""
         waiting, horizon = self.tally.waiting, self.horizon_of(header) or self.new_horizon
         if header.last_offset >= self.dated_until:
             waiting.first_undated = min(waiting.first_undated, header.last_offset)
@@ -127,16 +127,16 @@ class Rules:
             waiting.last_horizon_ms = max(waiting.last_horizon_ms or 0, horizon)
 
     def may_expire(self, header: BatchHeader) -> bool:
-        """Returns True if the batch's tombstones, or its marker, get a delete horizon and go when it is past."""
+        """Returns True if the batch's tombstones or marker get a delete horizon, and are removed once it has passed."""
         return header.last_offset < self.dated_until and not self.newest.left_some
 
     @property
     def new_horizon(self) -> int:
-        """The delete horizon of what gets one in this run. `delete.retention.ms` may be the largest long."""
+        """The delete horizon that this run assigns. `delete.retention.ms` may be as large as the maximum long."""
         return min(self.now_ms + self.delete_retention_ms, INT64_MAX)
 
     def horizon_of(self, header: BatchHeader) -> int | None:
-        """The batch's delete horizon; None if it has none that is believed."""
+        """Returns the batch's delete horizon, or None if it has no plausible one."""
         return header.base_timestamp if header.has_delete_horizon and header.last_offset < self.dated_from else None
 
 
@@ -145,13 +145,13 @@ EpochsWithin = Callable[[int, int], Iterable[tuple[int, int]]]
 
 
 class Compactor:
-    """Compacts a run of consecutive segments. `take` gets every batch, and `finish` returns the rest."""
+    """Compacts a run of consecutive segments. Pass every batch to `take`, then call `finish` for the remainder."""
 
     def __init__(
         self, rules: Rules, start: int, epochs: EpochsWithin, aborted: AbortedBatches, unfinished: set[int]
     ) -> None:
-        """`aborted`: those of the run's batches. `unfinished`: ids of producers that have a batch left before the run,
-        of a transaction whose marker comes later; kept up to date for the run behind this one."""
+        """`aborted` has the run's aborted transactions. `unfinished` has the IDs of producers with a retained batch
+        before the run whose marker comes later, and is updated for the next run."""
         self._rules = rules
         self._epochs = epochs
         self._aborted = aborted
@@ -176,7 +176,7 @@ class Compactor:
         )
 
     def take(self, batch: memoryview, header: BatchHeader, compacted: Buffer | None) -> Iterator[Buffer]:
-        """Returns what is to be written now. `compacted`: the batch itself, if it is not looked into."""
+        """Returns the bytes to write now. `compacted` is the batch itself if its records were not inspected."""
         yield from self._leave_gap(header)
         is_old = header.last_offset < self._rules.until
         if header.is_control:
@@ -196,7 +196,7 @@ class Compactor:
         yield compacted
 
     def _marker(self, batch: memoryview, header: BatchHeader) -> Buffer | None:
-        """Returns the control batch as it stays, or None if it is removed."""
+        """Returns the control batch to keep, or None if it is removed."""
         rules = self._rules
         has_batches = header.producer_id in self._unfinished
         self._unfinished.discard(header.producer_id)
@@ -220,7 +220,7 @@ class Compactor:
         return None
 
     def leaves_some(self) -> None:
-        """Notes that a batch stays unread. It may have any key, so later tombstones must stay."""
+        """Records that a batch is kept unread. It may contain any key, so later tombstones must be kept."""
         self._rules.newest.left_some = True
 
     def finish(self) -> Iterator[Buffer]:
@@ -237,7 +237,7 @@ class Compactor:
                 yield from self._leave_empty(self._end, upto, epoch)
 
     def _leave_empty(self, start: int, end: int, epoch: int) -> Iterator[Buffer]:
-        """Extends the next empty batch. Ends it first if the epoch changes, because a batch has one leader epoch."""
+        """Extends the pending empty batch, or starts a new one if the leader epoch changes."""
         if epoch != self._epoch:
             yield from self.finish()
         assert start == self._end, "batches follow each other"
@@ -247,9 +247,9 @@ class Compactor:
         return header.producer_id >= 0 and header.last_offset in self._rules.last_of_producers
 
     def compacted(self, batch: memoryview, header: BatchHeader, content: Buffer) -> Buffer | None:
-        """Returns the batch without removed records, or None if none remain. Changes only the tally.
+        """Returns the batch without its removed records, or None if none remain. Only the tally is modified.
 
-        `content`: its records, decompressed. Raises `ProtocolError`.
+        `content` is the decompressed records. Raises `ProtocolError`.
         """
         rules = self._rules
         noted = header.base_timestamp if header.has_delete_horizon else None
@@ -296,7 +296,7 @@ class Compactor:
 def rebuilt_batch(
     header: BatchHeader, records: bytes, count: int, horizon: int | None, first: int, newest: int
 ) -> bytearray:
-    """`first`, `newest`: times of those records, less the base timestamp."""
+    """Rebuilds a batch. `first` and `newest` are those records' timestamps, relative to the base timestamp."""
     codec = Codec(header.attributes & CODEC_MASK)
     base = header.base_timestamp
     if horizon is not None:
@@ -323,14 +323,14 @@ def rebuilt_batch(
 
 
 def _with_horizon(batch: memoryview, header: BatchHeader, horizon: int) -> bytearray:
-    """The same marker with a delete horizon. Raises `ProtocolError`."""
+    """Returns the marker with a delete horizon. Raises `ProtocolError`."""
     content = bytes(content_of(batch, 0, header))
     times = [time for some in keyed_records(content, header.record_count) for time in some.times] or [0]
     return rebuilt_batch(header, content, header.record_count, horizon, times[0], max(times))
 
 
 def _without_records(header: BatchHeader) -> bytearray:
-    """Keeps the producer's sequence number. The batch is of no transaction any more, and needs no marker."""
+    """Returns an empty batch with the producer's sequence number. It is not transactional, so it needs no marker."""
     return pack_batch(
         b"",
         base_offset=header.base_offset,

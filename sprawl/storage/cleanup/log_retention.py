@@ -1,10 +1,10 @@
-"""Removes the segments that a log no longer needs on this disk.
+"""Deletes the local segments that a log no longer needs:
 
-- With `cleanup.policy=delete`, committed segments beyond `retention.ms` or `retention.bytes`.
-- Segments below the log's start, which DeleteRecords moves, whatever `cleanup.policy` is.
-- Segments that are in the cloud tier too, beyond local retention or after a time without readers.
+- with `cleanup.policy=delete`, committed segments that exceed `retention.ms` or `retention.bytes`;
+- under any policy, segments below the log start offset, which DeleteRecords advances;
+- segments that are also in the cloud tier, once they exceed local retention or have been idle.
 
-The files follow after `file.delete.delay.ms`.
+The files are removed after `file.delete.delay.ms`.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ log_ = logging.getLogger("sprawl.storage.log_retention")
 
 @dataclass(frozen=True, slots=True)
 class RetentionLimits:
-    """Limits of retention beyond a log's own settings."""
+    """Constraints on retention in addition to a log's own settings."""
 
     producer_expiration_ms: Callable[[], int]
     """Returns `producer.id.expiration.ms`."""
@@ -45,8 +45,8 @@ class LogRetention:
         tier_idle_ms: int,
         limits: RetentionLimits,
     ) -> None:
-        """`remove_later` does work after a delay in ms, or at once if space is scarce. `tier_idle_ms`: see
-        `StorageSettings`."""
+        """`remove_later` runs work after a delay in ms, or immediately if disk space is low. See `StorageSettings` for
+        `tier_idle_ms`."""
         self._files = files
         self._remove_later = remove_later
         self._tier_idle_ms = tier_idle_ms
@@ -54,17 +54,17 @@ class LogRetention:
         self._idle = IdleSegments()
 
     def limit(self, limits: RetentionLimits) -> None:
-        """Follows other limits from now on. The metadata log is needed before the partitions that know them."""
+        """Sets the limits. They come late, because the metadata log opens before the partitions that provide them."""
         self._limits = limits
 
     def forget_all_but(self, logs: Iterable[Log]) -> None:
-        """Forgets the readers of deleted logs."""
+        """Discards the read statistics of deleted logs."""
         self._idle.keep((log.topic_id, log.partition) for log in logs)
 
     async def apply(self, log: Log, now_ms: int) -> None:
-        """Removes the segments of one log that are due, and forgets producers that are.
+        """Deletes one log's expired segments, and expires its producers.
 
-        `now_ms` is 0 while the node's clock is in doubt. Then only the size of the log counts.
+        `now_ms` is 0 while the broker's clock is untrusted, in which case only size limits apply.
         """
         if len(log.producers):
             log.producers.expire(now_ms, self._limits.producer_expiration_ms())
@@ -84,7 +84,7 @@ class LogRetention:
             await self._drop(log, count)
 
     async def drop_below_start(self, log: Log) -> None:
-        """Removes segments below the log's start, which DeleteRecords moves, whatever `cleanup.policy` is."""
+        """Deletes the segments below the log start offset, regardless of `cleanup.policy`."""
         gone = _below_start(log)
         if gone == len(log.segments):
             _try(log, log.write_pending)  # records in memory belong to the newest segment
@@ -93,7 +93,7 @@ class LogRetention:
             await self._drop(log, gone)
 
     async def _retain_locally(self, log: Log, now_ms: int) -> None:
-        """Segments that are in the cloud tier, too, leave the disk; so do those that lie below the log's start."""
+        """Removes local segments that are also in the cloud tier, or that are below the log start offset."""
         await self.drop_below_start(log)
         if log.closed:
             return
@@ -111,7 +111,7 @@ class LogRetention:
             await self._drop(log, count, tiered=True)
 
     def _expired(self, log: Log, now_ms: int, until: int, *, local: bool = False) -> int:
-        """Returns the number of segments that may be deleted. None of them ends behind `until`."""
+        """Returns the number of segments that may be deleted, none of which ends after `until`."""
         config = log.config
         count = expired(
             log.segments.all,
@@ -174,9 +174,9 @@ def _below_start(log: Log) -> int:
 
 
 class IdleSegments:
-    """Finds segments of all logs of a node that were not read from the disk for a while.
+    """Finds the segments, across a broker's logs, that have not been read from disk for a while.
 
-    A segment counts as read when it is seen first. So no segment is idle right after a start.
+    A segment counts as read when it is first seen, so none is idle right after startup.
     """
 
     def __init__(self) -> None:
@@ -184,9 +184,9 @@ class IdleSegments:
         """Number of reads and the time of its last change, by log and base offset."""
 
     def count(self, log: Hashable, segments: Sequence[Segment], *, until: int, idle_ms: int, now_ms: int) -> int:
-        """Counts a log's oldest closed segments that were not read for `idle_ms` and end by `until`.
+        """Counts a log's oldest closed segments that end by `until` and have not been read for `idle_ms`.
 
-        The last of `segments` is the active one. With -1 for `idle_ms`, no segment is ever idle.
+        The last of `segments` is the active one. If `idle_ms` is -1, no segment is ever idle.
         """
         if idle_ms < 0:
             self._seen.pop(log, None)
@@ -205,7 +205,7 @@ class IdleSegments:
         return count
 
     def keep(self, logs: Iterable[Hashable]) -> None:
-        """Forget all others."""
+        """Discards the state of all other logs."""
         kept = set(logs)
         for gone in [log for log in self._seen if log not in kept]:
             del self._seen[gone]
@@ -215,14 +215,14 @@ WAITS_FOR_TABLE_MS: Final = 86_400_000
 
 
 class Extent(Protocol):
-    """Facts about a segment that retention depends on."""
+    """The properties of a segment that retention depends on."""
 
     @property
     def size(self) -> int: ...
 
     @property
     def newest_ms(self) -> int:
-        """The time of the newest record, or of the file where no record has one."""
+        """The largest record timestamp, or the file's modification time if no record has one."""
         ...
 
     @property
@@ -231,14 +231,14 @@ class Extent(Protocol):
 
 @dataclass(frozen=True, slots=True)
 class GroupWait:
-    """Retention keeps the records from `offset` on, as long as the log is no larger than `most_bytes`."""
+    """Retention keeps the records from `offset` onward, as long as the log does not exceed `most_bytes`."""
 
     offset: int
     most_bytes: int
 
 
 def wait_of(log: Log) -> GroupWait | None:
-    """Returns None if retention waits for no group."""
+    """Returns the wait, or None if retention is not waiting for any group."""
     if not log.config.sprawl_retention_wait_groups or log.waits_from is None:
         return None
     return GroupWait(log.waits_from, log.config.sprawl_retention_wait_bytes)
@@ -261,13 +261,13 @@ def expired(
     lacking: int | None = None,
     wait: GroupWait | None = None,
 ) -> int:
-    """Returns the number of oldest segments to delete. -1 means no limit.
+    """Returns the number of oldest segments to delete. A limit of -1 means unlimited.
 
-    `lacking` is the first offset that the topic's table lacks. Its records stay for a day longer, and for a day if the
-    log is too large.
+    A segment is deleted if all its records are too old, if the log is large enough without it, or if DeleteRecords has
+    moved the log start past it, but never before it is fully committed.
 
-    A segment is deleted if all its records are too old, if the log is large enough without it, or if DeleteRecords
-    moved the start behind it; but never before all of it is committed.
+    `lacking` is the first offset that is not yet in the topic's Iceberg table. Those records are kept for one extra
+    day, under both the time and the size limit.
     """
     total = sum(segment.size for segment in segments) if retention_bytes >= 0 or wait is not None else 0
     count = 0

@@ -1,8 +1,8 @@
-"""Finds damaged records on the disk while other replicas still have sound copies.
+"""Detects corrupt records on disk while other replicas still have intact copies.
 
-The scrubber slowly reads and checks every closed segment once per `sprawl.scrub.interval.ms`. A damaged replica leaves
-the ISR and is repaired from its leader, as when a client's read finds the damage. The index of each log stores the time
-of the last complete check, so that a node does not check all logs again after a restart.
+The scrubber slowly reads and verifies every closed segment once per `sprawl.scrub.interval.ms`. A damaged replica
+leaves the ISR and is repaired from its leader, just as if a client's read had found the damage. Each log's index stores
+the time of the last complete check, so that a restart does not scrub all logs again.
 """
 
 from __future__ import annotations
@@ -45,7 +45,7 @@ class Scrubber:
         self.found_damaged = 0
 
     async def run(self) -> None:
-        """Ends with the node."""
+        """Runs until the broker stops."""
         interval_ms = self._settings.interval_ms
         if interval_ms < 0:
             await asyncio.Event().wait()

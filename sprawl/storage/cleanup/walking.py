@@ -1,7 +1,7 @@
-"""Reads a segment from its beginning to its end, and lets other tasks run in between.
+"""Reads a whole segment sequentially, yielding to other tasks in between.
 
-`batches` reads and verifies a closed segment of a log, for compaction and the scrubber. `whole_batches` takes the bytes
-of a segment from anywhere else, such as the bucket.
+`batches` reads and verifies a log's closed segment, for compaction and the scrubber. `whole_batches` takes a segment's
+bytes from any other source, such as the bucket.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ _LONGEST_PAUSE: Final = 1.0
 
 
 class Pace:
-    """Limits the average bytes per second. The limit is read each time, because it may change."""
+    """Limits the average bytes/s. The limit is reread each time, because it may change."""
 
     def __init__(self, bytes_per_second: Callable[[], float]) -> None:
         self._bytes_per_second = bytes_per_second
@@ -44,10 +44,10 @@ class Pace:
 
 
 async def batches(log: Log, segment: Segment, pace: Pace) -> AsyncIterator[tuple[memoryview, BatchHeader]]:
-    """Yields each batch, and its header.
+    """Yields each batch with its header.
 
-    Raises `ApiError` where the segment is damaged, which the log knows of then; `OSError`, `CutError`, and `ValueError`
-    once the segment is gone.
+    Raises `ApiError` at any damage, after reporting it to the log. Raises `OSError`, `CutError` or `ValueError` if the
+    segment has been removed.
     """
     position, due, step = 0, segment.base_offset, 0
     while position < segment.size:
@@ -62,7 +62,7 @@ async def batches(log: Log, segment: Segment, pace: Pace) -> AsyncIterator[tuple
 
 
 async def whole_batches(pieces: AsyncIterator[Buffer], in_thread: InThread) -> AsyncIterator[memoryview]:
-    """Cuts the pieces anew, so that no batch spans two. Raises `ProtocolError` for bytes that are no whole batch."""
+    """Re-splits the chunks at batch boundaries. Raises `ProtocolError` for an incomplete batch."""
     rest = b""
     async for piece in pieces:
         data = memoryview(rest + piece)

@@ -1,4 +1,4 @@
-"""Lets another process of this machine read batches of a log from their file."""
+"""Lets another process on this host read a log's batches directly from their file."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ _AT_ONCE: Final = 4 * 1024 * 1024
 
 
 class BatchesInFile(NamedTuple):
-    """Place of whole batches of one leader epoch that follow each other without gaps."""
+    """The location of contiguous whole batches from one leader epoch."""
 
     path: str
     position: int
@@ -25,7 +25,7 @@ class BatchesInFile(NamedTuple):
     epoch: int
 
     def read(self) -> Iterator[Buffer]:
-        """Yields some megabytes at a time. Ends early if the file does not have the batches any more, or is damaged."""
+        """Yields a few megabytes at a time. It stops early if the file is damaged, or no longer has the batches."""
         at, behind, due, room = self.position, self.position + self.size, self.begin, _AT_ONCE
         while due < self.end:
             try:

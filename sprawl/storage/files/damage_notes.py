@@ -1,10 +1,10 @@
-"""Small files in the directory of a damaged log, which carry the knowledge of the damage over a restart.
+"""Marker files in a damaged log's directory, which persist its damaged state across restarts.
 
-    records-lost       a replay could not bring back records; the segments alone may look sound
-    damage-found       wrong bytes are damage, and must not pass for a write that a power failure has torn
+    records-lost       WAL replay could not restore records, although the segments may look intact
+    damage-found       invalid bytes are corruption, and must not be mistaken for a write torn by a power failure
     no-other-replica   no replica can repair the log, so an operator may accept the loss (`storage/salvage.py`)
 
-The functions raise `OSError`. Only `note_lost_records` syncs.
+The functions raise `OSError`. Only `note_lost_records` fsyncs.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ def note_lost_records(files: FileSystem, directory: str, reason: str) -> None:
 
 
 def lost_records(files: FileSystem, directory: str) -> str | None:
-    """Returns the reason of `note_lost_records`; None if there is none."""
+    """Returns the reason given to `note_lost_records`, or None."""
     path = f"{directory}/{RECORDS_LOST}"
     return files.read_bytes(path).decode(errors="replace").strip() if files.exists(path) else None
 
@@ -45,7 +45,7 @@ def note_no_other_replica(files: FileSystem, directory: str, leader_epoch: int) 
 
 
 def only_replicas_epoch(files: FileSystem, directory: str) -> int | None:
-    """Returns the partition's leader epoch if the log is damaged and has no other replica; None otherwise."""
+    """Returns the partition's leader epoch if the log is damaged and has no other replica, and otherwise None."""
     try:
         return int(files.read_bytes(f"{directory}/{_NO_OTHER_REPLICA}"))
     except (FileNotFoundError, ValueError):

@@ -1,9 +1,9 @@
-"""The partition directories of a data directory: their names, and their topics.
+"""The partition directories in a data directory, and the topics that own them.
 
-Named as Kafka names them, `topic-0`, with Kafka's `partition.metadata` inside, which holds the topic's id: a topic that
-was deleted and made again by the same name has another. A directory to be deleted is renamed first.
+As in Kafka, a directory is named `topic-0` and contains `partition.metadata` with the topic ID, which distinguishes a
+recreated topic from its deleted namesake. A directory is renamed before it is deleted.
 
-Call functions that make or rename a directory in a thread, because they wait for the disk.
+Functions that create or rename a directory block on the disk, so call them in a thread.
 """
 
 from __future__ import annotations
@@ -44,7 +44,7 @@ def write_metadata(files: FileSystem, path: str, topic_id: UUID) -> None:
 
 
 def read_metadata(files: FileSystem, path: str) -> UUID | None:
-    """Returns the topic's id; None if the file is missing or unreadable."""
+    """Returns the topic ID, or None if the file is missing or unreadable."""
     try:
         lines = files.read_bytes(f"{path}/{METADATA_FILE}").decode().splitlines()
         fields = dict(line.split(": ", 1) for line in lines if line)
@@ -54,10 +54,10 @@ def read_metadata(files: FileSystem, path: str) -> UUID | None:
 
 
 def claim(files: FileSystem, path: str, topic_id: UUID) -> None:
-    """Make the directory the topic's, durably; what another topic of the same name left there is set aside.
+    """Durably assigns the directory to the topic, and sets aside anything left by another topic of the same name.
 
-    The metadata is written last. So a directory that has it needs nothing more, and a start with thousands of them does
-    not wait for the disk.
+    The metadata is written last, so a directory that has it needs no further work, and starting with thousands of them
+    does not wait for the disk.
     """
     owner = read_metadata(files, path)
     if owner == topic_id:
@@ -71,10 +71,10 @@ def claim(files: FileSystem, path: str, topic_id: UUID) -> None:
 
 
 def set_aside(files: FileSystem, path: str, topic_id: UUID, ending: str) -> str:
-    """Renames a directory durably to a unique name, and returns that name.
+    """Durably renames a directory to a unique name, and returns that name.
 
-    A replica may come and go again before its former directory is deleted. The name keeps the partition's number,
-    because other threads rename the topic's other partitions meanwhile.
+    It must be unique because a replica may be added and removed again before its old directory is deleted. It keeps the
+    partition number, because other threads rename the topic's other partitions concurrently.
     """
     parent, own_name = posixpath.split(path)
     topic, dash, number = own_name.rpartition("-")

@@ -1,4 +1,4 @@
-"""Stores the stamps of this data directory, and those that other nodes have shown (`base/contract/stamps.py`)."""
+"""Stores this data directory's stamps, and those that other brokers have presented (`base/contract/stamps.py`)."""
 
 from __future__ import annotations
 
@@ -51,14 +51,14 @@ def _without_past(runtime: Runtime, past: DirectoryPast) -> _StampsFile:
 
 
 def forget_stamps(runtime: Runtime, directory: str) -> None:
-    """Makes a stopped directory the present one, whatever its witnesses know. Raises `OSError`."""
+    """Declares a stopped directory current, regardless of what its witnesses have recorded. Raises `OSError`."""
     path = f"{directory}/{STAMPS_FILE}"
     runtime.files.write_atomic(path, _without_past(runtime, _read(runtime, path).past).pack())
 
 
 class DirectoryStamps:
     def __init__(self, runtime: Runtime, directory: str, directory_id: str, on_stale: Callable[[str], None]) -> None:
-        """`on_stale` gets the evidence that the directory is an old copy. Raises `OSError`."""
+        """`on_stale` receives the evidence that the directory is a stale copy. Raises `OSError`."""
         self._runtime = runtime
         self._path = f"{directory}/{STAMPS_FILE}"
         self.directory_id = directory_id
@@ -81,7 +81,7 @@ class DirectoryStamps:
         return self._stored.past
 
     def check(self, stamp: DirectoryStamp | None, witness: str) -> bool:
-        """Returns False, and stops the node, if this directory lacks the stamp that a witness has of it."""
+        """Returns False, and stops the broker, if this directory lacks a stamp that a witness has recorded for it."""
         if stamp is None or self.past.has(stamp):
             return True
         own = f"is from {moment_text(self.past.stamps[-1].time_ms)}" if self.past.stamps else "is older"
@@ -89,7 +89,7 @@ class DirectoryStamps:
         return False
 
     def witness(self, shown: ShownPast) -> DirectoryStamp | None:
-        """Notes the newest stamp of another node, unless that node is an old copy. Returns the stamp that counts."""
+        """Records another broker's latest stamp, unless that broker is a stale copy. Returns the effective stamp."""
         known = self.witnessed.pop(shown.directory_id, None)
         if shown.past.stamps and (known is None or shown.past.has(known)):
             known = shown.past.stamps[-1]
@@ -100,7 +100,7 @@ class DirectoryStamps:
         return known
 
     async def advance(self) -> None:
-        """Stores a new stamp if the directory has changed, and those of other nodes. Keeps the last on a full disk."""
+        """Stores a new stamp if the directory has changed, and other brokers' stamps. A full disk keeps the last one."""
         await self._until_idle()
         progress = self.progress()
         stamp = self.newest if self.newest is not None and progress == self._stamped_progress else self._next_stamp()

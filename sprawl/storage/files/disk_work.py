@@ -1,4 +1,4 @@
-"""Runs work that waits for the disk in threads, so that a slow disk does not hold up the event loop."""
+"""Runs blocking disk operations in threads, so that a slow disk does not block the event loop."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ Ts = TypeVarTuple("Ts")
 
 
 class DiskWork:
-    """The work of one owner. A thread cannot be cancelled, so the owner awaits `ended` before it gives up its files."""
+    """One owner's disk operations. Threads cannot be cancelled, so the owner awaits `ended` before it releases files."""
 
     __slots__ = ("_running", "_runtime")
 
@@ -22,13 +22,13 @@ class DiskWork:
         self._running: set[asyncio.Future[Any]] = set()
 
     async def run(self, work: Callable[[*Ts], R], *arguments: *Ts) -> R:
-        """Calls `work` in a thread. The call goes on if the caller is cancelled."""
+        """Calls `work` in a thread. The call continues even if the caller is cancelled."""
         running = asyncio.ensure_future(self._runtime.in_disk_thread(lambda: work(*arguments)))
         self._running.add(running)
         running.add_done_callback(self._running.discard)
         return await asyncio.shield(running)
 
     async def ended(self) -> None:
-        """Waits for the work that has begun."""
+        """Waits for all operations that have started."""
         if self._running:
             await asyncio.wait(self._running)

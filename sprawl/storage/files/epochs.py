@@ -1,7 +1,7 @@
-"""The leader epochs of one log: which epoch began at which offset (KIP-101, KIP-279).
+"""A log's leader epoch cache, which maps each epoch to its start offset (KIP-101, KIP-279).
 
-Pure. Epochs and their start offsets both ascend; an epoch that wrote nothing is superseded by the next one that
-starts at the same offset.
+Epochs and start offsets both ascend. An epoch without records is superseded by the next one that starts at the same
+offset.
 """
 
 from __future__ import annotations
@@ -23,13 +23,14 @@ class LeaderEpochs:
 
     @property
     def latest(self) -> int:
-        """The newest epoch; -1 if none is known."""
+        """The latest epoch, or -1 if there is none."""
         return self._entries[-1][0] if self._entries else -1
 
     def assign(self, epoch: int, start_offset: int) -> bool:
-        """Notes that `epoch` writes from `start_offset` on. Returns True if that was news.
+        """Records that `epoch` starts at `start_offset`. Returns True if the cache changed.
 
-        An older epoch replaces newer ones that wrote nothing, because their leaders gave way before they had records.
+        An older epoch replaces newer ones that have no records, because their leaders were replaced before they wrote
+        any.
         """
         if self._entries and self._entries[-1][0] == epoch:  # as for nearly every batch
             return False
@@ -43,7 +44,7 @@ class LeaderEpochs:
         return True
 
     def precede(self, entries: Iterable[tuple[int, int]]) -> None:
-        """Adds earlier epochs from another source, in ascending order."""
+        """Prepends earlier epochs from another source, given in ascending order."""
         if not self._entries:
             for epoch, start in entries:
                 self.assign(epoch, start)
@@ -55,14 +56,14 @@ class LeaderEpochs:
         self._entries[:0] = [entry for entry in earlier if entry[0] <= epoch]
 
     def epoch_of(self, offset: int) -> int:
-        """The epoch that wrote `offset`; -1 if that is not known."""
+        """Returns the epoch that wrote `offset`, or -1 if it is unknown."""
         if self._entries and offset >= self._entries[-1][1]:
             return self._entries[-1][0]
         at = bisect_right(self._entries, offset, key=lambda entry: entry[1]) - 1
         return self._entries[at][0] if at >= 0 else -1
 
     def end_offset_for(self, epoch: int, log_end_offset: int) -> tuple[int, int]:
-        """The largest epoch not above `epoch`, and the offset at which it ended; (-1, -1) if none is that old."""
+        """Returns the largest epoch not above `epoch` and its end offset, or (-1, -1) if there is none."""
         if epoch < 0 or not self._entries:
             return -1, -1
         if epoch == self._entries[-1][0]:  # followers ask for this thousands of times a second
@@ -76,21 +77,21 @@ class LeaderEpochs:
         return self._entries[at][0], end
 
     def before(self, offset: int) -> tuple[tuple[int, int], ...]:
-        """The entries of epochs that began below `offset`."""
+        """Returns the entries of the epochs that started below `offset`."""
         return tuple(entry for entry in self._entries if entry[1] < offset)
 
     def within(self, start: int, end: int) -> tuple[tuple[int, int], ...]:
-        """The entries of epochs that wrote offsets from `start` up to `end`; the first one counts from `start`."""
+        """Returns the entries of the epochs with offsets from `start` up to `end`, the first one clipped to `start`."""
         at = max(bisect_right(self._entries, start, key=lambda entry: entry[1]) - 1, 0)
         return tuple((epoch, max(first, start)) for epoch, first in self._entries[at:] if first < end)
 
     def truncate_end(self, offset: int) -> None:
-        """Forget epochs that began at or behind `offset`."""
+        """Removes the epochs that started at or after `offset`."""
         while self._entries and self._entries[-1][1] >= offset:
             self._entries.pop()
 
     def truncate_start(self, offset: int) -> None:
-        """The log begins at `offset` now: older epochs are forgotten, the one it lies in begins there."""
+        """Removes the epochs before the new log start `offset`, and clips the one that contains it."""
         at = bisect_right(self._entries, offset, key=lambda entry: entry[1]) - 1
         if at >= 0:
             self._entries[: at + 1] = [(self._entries[at][0], offset)]

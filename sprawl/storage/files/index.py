@@ -1,19 +1,20 @@
-"""The index beside the logs: what is looked up by key, in one RocksDB store for all logs of a data directory.
+"""The index of a data directory's logs, in a single RocksDB store.
 
-In and out: positions by offset and by time, facts about closed segments, checkpoints. All of it can be derived from the
-segment files. After a power failure its newest part may be missing; `log/recovery.py` reads the files from the last
-checkpoint on. Keys are the log's id (topic id and partition, 20 bytes), a letter for the kind, and big-endian numbers:
+It holds positions by offset and by timestamp, the extents of closed segments, and checkpoints, all of which can be
+rebuilt from the segment files. After a power failure its latest entries may be missing, so `log/recovery.py` reads the
+files from the last checkpoint onward. A key is the log's ID (topic ID and partition, 20 bytes), a letter for the type,
+and big-endian numbers:
 
-    o segment, offset      -> position, largest timestamp before it     sparse, about one each index.interval.bytes
-    t segment, timestamp, offset -> position                            the same places, by time
-    q segment              -> producer states where it begins
+    o segment, offset      -> position, largest timestamp before it     sparse, about one per index.interval.bytes
+    t segment, timestamp, offset -> position                            the same positions, by timestamp
+    q segment              -> producer states at the segment's start
     s segment              -> size, next offset, largest timestamp and the base offset of the batch that has it
-    n segment              -> the same of the file that takes the segment's place: a swap is under way
-    d                      -> up to where the log is compacted
+    n segment              -> the same for the segment's replacement, while a swap is in progress
+    d                      -> the offset up to which the log is compacted
     e                      -> the tombstones that compaction has kept and removed (`TombstoneSpan`)
-    a marker's offset      -> an aborted transaction: producer id, first offset, last stable offset
+    a marker's offset      -> an aborted transaction: producer ID, first offset, last stable offset
     h                      -> high watermark, and the leader epoch of the record before it
-    v                      -> when all closed segments were last found sound, in milliseconds
+    v                      -> time of the last complete scrub, in milliseconds
     c                      -> JSON: checkpoint (see `Checkpoint`)
     p                      -> producer states as of the checkpoint
     q 2^63 - 1             -> JSON, a line feed and producer states: the written checkpoint (see `note_written`)
@@ -76,7 +77,7 @@ class SegmentFacts:
 
 @dataclass(frozen=True, slots=True)
 class Checkpoint:
-    """Up to where a log was known to be on stable storage and the index to be complete."""
+    """A recovery point, up to which the log is on stable storage and its index is complete."""
 
     offset: int
     segment: int
@@ -89,8 +90,11 @@ class Checkpoint:
 
 
 class IndexStore:
-    """The store of all logs. It may fail, usually on a full disk. The logs then continue without it: look-ups become
-    longer walks through the files. `reopen` mends it."""
+    """The RocksDB store for all logs.
+
+    If it fails, usually on a full disk, the logs continue without it and lookups scan more of their files, until
+    `reopen` restores it.
+    """
 
     def __init__(
         self,
@@ -110,7 +114,7 @@ class IndexStore:
 
     @property
     def busy(self) -> bool:
-        """A flush is under way: the store may not be closed under it."""
+        """True while a flush is running, during which the store must not be closed."""
         return self._flushing is not None and not self._flushing.done()
 
     def get(self, key: bytes) -> bytes | None:
@@ -136,15 +140,15 @@ class IndexStore:
             self._note(error)
 
     async def flush(self) -> None:
-        """Everything written before this call survives a crash, unless the store is `broken` afterwards.
+        """Makes all earlier writes durable, unless the store is `broken` afterward.
 
-        Only one runs at a time, and serves all callers. It continues if they are cancelled.
+        One flush runs at a time and serves all callers. It continues even if they are cancelled.
         """
         if self.broken is None:
             await self.try_flush()
 
     async def try_flush(self) -> None:
-        """Flushes also a store that is `broken`. This waits out hanging syncs, which would block `reopen`."""
+        """Flushes even a `broken` store, to wait out any hanging fsync that would block `reopen`."""
         if self._flushing is not None and not self._flushing.done():
             await asyncio.wait({self._flushing})
         if self._flushing is None or self._flushing.done():
@@ -171,7 +175,7 @@ class IndexStore:
         await self._in_thread(self._close)
 
     def _close(self) -> None:
-        """A store that cannot write its last changes reports this again, and is closed anyway."""
+        """Closes the store, even if it reports again that it cannot write its last changes."""
         try:
             self._store.close()
         except OSError as error:
@@ -200,16 +204,17 @@ class LogIndex:
 
     @property
     def broken(self) -> bool:
-        """Returns whether the store lacks something that was written."""
+        """Returns whether the store has lost a write."""
         return self._store.broken is not None
 
     def write(self, changes: list[Change]) -> None:
         self._store.write(changes)
 
     def place(self, segment: int, offset: int, position: int, timestamp_before: int) -> list[Change]:
-        """`timestamp_before`: the largest timestamp in the segment before `position`.
+        """Indexes a position. `timestamp_before` is the segment's largest timestamp before `position`.
 
-        Leaves most positions out while the store is behind. Lookups then read more headers of the segment."""
+        Most positions are skipped while the store is lagging, so lookups then scan more batch headers.
+        """
         if self._store.is_behind:
             sparse_place = segment, position // _SPARSE_BYTES
             if sparse_place == self._sparse_place:
@@ -223,14 +228,14 @@ class LogIndex:
         return changes
 
     def place_of(self, segment: int, offset: int) -> tuple[int, int]:
-        """A position in the segment at or before the batch that holds `offset`, and the offset that is due there."""
+        """Returns a position at or before the batch that contains `offset`, and the offset expected there."""
         start = self._id + b"o" + _TWO.pack(segment, 0)
         for key, value in self._store.scan_back(start, self._id + b"o" + _TWO.pack(segment, offset + 1)):
             return int(_ENTRY.unpack(value)[0]), int(_LONG.unpack(key[-_LONG.size :])[0])
         return 0, segment
 
     def place_before(self, segment: int, timestamp: int) -> tuple[int, int]:
-        """Returns, as `place_of`, a position before which the segment has no record of `timestamp` or newer."""
+        """Like `place_of`, for a position before which the segment has no record at or after `timestamp`."""
         start = self._id + b"t" + _THREE.pack(segment, 0, 0)
         for key, value in self._store.scan_back(start, self._id + b"t" + _THREE.pack(segment, max(timestamp, 0), 0)):
             return int(_LONG.unpack(value)[0]), int(_LONG.unpack(key[-_LONG.size :])[0])
@@ -243,7 +248,7 @@ class LogIndex:
         return [(self._id + b"q" + _LONG.pack(segment), producers)]
 
     def producers_at(self, segment: int) -> bytes | None:
-        """Returns the producer states at the beginning of the segment; None if they were not noted."""
+        """Returns the producer states at the segment's start, or None if they were not stored."""
         return self._store.get(self._id + b"q" + _LONG.pack(segment))
 
     def facts(self, segment: int) -> SegmentFacts | None:
@@ -260,7 +265,7 @@ class LogIndex:
         self.forget_places(segment)
 
     def forget_places(self, segment: int) -> None:
-        """Look-ups in the segment begin at its beginning."""
+        """Removes a segment's positions, so that lookups scan it from the start."""
         for kind, start, end in (
             (b"o", _TWO.pack(segment, 0), _TWO.pack(segment, _LIMIT)),
             (b"t", _THREE.pack(segment, 0, 0), _THREE.pack(segment, _LIMIT, 0)),
@@ -268,11 +273,11 @@ class LogIndex:
             self._store.delete_range(self._id + kind + start, self._id + kind + end)
 
     def swapping(self, segment: int, facts: SegmentFacts) -> None:
-        """Another file takes the segment's place, or has taken it."""
+        """Records that another file is replacing the segment, or has replaced it."""
         self._store.write([(self._id + b"n" + _LONG.pack(segment), _SEGMENT.pack(*astuple(facts)))])
 
     def swapped(self, segment: int) -> list[Change]:
-        """The segment's places are complete again."""
+        """Records that the segment's positions are complete again."""
         return [(self._id + b"n" + _LONG.pack(segment), None)]
 
     def swaps(self) -> dict[int, SegmentFacts]:
@@ -300,12 +305,12 @@ class LogIndex:
         self._store.delete_range(self._id + b"a" + _LONG.pack(0), self._id + b"a" + _LONG.pack(offset))
 
     def compacted_until(self) -> int:
-        """0 where nothing is noted."""
+        """Returns the offset up to which the log is compacted, or 0."""
         noted = self._store.get(self._id + b"d")
         return 0 if noted is None else int(_LONG.unpack(noted)[0])
 
     def high_watermark(self) -> tuple[int, int]:
-        """Returns the stored high watermark, and the leader epoch of the record before it; (0, -1) if there is none."""
+        """Returns the stored high watermark and the leader epoch of the record before it, or (0, -1)."""
         stored = self._store.get(self._id + b"h")
         return (0, -1) if stored is None else _ENTRY.unpack(stored)
 
@@ -313,7 +318,7 @@ class LogIndex:
         return self._id + b"h", _ENTRY.pack(high_watermark, epoch)
 
     def scrubbed_ms(self) -> int:
-        """0: never."""
+        """Returns the time of the last complete scrub, or 0 if there has been none."""
         if self._scrubbed_ms is None:
             noted = self._store.get(self._id + b"v")
             self._scrubbed_ms = 0 if noted is None else int(_LONG.unpack(noted)[0])
@@ -327,7 +332,7 @@ class LogIndex:
         self._store.write([(self._id + b"d", _LONG.pack(until))])
 
     def forget_compacted(self, offset: int) -> None:
-        """Lets compaction begin at `offset` again, because records from there on may come from another replica."""
+        """Restarts compaction at `offset`, because later records may come from another replica."""
         if self.compacted_until() > offset:
             self.note_compacted(offset)
 
@@ -339,7 +344,7 @@ class LogIndex:
         self._store.write([(self._id + b"e", spans or None)])
 
     def forget_behind(self, segment: int, offset: int) -> None:
-        """Forgets the log from `offset` on, which `segment` holds. The checkpoint stays as it is."""
+        """Removes the entries from `offset` onward, which is in `segment`. The checkpoint is unchanged."""
         self._written = None
         start, end = self._id + b"o" + _TWO.pack(segment, offset), self._id + b"o" + _TWO.pack(segment, _LIMIT)
         by_time: list[Change] = []
@@ -361,7 +366,7 @@ class LogIndex:
             self._store.delete_range(self._id + kind + first, self._id + kind + _LONG.pack(_LIMIT))
 
     def offset_at(self, segment: int, position: int) -> int:
-        """The offset of a batch of the segment that lies at `position` or before; the nearest that is known."""
+        """Returns the offset of the nearest indexed batch at or before `position` in the segment."""
         start, end = self._id + b"o" + _TWO.pack(segment, 0), self._id + b"o" + _TWO.pack(segment, _LIMIT)
         for key, value in self._store.scan_back(start, end):
             if _ENTRY.unpack(value)[0] <= position:
@@ -369,7 +374,7 @@ class LogIndex:
         return segment
 
     async def flush(self) -> None:
-        """Makes everything written survive a crash, unless the store is `broken` then."""
+        """Makes all writes durable, unless the store is `broken` afterward."""
         await self._store.flush()
 
     @property
@@ -378,15 +383,15 @@ class LogIndex:
         return self._written is not None and self._written[0] == self._store.openings
 
     def has(self, checkpoint: Checkpoint) -> bool:
-        """Returns whether this checkpoint is the last that was written. The log has not changed since then."""
+        """Returns whether this is the last checkpoint that was written, so that the log has not changed since."""
         return self._written == (self._store.openings, checkpoint)
 
     def confirm(self, checkpoint: Checkpoint) -> None:
-        """The last checkpoint of the former process is still true, and nothing in the index lies behind it."""
+        """Records that the previous process's last checkpoint is still valid, and that the index has nothing past it."""
         self._written = (self._store.openings, checkpoint)
 
     def checkpoint(self, checkpoint: Checkpoint, producers: bytes, aborted: Iterable[TransactionIndexEntry]) -> None:
-        """`aborted`: all up to the checkpoint. They are written again if the store has broken since the last one."""
+        """Writes a checkpoint. `aborted` has all transactions up to it, which are rewritten if the store has failed."""
         openings = self._store.openings
         if self._complete_in != openings:
             self._store.write([self.aborted(each) for each in aborted])
@@ -407,17 +412,17 @@ class LogIndex:
             return None  # damaged, or from another version: recovery derives it from the log
 
     def note_written(self, checkpoint: Checkpoint, producers: bytes, place: str) -> None:
-        """Notes a checkpoint up to which the log is written, but not synced.
+        """Stores a checkpoint up to which the log is written but not fsynced.
 
-        `place` names the run of the machine and the directory: only there does the page cache have these bytes. The
-        next checkpoint replaces it.
+        `place` identifies the host's boot and the directory, because only that page cache has these bytes. The next
+        checkpoint replaces it.
         """
         if self._complete_in == self._store.openings:
             text = json.dumps({"place": place, **asdict(checkpoint)}, separators=(",", ":")).encode()
             self._store.write([(self._id + _WRITTEN, text + b"\n" + producers)])
 
     def written_checkpoint(self, place: str) -> tuple[Checkpoint, bytes] | None:
-        """Returns the checkpoint of `note_written`, and the producer states; None if there is none for `place`."""
+        """Returns the checkpoint of `note_written` with its producer states, or None if there is none for `place`."""
         text, _, producers = (self._store.get(self._id + _WRITTEN) or b"").partition(b"\n")
         try:
             fields = json.loads(text)
@@ -426,11 +431,11 @@ class LogIndex:
             return None
 
     def forget_written(self) -> None:
-        """The files may not have what was written: the next start verifies everything behind the last checkpoint."""
+        """Removes the written checkpoint after writes may have been lost, so that the next startup verifies them."""
         self._store.write([(self._id + _WRITTEN, None)])
 
     def forget_checkpoints(self) -> None:
-        """Lets the next start read the whole log."""
+        """Removes all checkpoints, so that the next startup reads the whole log."""
         self._written = None
         self._store.write([(self._id + key, None) for key in (b"c", b"p", _WRITTEN)])
 

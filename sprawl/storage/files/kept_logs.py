@@ -1,9 +1,10 @@
-"""The directories of deleted topics that may come back.
+"""The retained directories of deleted topics, which can still be undeleted.
 
-A kept directory is complete and synced, has a name that no log uses, and holds a note that describes its log. The note
-is written before the directory is renamed, and removed before any other file. So a directory with a note is whole.
+A retained directory is complete and fsynced, has a name that no log uses, and contains a file that describes its log.
+That file is written before the directory is renamed, and removed before any other file, so a directory that has it is
+complete.
 
-Call these functions in a thread, because they wait for the disk. They raise `OSError`.
+These functions block on the disk, so call them in a thread. They raise `OSError`.
 """
 
 from __future__ import annotations
@@ -28,7 +29,7 @@ def write_note(files: FileSystem, path: str, kept: KeptLog) -> None:
 
 
 def find_kept_logs(files: FileSystem, root: str) -> dict[str, KeptLog]:
-    """Returns the kept logs by path. Removes directories whose removal had begun."""
+    """Returns the retained logs by path, and finishes removing partially removed directories."""
     logs = {}
     for name in files.list(root):
         if name.endswith(KEPT):
@@ -41,7 +42,7 @@ def find_kept_logs(files: FileSystem, root: str) -> dict[str, KeptLog]:
 
 
 def bring_back(files: FileSystem, kept_path: str, path: str, topic_id: UUID) -> None:
-    """Renames a kept directory to that of a log. Can be repeated after an error."""
+    """Renames a retained directory back to a log directory. It is safe to retry after an error."""
     if files.exists(kept_path):
         if files.exists(path):
             set_aside(files, path, read_metadata(files, path) or topic_id, STRAY)
@@ -56,7 +57,7 @@ def is_whole(files: FileSystem, path: str) -> bool:
 
 
 def remove_kept(files: FileSystem, path: str) -> None:
-    """Needs no room on the disk."""
+    """Removes a retained directory, without needing free disk space."""
     if is_whole(files, path):
         files.remove(f"{path}/{_NOTE}")
         files.sync_dir(path)

@@ -1,6 +1,6 @@
-"""Looks into a batch, for example for the first record of a time, without holding up the event loop.
+"""Inspects a batch's records, for example to find a timestamp, without blocking the event loop.
 
-Looks at once if the batch is small, in a thread otherwise.
+Small batches are inspected inline, and large ones in a thread.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ T = TypeVar("T")
 
 
 def cost_of(header: BatchHeader) -> int:
-    """The bytes that take as long to read as the batch takes to look into, if it is small."""
+    """Returns the cost of inspecting a small batch, as the number of bytes that take as long to read."""
     return header.size + _LIKE * min(header.record_count, FEW_RECORDS)
 
 
@@ -41,7 +41,7 @@ async def look_inside(
     in_thread: InThread,
     limit: int = MAX_DECOMPRESSED,
 ) -> T:
-    """Calls `look` with the batch's decompressed records. Raises as `content_of`, and what `look` raises."""
+    """Calls `look` with the batch's decompressed records. Raises the errors of `content_of` and of `look`."""
     if header.record_count <= FEW_RECORDS:
         try:
             content = content_of(batch, 0, header, _SMALL)
@@ -60,7 +60,7 @@ Times = Iterable[tuple[int, int]]
 
 
 class Located(NamedTuple):
-    """A record found by its time."""
+    """A record found by timestamp."""
 
     offset: int
     timestamp: int
@@ -70,7 +70,7 @@ class Located(NamedTuple):
 async def first_record(
     batch: memoryview, header: BatchHeader, timestamp: int, from_offset: int, in_thread: InThread
 ) -> Located | None:
-    """The first record at or behind `from_offset` whose timestamp is not below `timestamp`."""
+    """Returns the first record at or after `from_offset` whose timestamp is at least `timestamp`."""
 
     def find(times: Times) -> Located | None:
         for time, offset in times:
@@ -82,7 +82,7 @@ async def first_record(
 
 
 async def newest_time(batch: memoryview, header: BatchHeader, from_offset: int, in_thread: InThread) -> int:
-    """The largest timestamp of the records from `from_offset` on; -1 if there are none."""
+    """Returns the largest timestamp from `from_offset` onward, or -1 if there are no such records."""
 
     def find(times: Times) -> int:
         return max((time for time, offset in times if offset >= from_offset), default=-1)

@@ -1,11 +1,12 @@
-"""Stores a log's start beside its segments: `log-start-offset`, and `reset-to` during a reset.
+"""Stores the log start offset next to the segments, in `log-start-offset` and, during a reset, in `reset-to`.
 
-A log whose older part is only in the cloud tier starts before its first segment; `log-start-in-tier` has the offset.
+A log whose older records exist only in the cloud tier starts before its first segment, at the offset in
+`log-start-in-tier`.
 
-A reset is atomic. Once `reset-to` is durable, the old segments are void, and `finish_reset` removes them, now or at
-the next start. Each of its steps may be repeated.
+A reset is atomic. Once `reset-to` is durable, the old segments are void, and `finish_reset` removes them, either
+immediately or at the next startup. Each of its steps is idempotent.
 
-Call functions that write in a thread, because they wait for the disk.
+Functions that write block on the disk, so call them in a thread.
 """
 
 from __future__ import annotations
@@ -23,7 +24,7 @@ _RESET_FILE: Final = "reset-to"
 
 
 def noted_start(files: FileSystem, directory: str) -> int:
-    """0 if none was noted. Raises `OSError`."""
+    """Returns the stored log start offset, or 0. Raises `OSError`."""
     return _offset_in(files, f"{directory}/{_START_FILE}", "remove it to see all records again") or 0
 
 
@@ -33,7 +34,7 @@ def note_start(files: FileSystem, directory: str, offset: int) -> None:
 
 
 def noted_tier_start(files: FileSystem, directory: str) -> int | None:
-    """None: the log begins with its first segment. Raises `OSError`."""
+    """Returns the start offset in the tier, or None if the log starts at its first segment. Raises `OSError`."""
     return _offset_in(files, f"{directory}/{_TIER_FILE}", "remove it to have the log without its part in the tier")
 
 
@@ -43,14 +44,14 @@ def note_tier_start(files: FileSystem, directory: str, offset: int) -> None:
 
 
 def forget_tier_start(files: FileSystem, directory: str) -> None:
-    """Nothing of the log is in the tier, or what is there does not belong to it any more. Raises `OSError`."""
+    """Records that the tier has no records that belong to this log. Raises `OSError`."""
     if files.exists(f"{directory}/{_TIER_FILE}"):
         files.remove(f"{directory}/{_TIER_FILE}")
         files.sync_dir(directory)
 
 
 def begin_reset(files: FileSystem, directory: str, offset: int) -> None:
-    """Drops the log durably, except that it starts at `offset`. Raises `OSError`; the log is unchanged then."""
+    """Durably discards the log, which then starts at `offset`. On `OSError`, the log is unchanged."""
     files.write_atomic(f"{directory}/{_RESET_FILE}", f"{offset}\n".encode())
 
 
@@ -60,7 +61,7 @@ def has_reset(files: FileSystem, directory: str) -> bool:
 
 
 def finish_reset(files: FileSystem, directory: str) -> None:
-    """Completes a reset if one was begun, and leaves one empty segment. Raises `OSError`."""
+    """Completes any pending reset, leaving one empty segment. Raises `OSError`."""
     offset = _offset_in(files, f"{directory}/{_RESET_FILE}", "remove it to have the log as it was")
     if offset is None:
         return

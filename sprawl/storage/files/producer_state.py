@@ -1,7 +1,7 @@
-"""The state of one producer in one log. `producers.py` has the rules that change it.
+"""One producer's state in one log. `producers.py` has the rules that change it.
 
-A *draft* is a state that a log can still take back. The producer's next batches are added to it in place, and it keeps
-all of them. No other state ever changes, so copies of a log's states share these.
+A *draft* is a state that the log can still roll back. The producer's next batches are added to it in place, and it
+keeps all of them. All other states are immutable, so copies of a log's states share them.
 """
 
 from __future__ import annotations
@@ -84,7 +84,7 @@ class Producer:
         return self._with(self._numbers[:], is_draft=self.is_draft)
 
     def before(self, offset: int) -> Producer:
-        """Returns a copy without the batches that begin at or behind `offset`."""
+        """Returns a copy without the batches that start at or after `offset`."""
         numbers = self._numbers
         end = len(numbers)
         while end and numbers[end + _LAST_OFFSET] - numbers[end + _OFFSET_DELTA] >= offset:
@@ -92,7 +92,7 @@ class Producer:
         return self._with(numbers[:end], is_draft=self.is_draft)
 
     def sealed(self) -> Producer:
-        """Returns a copy that is no draft, and has only the remembered batches."""
+        """Returns an immutable copy with only the retained batches."""
         return self._with(self.remembered_numbers(), is_draft=False)
 
     def _with(self, numbers: vec[i64], *, is_draft: bool) -> Producer:
@@ -107,12 +107,12 @@ class Producer:
 
     @property
     def batch_count(self) -> int:
-        """Number of the remembered batches."""
+        """The number of retained batches."""
         return min(len(self._numbers) // _FIELDS, REMEMBERED_BATCHES)
 
     @property
     def batches(self) -> tuple[Batch, ...]:
-        """The remembered batches, oldest first."""
+        """The retained batches, oldest first."""
         return tuple(self._batch_at(-age * _FIELDS) for age in range(self.batch_count, 0, -1))
 
     @property
@@ -125,7 +125,7 @@ class Producer:
 
     @property
     def last_offset(self) -> int:
-        """Offset of the producer's last record; -1 if no batch is remembered."""
+        """The offset of the producer's last record, or -1 if no batch is retained."""
         return self._numbers[_LAST_OFFSET] if len(self._numbers) else -1
 
     @property
@@ -134,19 +134,18 @@ class Producer:
         return (numbers[_SEQUENCE] + numbers[_OFFSET_DELTA] + 1) & 0x7FFFFFFF if len(numbers) else 0
 
     def is_silent_since(self, time_ms: int) -> bool:
-        """Returns whether the last batch is older, and no transaction is open. False if the time of the batch is
-        unknown."""
+        """Returns True if the last batch is older and no transaction is open, and False if its time is unknown."""
         return 0 < self.heard_ms < time_ms and self.transaction_start < 0
 
     def batch_with(self, base_sequence: int, offset_delta: int) -> Batch | None:
-        """Returns the remembered batch with exactly this range of sequences."""
+        """Returns the retained batch with exactly this sequence range."""
         for batch in self.batches:
             if batch.base_sequence == base_sequence and batch.offset_delta == offset_delta:
                 return batch
         return None
 
     def sent_before_abort(self, base_sequence: int) -> bool:
-        """Returns True if a remembered batch begins with this sequence, and an abort marker follows the batch."""
+        """Returns True if a retained batch starts with this sequence, and is followed by an abort marker."""
         for count, batch in enumerate(self.batches, 1):
             if batch.next_sequence == self.first_sequence:
                 return any(earlier.base_sequence == base_sequence for earlier in self.batches[:count])

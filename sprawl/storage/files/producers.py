@@ -1,30 +1,31 @@
-"""The last batches and the open transaction of each producer in one log. Finds repeated batches and gaps.
+"""Tracks each producer's latest batches and open transaction in one log, to detect duplicates and gaps.
 
-Pure, after KIP-98 and KIP-360. In: batch headers, in log order. Out: the place of a repeated batch, or a refusal. The
-last five batches of each producer are kept: as many as a client may have in flight.
+It follows KIP-98 and KIP-360, and does no I/O. It takes batch headers in log order, and keeps each producer's last five
+batches, which is as many as a client may have in flight.
 
     incoming batch                                    decision
-    epoch below the known one                         INVALID_PRODUCER_EPOCH
+    epoch below the current one                       INVALID_PRODUCER_EPOCH
     one of the last five, before an abort marker      UNKNOWN_PRODUCER_ID
-    one of the last five, same epoch, same sequences  duplicate: answered with its first place
+    one of the last five, same epoch, same sequences  duplicate: return the original offsets
     next sequence after the last                      append
     newer epoch, sequence 0                           append
-    sequence 0 after a marker that raised the epoch   append
-    producer not known                                append (its state may have expired)
+    sequence 0 after a marker that bumped the epoch   append
+    unknown producer                                  append (its state may have expired)
     any other sequence                                OUT_OF_ORDER_SEQUENCE_NUMBER
     not transactional, while a transaction is open    INVALID_TXN_STATE
 
-An older sequence is out of order too, because it may carry new records: Sarama up to 1.46.2 begins at 0 again after a
+An older sequence is also out of order, because it may carry new records: Sarama up to 1.46.2 restarts at 0 after a
 broken connection.
 
-librdkafka keeps its epoch when it aborts, and uses the sequences of unanswered batches again for new records. Apache
-Kafka takes these for duplicates, so that the next transaction commits without them. UNKNOWN_PRODUCER_ID makes the
-client abort that transaction, and raise its epoch (KIP-360).
+librdkafka keeps its epoch when it aborts, and reuses the sequences of unacknowledged batches for new records. Apache
+Kafka treats those as duplicates, so the next transaction commits without them. UNKNOWN_PRODUCER_ID instead makes the
+client abort that transaction and bump its epoch (KIP-360).
 
-A transaction begins with its producer's first transactional batch and ends with a marker (KIP-890: a marker of
-protocol version 2 also raises the producer's epoch, so that late batches are refused).
+A transaction starts with its producer's first transactional batch, and ends with a marker. In transaction version 2,
+the marker also bumps the producer's epoch, so that late batches are rejected (KIP-890).
 
-Format of a dump: version 1, then the producers. With transactions: version 2, the transactions, then the same.
+A dump is version 1 followed by the producers or, if there are transactions, version 2 followed by the transactions and
+the producers.
 """
 
 from __future__ import annotations
@@ -87,22 +88,22 @@ class ProducerStates:
         return list(self._producers.items())
 
     def last_offsets(self) -> set[int]:
-        """Returns the last offsets of the batches with each producer's newest sequence number."""
+        """Returns the last offset of each producer's latest batch."""
         return {each.last_offset for each in self._producers.values() if each.batch_count}
 
     def epochs_without_batches(self) -> dict[int, int]:
-        """Returns the epochs of producers that have sent no batch since a marker raised their epoch, by producer id."""
+        """Returns, by producer ID, the epochs of producers that have sent nothing since a marker bumped their epoch."""
         return {key: each.epoch for key, each in self._producers.items() if not each.batch_count}
 
     def in_transaction(self, producer_id: int, epoch: int) -> bool:
-        """Returns whether a transaction of the producer is open that began in this epoch."""
+        """Returns whether the producer has an open transaction that started in this epoch."""
         known = self._producers.get(producer_id)
         return known is not None and known.transaction_start >= 0 and known.epoch == epoch
 
     # -- checking -------------------------------------------------------------------------------------------
 
     def check(self, header: BatchHeader) -> Batch | None:
-        """Returns the earlier append of a repeated batch, or None for a new batch. Raises `ApiError`."""
+        """Returns the original append of a duplicate batch, or None for a new one. Raises `ApiError`."""
         known = self._producers.get(header.producer_id)
         if known is None:
             return None
@@ -142,8 +143,8 @@ class ProducerStates:
     ) -> None:
         """Raises `ApiError` if the marker must not be appended.
 
-        A marker of version 2 has a higher epoch than the transaction. One with the same epoch is a repeated marker if
-        no transaction is open: a coordinator writes it again after a restart (KAFKA-19999).
+        A version 2 marker has a higher epoch than its transaction. One with the same epoch is a retry if no transaction
+        is open, because a coordinator writes it again after a restart (KAFKA-19999).
         """
         known = self._producers.get(producer_id)
         if known is None:
@@ -164,7 +165,7 @@ class ProducerStates:
     # -- noting ---------------------------------------------------------------------------------------------
 
     def update(self, header: BatchHeader, now_ms: int) -> None:
-        """Note a batch of records that is now in the log, at the offset its header has."""
+        """Records a data batch that has been appended at the offset in its header."""
         producer_id = header.producer_id
         producer = self._take_out(producer_id)
         is_outside_transaction = producer is None or producer.transaction_start < 0
@@ -180,14 +181,14 @@ class ProducerStates:
         self._producers[producer_id] = producer
 
     def _take_out(self, producer_id: int) -> Producer | None:
-        """Removes a producer, so that its next state goes to the end of the line."""
+        """Removes a producer, so that its next state is inserted as the most recent."""
         producer = self._producers.get(producer_id)
         if producer is not None:
             del self._producers[producer_id]
         return producer
 
     def _new_draft(self, known: Producer | None, header: BatchHeader, first_sequence: int) -> Producer:
-        """Returns the state that a batch or a marker may change. `first_sequence` counts if its epoch is new."""
+        """Returns a mutable state for a batch or marker. `first_sequence` applies if the epoch is new."""
         self._undo.append((header.base_offset, header.producer_id, known))
         if known is not None and known.epoch == header.producer_epoch:
             draft = Producer(known.epoch, known.first_sequence, known.remembered_numbers(), known.heard_ms)
@@ -202,7 +203,7 @@ class ProducerStates:
     def end_transaction(
         self, header: BatchHeader, marker: TransactionMarker, now_ms: int
     ) -> TransactionIndexEntry | None:
-        """Note a marker that is now in the log. Returns the transaction if it was aborted."""
+        """Records an appended marker. Returns the transaction if it was aborted."""
         producer_id, offset = header.producer_id, header.base_offset
         known = self._take_out(producer_id)
         producer = self._producers[producer_id] = self._new_draft(known, header, first_sequence=0)
@@ -224,9 +225,9 @@ class ProducerStates:
         self.unstable = UnstableTransactions()
 
     def note(self, header: BatchHeader, buffer: Buffer, pos: int, now_ms: int) -> TransactionIndexEntry | None:
-        """Note the batch at `pos`, of whatever kind it is. Returns the transaction that it aborts, if it does.
+        """Records the data or control batch at `pos`, and returns the transaction that it aborts, if any.
 
-        Raises `ProtocolError` if it is a marker that cannot be read.
+        Raises `ProtocolError` for an unreadable marker.
         """
         if header.producer_id < 0:
             return None
@@ -237,7 +238,7 @@ class ProducerStates:
         return None
 
     def commit(self) -> None:
-        """Forgets how to undo the noted batches, because they are in the file. Keeps at most `MOST_PRODUCERS`."""
+        """Discards the undo state, because the batches are in the file. Keeps at most `MOST_PRODUCERS` producers."""
         self._seal(self._with_drafts())
         if (excess := len(self._producers) - MOST_PRODUCERS) > 0:
             silent = (producer_id for producer_id, state in self._producers.items() if state.transaction_start < 0)
@@ -253,7 +254,7 @@ class ProducerStates:
         self._undo.clear()
 
     def roll_back(self, offset: int) -> None:
-        """Reverts the changes of batches from `offset` on since the last `commit`. Copies the drafts that stay."""
+        """Reverts the batches from `offset` onward since the last `commit`, and copies the remaining drafts."""
         undo = self._undo
         drafts = len(undo)
         while undo and undo[-1][0] >= offset:
@@ -271,13 +272,13 @@ class ProducerStates:
         return {key: each.transaction_start for key, each in self._producers.items() if each.transaction_start >= 0}
 
     def restore(self, state: ProducerStates) -> None:
-        """Takes over all producers of `state`. `roll_back` cannot revert this."""
+        """Adopts all producers of `state`. `roll_back` cannot revert this."""
         self._producers = dict(state._producers)
         self._seal(state._with_drafts())
         self.unstable = state.unstable.copy()
 
     def as_of(self, offset: int) -> ProducerStates:
-        """Returns the states without the batches at or behind `offset`, which is not below the last `commit`."""
+        """Returns the states without the batches at or after `offset`, which must not precede the last `commit`."""
         state = ProducerStates()
         state._producers = dict(self._producers)
         state._undo = list(self._undo)
@@ -286,14 +287,13 @@ class ProducerStates:
         return state
 
     def expire(self, now_ms: int, expiration_ms: int) -> None:
-        """Forget producers that have been silent for longer than `producer.id.expiration.ms`, unless a transaction of
-        theirs is open.
+        """Expires producers that have been idle for `producer.id.expiration.ms`, and have no open transaction.
 
-        Dumps of earlier versions hold the records' time instead of the broker's: where that is missing, the producer
-        counts as heard of now.
+        Dumps of earlier versions hold the record timestamp instead of the broker's time. If that is missing, the
+        producer counts as active now.
 
-        Some applications make a producer for each record. So of the producers that have sent only a few batches, all
-        but the latest thousand are forgotten once they have been silent for longer than clients repeat a batch.
+        Some applications create a producer per record. Of the producers that sent only a few batches, all but the
+        latest thousand are therefore expired once they have been idle for longer than clients retry.
         """
         short_lived = 0
         for producer_id, producer in reversed(list(self._producers.items())):
@@ -315,7 +315,7 @@ class ProducerStates:
     # -- dumping --------------------------------------------------------------------------------------------
 
     def dump(self) -> bytes:
-        """Version 1 where it can be, because nodes of an earlier version read the tier's dumps."""
+        """Serializes the states, as version 1 if possible, because older brokers read the tier's dumps."""
         out = self._dump_transactions()
         for producer_id, producer in self._producers.items():
             count = producer.batch_count
@@ -342,7 +342,7 @@ class ProducerStates:
 
     @classmethod
     def load(cls, data: bytes) -> ProducerStates:
-        """Raises `ValueError` if the data is not what `dump` wrote."""
+        """Deserializes the output of `dump`. Raises `ValueError` for anything else."""
         if data and data[:1] not in (_VERSION, _WITH_TRANSACTIONS):
             raise ValueError("producer states of another version")
         states = cls()

@@ -1,8 +1,8 @@
-"""Reserves disk space for operations that free space on a full disk.
+"""Reserves disk space for the operations that free space on a full disk.
 
-The reserve is a useless file in the data directory that can be released once. Trimming a topic, changing its
-retention and starting a node write a little before they free anything. After the release no log accepts records, so
-that nothing else uses the space, until there is enough for both (`LogManager`).
+The reserve is a ballast file in the data directory that can be released once. Deleting records, changing retention and
+starting a broker all write a little before they free anything. After the release, no log accepts records until there is
+enough space for both, so that nothing else uses it (`LogManager`).
 """
 
 from __future__ import annotations
@@ -26,11 +26,11 @@ class DiskReserve:
 
     @property
     def given_up(self) -> bool:
-        """True if the reserve was released, and the disk has had no room for it since. Survives restarts."""
+        """True if the reserve was released, and there has been no room to recreate it. This survives restarts."""
         return self._size() == 0
 
     def hold(self, least_free: int) -> bool:
-        """Creates the reserve if more than `least_free` bytes stay free. True if it exists. Raises `OSError`."""
+        """Creates the reserve if more than `least_free` bytes remain free. Returns True if it exists. Raises `OSError`."""
         if self._size():
             return True
         if self._files.free_bytes(self._directory) <= least_free + _SIZE:
@@ -39,7 +39,7 @@ class DiskReserve:
         return True
 
     def give_up(self) -> bool:
-        """Frees the space of the reserve. Returns False if there is no reserve. Raises `OSError`."""
+        """Releases the reserve. Returns False if there is none. Raises `OSError`."""
         if not self._size():
             return False
         with closing(self._files.open(self._path)) as file:
@@ -47,7 +47,7 @@ class DiskReserve:
         return True
 
     def _size(self) -> int | None:
-        """Returns None if the reserve was never held."""
+        """Returns the file's size, or None if the reserve was never created."""
         if not self._files.exists(self._path):
             return None
         with closing(self._files.open(self._path)) as file:
@@ -55,5 +55,5 @@ class DiskReserve:
 
 
 def _incompressible() -> bytes:
-    """File systems that compress would keep no room for zeros."""
+    """Returns incompressible bytes, because a compressing file system would reserve no space for zeros."""
     return hashlib.shake_128(_FILE.encode()).digest(_SIZE)

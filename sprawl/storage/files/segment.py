@@ -1,7 +1,7 @@
-"""A segment file: consecutive batches in Kafka's format from a base offset on.
+"""A segment file, which holds consecutive batches in Kafka's format, starting at a base offset.
 
-Appends buffers and reads whole batches with right checksums. `DamagedError` names the position of an error. A
-segment knows only its file; the index maps offsets to positions.
+It appends buffers, and reads whole batches with valid checksums. `DamagedError` reports the position of an error. A
+segment handles only its file, and the index maps offsets to positions.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ CLEANED: Final = ".cleaned"
 
 
 class DamagedError(Exception):
-    """The file has bytes that are not a batch, or a damaged batch."""
+    """The file contains a corrupt batch, or bytes that are not a batch."""
 
     def __init__(self, segment: Segment, position: int, reason: str) -> None:
         super().__init__(f"{segment.file.path} at byte {position}: {reason}")
@@ -29,7 +29,7 @@ class DamagedError(Exception):
 
 
 class TornError(DamagedError):
-    """The file ends within a batch, as it does if the process died during a write."""
+    """The file ends in the middle of a batch, as it does if the process died during a write."""
 
     def __init__(self, segment: Segment, position: int) -> None:
         super().__init__(segment, position, "the file ends within a batch")
@@ -80,11 +80,11 @@ class Segment:
 
     @property
     def newest_ms(self) -> int:
-        """The time of its newest record; where records carry none, of the last write to the file, as in Kafka."""
+        """The largest record timestamp or, as in Kafka, the file's modification time if no record has one."""
         return self.max_timestamp if self.max_timestamp > 0 else self.modified_ms
 
     def note(self, header: BatchHeader) -> None:
-        """A batch was appended: `size` counts it already or will."""
+        """Records an appended batch. `size` is updated separately, before or after this call."""
         self.note_times(header.max_timestamp, header.max_timestamp, header.base_offset)
         self.note_offsets(header.base_offset, header.next_offset)
 
@@ -101,7 +101,7 @@ class Segment:
 
 
 def checked(segment: Segment, view: memoryview, position: int, pos: int) -> BatchHeader:
-    """The header of the batch at `pos` of `view`, which was read at `position`. Raises `DamagedError`."""
+    """Returns the verified header of the batch at `pos` in `view`, read at `position`. Raises `DamagedError`."""
     try:
         header = read_header(view, pos)
     except ProtocolError as error:
@@ -112,5 +112,5 @@ def checked(segment: Segment, view: memoryview, position: int, pos: int) -> Batc
 
 
 def size_at(data: memoryview, pos: int) -> int:
-    """Returns the size in the header of the batch at `pos`; 0 if `data` does not contain it."""
+    """Returns the size in the header of the batch at `pos`, or 0 if `data` does not contain that field."""
     return LOG_OVERHEAD + int.from_bytes(data[pos + 8 : pos + 12], "big", signed=True) if len(data) >= pos + 12 else 0

@@ -1,4 +1,4 @@
-"""The segment files of one log, in order: which holds an offset, which is written to, when the next one begins."""
+"""The ordered segments of one log: lookup by offset, the active segment, and when to roll."""
 
 from __future__ import annotations
 
@@ -41,11 +41,11 @@ class Segments:
         return sum(segment.size for segment in self.all)
 
     def holding(self, offset: int) -> int:
-        """The number of the segment that holds `offset`, or would."""
+        """Returns the index of the segment that contains `offset`, or would contain it."""
         return max(bisect_right(self.all, offset, key=_BASE_OFFSET) - 1, 0)
 
     def has(self, run: Sequence[Segment]) -> bool:
-        """Returns True if these very segments follow each other in the log."""
+        """Returns True if exactly these segment objects are consecutive in the log."""
         at = self.holding(run[0].base_offset)
         here = self.all[at : at + len(run)]
         return len(here) == len(run) and all(one is other for one, other in zip(here, run, strict=True))
@@ -55,7 +55,7 @@ class Segments:
         return self.all[at] if at < len(self.all) else None
 
     def add(self, base_offset: int, now_ms: int) -> Segment:
-        """Begins a new active segment. The caller syncs the directory. Raises `OSError`."""
+        """Rolls a new active segment. The caller fsyncs the directory. Raises `OSError`."""
         file = self._files.open(f"{self._directory}/{file_name(base_offset)}", create=True)
         segment = Segment(base_offset, file, file.size, base_offset, created_ms=now_ms, modified_ms=now_ms)
         assert file.size == 0, "a new segment's file is new"
@@ -63,10 +63,9 @@ class Segments:
         return segment
 
     def is_full(self, rules: AppendRules, jitter_ms: int, size: int, last_offset: int, timestamp: int) -> bool:
-        """Returns True if a batch of `size` bytes needs a new segment. `timestamp` is that of its newest record.
+        """Returns True if a batch of `size` bytes, whose largest timestamp is `timestamp`, needs a new segment.
 
-        segment.ms counts from record to record, as in Kafka. So old records that are produced today use their own
-        time.
+        As in Kafka, segment.ms compares record timestamps, so old records that are produced today use their own time.
         """
         active = self.all[-1]
         if not active.size:
@@ -78,14 +77,15 @@ class Segments:
         )
 
     def is_old(self, config: TopicConfig, jitter_ms: int, now_ms: int) -> bool:
-        """Returns True if the active segment is so old that it must be closed without a further record."""
+        """Returns True if the active segment is old enough to be rolled without a new record."""
         active = self.all[-1]
         return now_ms - active.created_ms > config.closing_ms - jitter_ms and not active.is_empty
 
     def take_first(self, count: int) -> list[Segment]:
-        """Takes the oldest segments out. Their files are marked deleted, and are the caller's to remove.
+        """Removes the oldest segments from the log. Their files are marked as deleted, and the caller removes them.
 
-        They must be synced, or a power failure could bring one back torn, and recovery would remove all later ones.
+        They must have been fsynced. Otherwise a power failure could bring one back torn, and recovery would discard all
+        later segments.
         """
         taken, self.all[:count] = self.all[:count], []
         for segment in taken:
@@ -93,16 +93,16 @@ class Segments:
         return taken
 
     def replace(self, run: Sequence[Segment], new: Segment) -> None:
-        """One segment over the offsets of several, whose files are closed."""
+        """Replaces several segments with one that spans their offsets, and closes their files."""
         at = self.holding(run[0].base_offset)
         self.all[at : at + len(run)] = [new]
         for segment in run:
             segment.file.close()
 
     def remove_files_behind(self, segment: Segment) -> None:
-        """Removes the files behind `segment` durably, the newest first, so that the rest never has a gap. Blocks.
+        """Durably removes the files after `segment`, newest first so that no gap appears. Blocks, and raises `OSError`.
 
-        Also files that are not in the list: those of a damaged log that lie behind the damage. Raises `OSError`.
+        This includes unlisted files, which a damaged log has past the damage.
         """
         behind = [base for base in base_offsets_in(self._files, self._directory) if base > segment.base_offset]
         for base in reversed(behind):
@@ -111,12 +111,12 @@ class Segments:
             self._files.sync_dir(self._directory)
 
     def end_with(self, segment: Segment) -> None:
-        """Closes the segments behind `segment`, whose files are removed."""
+        """Closes the segments after `segment`, whose files have been removed."""
         while self.active is not segment:
             self.all.pop().file.close()
 
     def begin_anew(self, base_offset: int, now_ms: int) -> None:
-        """There is one empty segment now, which begins at `base_offset`. Raises `OSError`."""
+        """Replaces all segments with one empty segment at `base_offset`. Raises `OSError`."""
         file = self._files.open(f"{self._directory}/{file_name(base_offset)}")
         self.close()
         self.all[:] = [Segment(base_offset, file, file.size, base_offset, created_ms=now_ms, modified_ms=now_ms)]

@@ -1,4 +1,4 @@
-"""Notes the tombstones that compaction keeps or removes, so that a coordinator can tell which groups miss them."""
+"""Records the tombstones that compaction keeps or removes, so that a coordinator can detect groups that miss them."""
 
 from __future__ import annotations
 
@@ -15,9 +15,10 @@ _MOST_SPANS: Final = 32
 
 @dataclass(slots=True)
 class WaitingTombstones:
-    """The tombstones that one run has kept in a tiered log. They need further runs, on the disks and in the tier.
+    """The tombstones that one run has kept in a tiered log, which need further runs on disk and in the tier.
 
-    These runs cannot wait for `min.cleanable.dirty.ratio`: the kept tombstones would delay each run more."""
+    Those runs cannot wait for `min.cleanable.dirty.ratio`, because the kept tombstones would delay each run further.
+    """
 
     first_undated: float = inf
     """Last offset of the first batch whose tombstones have no delete horizon yet."""
@@ -28,7 +29,7 @@ class WaitingTombstones:
 
 
 class TombstoneTally:
-    """Collects the tombstones of one run of compaction, in the order of their offsets."""
+    """Collects the tombstones of one compaction run, in offset order."""
 
     def __init__(self) -> None:
         self.waiting = WaitingTombstones()

@@ -1,8 +1,8 @@
-"""The transactions of one log: those that are not decided yet, and those that were aborted.
+"""Tracks one log's undecided and aborted transactions (KIP-98).
 
-In: first batches and markers of transactions, in log order, and the high watermark. Out: the first unstable offset,
-which bounds what read_committed consumers may read, and the aborted transactions in a range of offsets, which these
-consumers leave out. Pure, after KIP-98; Kafka's names are `ProducerStateManager` and `TransactionIndex`.
+From first batches, markers and the high watermark, it derives the first unstable offset, which bounds `read_committed`
+consumers, and the aborted transactions in an offset range, which those consumers skip. Kafka's equivalents are
+`ProducerStateManager` and `TransactionIndex`.
 """
 
 from __future__ import annotations
@@ -41,12 +41,12 @@ class EndedTransaction:
 
 
 class UnstableTransactions:
-    """Open transactions, and ended ones whose markers are above the high watermark: a failover may take these back."""
+    """Open transactions, and completed ones whose markers a failover could still truncate."""
 
     __slots__ = ("_ended", "_open", "first_offset")
 
     def __init__(self, open_: Mapping[int, int] | None = None, ended: Iterable[EndedTransaction] = ()) -> None:
-        """`open_`: first offsets by producer id."""
+        """`open_` has the first offsets by producer ID."""
         self._open = dict(sorted((open_ or {}).items(), key=lambda each: each[1]))
         """Ascending by first offset, because transactions begin in log order."""
         self._ended: deque[EndedTransaction] = deque(ended)
@@ -57,7 +57,7 @@ class UnstableTransactions:
 
     @property
     def open(self) -> Mapping[int, int]:
-        """First offsets of the open transactions, by producer id."""
+        """The first offsets of the open transactions, by producer ID."""
         return self._open
 
     @property
@@ -70,7 +70,7 @@ class UnstableTransactions:
             self.first_offset = offset
 
     def end(self, producer_id: int, offset: int) -> int:
-        """`offset` is that of the marker. Returns the last stable offset behind it, as if it were replicated."""
+        """Ends a transaction at its marker's `offset`. Returns the last stable offset once that marker is replicated."""
         first = self._open.pop(producer_id)
         ended = self._ended
         while ended and ended[-1].first_offset >= first:
@@ -82,13 +82,13 @@ class UnstableTransactions:
         return next(iter(self._open.values()), offset + 1)
 
     def replicated(self, high_watermark: int) -> None:
-        """All markers below `high_watermark` are on all in-sync replicas."""
+        """Drops the transactions whose markers are below `high_watermark`, and therefore on all in-sync replicas."""
         while self._ended and self._ended[0].last_offset < high_watermark:
             self._ended.popleft()
         self._find_first()
 
     def ended_before(self, offset: int) -> Iterator[EndedTransaction]:
-        """Yields what stays of the ended transactions in a log that is cut at `offset`."""
+        """Yields the completed transactions that remain if the log is truncated to `offset`."""
         for each in self._ended:
             if each.first_offset < offset:
                 yield EndedTransaction(each.first_offset, min(each.last_offset, offset - 1))
@@ -110,7 +110,7 @@ class UnstableTransactions:
 
 
 class AbortedTransactions:
-    """Ordered by their markers. Takes 32 bytes for each, because a log may have hundreds of thousands."""
+    """Aborted transactions in marker order. Each takes 32 bytes, because a log may have hundreds of thousands."""
 
     __slots__ = ("_numbers",)
 
@@ -130,7 +130,7 @@ class AbortedTransactions:
         self._numbers.extend(_NUMBERS_OF(transaction))
 
     def overlapping(self, start: int, end: int) -> list[TransactionIndexEntry]:
-        """Returns those that have offsets from `start` up to `end`, exclusive. Their markers may lie far behind."""
+        """Returns those with offsets from `start` up to `end`, exclusive. Their markers may be much later."""
         found: list[TransactionIndexEntry] = []
         for place in range(self._place(start), len(self)):
             transaction = self._at(place)
@@ -151,25 +151,24 @@ class AbortedTransactions:
         return [self._at(place) for place in range(self._place(start), self._place(end))]
 
     def truncate(self, offset: int) -> None:
-        """Forgets transactions whose markers are at or behind `offset`."""
+        """Removes the transactions whose markers are at or after `offset`."""
         del self._numbers[self._place(offset) * _FIELDS :]
 
     def forget_before(self, offset: int) -> bool:
-        """Forgets transactions whose markers are before `offset`. Returns False if there are none."""
+        """Removes the transactions whose markers are before `offset`. Returns False if there are none."""
         place = self._place(offset)
         del self._numbers[: place * _FIELDS]
         return place > 0
 
     def keep_only(self, start: int, end: int, markers: Collection[int]) -> list[int]:
-        """Forgets transactions that ended from `start` up to `end`, except at one of `markers`. Returns the offsets of
-        the markers that are forgotten."""
+        """Removes the transactions that ended from `start` up to `end`, except at `markers`, and returns their offsets."""
         ended = [self._last_offset(place) for place in range(self._place(start), self._place(end))]
         gone = [offset for offset in ended if offset not in markers]
         self.forget(gone)
         return gone
 
     def forget(self, markers: Collection[int]) -> None:
-        """Forgets transactions whose abort markers are at these offsets, which ascend."""
+        """Removes the transactions whose abort markers are at these ascending offsets."""
         if not markers:
             return
         kept, begin = array("q"), 0
@@ -183,7 +182,7 @@ class AbortedTransactions:
         del self._numbers[:]
 
     def _place(self, offset: int) -> int:
-        """Returns the number of the first transaction whose marker is at or behind `offset`."""
+        """Returns the index of the first transaction whose marker is at or after `offset`."""
         return bisect_left(range(len(self)), offset, key=self._last_offset) if self._numbers else 0
 
     def _last_offset(self, place: int) -> int:
@@ -194,13 +193,13 @@ class AbortedTransactions:
 
 
 class AbortedBatches:
-    """Finds the aborted transaction that a batch, or a marker, belongs to.
+    """Finds the aborted transaction that a batch or marker belongs to.
 
-    Compaction leaves such batches out, and a segment's manifest in the cloud tier names their transactions.
+    Compaction drops such batches, and a tiered segment's manifest lists their transactions.
     """
 
     def __init__(self, transactions: Iterable[TransactionIndexEntry] = ()) -> None:
-        """A transaction may come more than once."""
+        """A transaction may be listed more than once."""
         self._of_producer: dict[int, list[TransactionIndexEntry]] = {}
         """Transactions of each producer in the order of their offsets. They do not overlap, because a producer has
         one transaction at a time."""
@@ -208,7 +207,7 @@ class AbortedBatches:
             self._of_producer.setdefault(each.producer_id, []).append(each)
 
     def transaction_of(self, header: BatchHeader) -> TransactionIndexEntry | None:
-        """None if the batch was committed, or written without a transaction."""
+        """Returns the aborted transaction, or None if the batch is committed or not transactional."""
         if not self._of_producer or not (header.is_transactional or header.is_control):
             return None
         transactions = self._of_producer.get(header.producer_id)

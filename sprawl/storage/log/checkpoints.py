@@ -1,4 +1,4 @@
-"""Stores how far a log is whole and committed, so that the next start reads only later records."""
+"""Stores how far a log is intact and committed, so that the next startup reads only later records."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ class LogCheckpoints:
     __slots__ = ("_is_wanted", "_log", "_place", "_stored_high_watermark", "_sync", "_writer", "is_outdated")
 
     def __init__(self, log: Log, sync: LogSync, writer: LogWriter, place: str | None) -> None:
-        """`place`: see `LogIndex.note_written`; None if the system cannot tell."""
+        """See `LogIndex.note_written` for `place`, which is None if the system has no boot ID."""
         self.is_outdated = True
         """False while the last checkpoint is still true."""
         self._log = log
@@ -44,9 +44,10 @@ class LogCheckpoints:
         return not self.is_outdated and log.index.has_checkpoint and log.stored_start_offset == log.log_start_offset
 
     async def sync_and_store(self, *, may_wait: bool = False) -> None:
-        """Syncs the log and stores a checkpoint, also while further records arrive. `may_wait`: see `store`.
+        """Fsyncs the log and stores a checkpoint, even while more records arrive. Raises `ApiError`.
 
-        Raises `ApiError`."""
+        See `store` for `may_wait`.
+        """
         self._is_wanted = not (may_wait and self._may_put_off())
         try:
             await self._log.make_stable()
@@ -56,9 +57,9 @@ class LogCheckpoints:
         await self._log.start.until_stored()
 
     def store(self, *, may_wait: bool = False) -> None:
-        """Stores a checkpoint if the whole log is stable, so that a restart reads only later records.
+        """Stores a checkpoint if the whole log is on stable storage, so that a restart reads only later records.
 
-        With `may_wait`, a log of many producers waits until a restart would read for as long as the checkpoint takes.
+        With `may_wait`, a log with many producers skips it until recovery would take as long as the checkpoint does.
         """
         log = self._log
         if not log.is_steady() or not self._sync.is_complete:
@@ -78,8 +79,10 @@ class LogCheckpoints:
         return self._writer.unnoted_bytes < (len(self._log.producers) - _FEW_PRODUCERS) * _READ_PER_PRODUCER
 
     def due_with_sync(self) -> Callable[[], Awaitable[None]] | None:
-        """Returns the work that stores a checkpoint after the next sync: after a gap, after many bytes, or for
-        `sync_and_store`."""
+        """Returns a callback that writes a checkpoint after the next fsync, if one is due.
+
+        One is due after a gap, after many bytes, or for `sync_and_store`.
+        """
         log = self._log
         after_gap = log.segments.active.ends_after_gap
         if not (after_gap or self._is_wanted or self._is_note_due()):
@@ -101,7 +104,7 @@ class LogCheckpoints:
         return store
 
     def note_written_if_due(self) -> None:
-        """Notes how far the log is written, so that a start after `kill -9` reads little."""
+        """Records how far the log is written, so that startup after `kill -9` has little to read."""
         log = self._log
         if self._place is None or log.config.durability is Durability.FSYNC or not self._is_note_due():
             return
@@ -127,7 +130,7 @@ class LogCheckpoints:
 
     @property
     def clean_end(self) -> int | None:
-        """Returns the end of the log if its files and its part of the index are complete and on stable storage."""
+        """Returns the log end if its files and index entries are complete and on stable storage."""
         log = self._log
         active = log.segments.active
         unfit = not log.is_steady() or log.flusher.was_full
@@ -136,14 +139,14 @@ class LogCheckpoints:
         return active.next_offset if log.index.has(self._newest()) else None
 
     def restore_high_watermark(self, offset: int, epoch: int) -> None:
-        """Takes a stored high watermark, unless the records before it are no longer those that were committed."""
+        """Restores the stored high watermark, unless the records below it are no longer the committed ones."""
         log = self._log
         offset = min(offset, log.log_end_offset)
         if log.config.durability is not Durability.STORE and log.epochs.epoch_of(offset - 1) == epoch >= 0:
             log.high_watermark = offset
 
     def high_watermark_changes(self) -> list[Change]:
-        """Returns the changes of the index that store the high watermark. The caller writes them."""
+        """Returns the index changes that store the high watermark, for the caller to write."""
         log = self._log
         if log.high_watermark == self._stored_high_watermark or log.closed:
             return []

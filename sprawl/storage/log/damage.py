@@ -1,4 +1,4 @@
-"""Marks a log as damaged when a reader finds wrong bytes, and as sound again after a repair or a truncation."""
+"""Marks a log as damaged when a read finds corruption, and as intact again after a repair or truncation."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ log_ = logging.getLogger("sprawl.storage.damage")
 
 
 class LogDamage:
-    """Only this class changes `Log.damaged` and the fields beside it."""
+    """The only writer of `Log.damaged` and its related fields."""
 
     __slots__ = ("_log", "_state", "_sync")
 
@@ -28,7 +28,7 @@ class LogDamage:
         self._sync = sync
 
     def note(self, error: DamagedError) -> ApiError:
-        """Takes no more records from now on. Returns the error for the reader that found the damage."""
+        """Marks the log as damaged, which stops appends. Returns the error for the reader that found the damage."""
         log = self._log
         log.write_index()
         offset = max(log.index.offset_at(error.segment, error.position), log.log_start_offset)
@@ -46,10 +46,11 @@ class LogDamage:
         return ApiError(ErrorCode.KAFKA_STORAGE_ERROR, f"{log} is damaged: {error}")
 
     def check_epochs(self, newest: int) -> None:
-        """Notes damage where batches have a later leader epoch than `newest`, the present one of the partition.
+        """Marks the log as damaged if a batch's leader epoch exceeds `newest`, the partition's current epoch.
 
-        Checksums do not cover the epoch. A batch vouches for the epoch of the one before it, but none for the last one.
-        Call this once the log is open, before the replica has a role. Later records may be ahead of `newest`.
+        Checksums do not cover the epoch. Each batch confirms its predecessor's epoch, but nothing confirms the last
+        one. Call this after the log is open and before the replica has a role, because later records may be ahead of
+        `newest`.
         """
         log = self._log
         if log.epochs.latest <= newest or log.damaged is not None:
@@ -62,7 +63,7 @@ class LogDamage:
         log_.error("%s is damaged; refusing new records until it is repaired: %s", log, log.damaged)
 
     async def healed(self, base_offset: int) -> None:
-        """Notes that the damaged segment with this base offset was replaced by a sound one. Raises `OSError`."""
+        """Records that the damaged segment with this base offset was replaced by an intact one. Raises `OSError`."""
         log = self._log
         log.damaged_segments.discard(base_offset)
         if log.damaged_segments or log.is_cut_short:
@@ -96,8 +97,10 @@ class LogDamage:
         log.owner.log_changed()
 
     def update_notes(self, *, only_replica_in: int | None = None) -> None:
-        """Lets the next start know whether the log is damaged. `only_replica_in` is the partition's leader epoch, if
-        the partition has no other replica."""
+        """Persists whether the log is damaged, for the next startup.
+
+        `only_replica_in` is the partition's leader epoch, if the partition has no other replica.
+        """
         log = self._log
         if log.closed:
             return

@@ -1,15 +1,17 @@
-"""Brings the appended batches of one log from its tail to files, and decides when they are durable.
+"""Moves a log's appended batches from its tail to files, and decides when they are durable.
 
-Batches are in a file at the end of the event loop's turn. Small ones are *logged*: they go to the node's write-ahead
-log (`write_ahead.py`), and to their segment within a second. Large ones go straight to their segment (`writing.py`),
-which is then synced by itself (`syncing.py`).
+Batches reach a file by the end of the event loop iteration. Small ones are *logged*: they go to the broker's
+write-ahead log (`write_ahead.py`), and to their segment within a second. Large ones go straight to their segment
+(`writing.py`), which is then fsynced separately (`syncing.py`).
 
-The topic's `sprawl.durability` says when batches are durable: `disk` when they are in a file, `fsync` when they and all
-earlier ones are on stable storage, `memory` at once. In that case they are written when enough has gathered. Records of
-diskless topics are durable when they are in the object store: the journal tells the flusher (`stored`).
+The topic's `sprawl.durability` defines when batches are durable. With `disk` it is once they are in a file, and with
+`fsync` once they and all earlier ones are on stable storage. With `memory` it is immediately, and they are written once
+enough have accumulated. Records of diskless topics are durable once they are in the object store, which the journal
+reports through `stored`.
 
-On a full disk the log refuses appends, takes back the records that it could not write, and resumes by itself once there
-is room. After a failed fsync the log fails for good, because it is unknown which records are on stable storage.
+On a full disk, the log rejects appends, rolls back the records that it could not write, and resumes automatically once
+there is space. After a failed fsync, the log fails permanently, because it is unknown which records are on stable
+storage.
 """
 
 from __future__ import annotations
@@ -44,8 +46,9 @@ _MEMORY_THRESHOLD: Final = 4 * 1024 * 1024
 def _may_log(topic: str, config: TopicConfig) -> bool:
     """Returns True if the log's batches may go to the write-ahead log.
 
-    The metadata log has its own syncs, so that the quorum never waits behind records. So does a topic whose
-    `flush.*` settings ask for syncs of its segments."""
+    The metadata log fsyncs separately, so that the quorum never waits behind user records. So does a topic whose
+    `flush.*` settings require segment fsyncs.
+    """
     if topic == _METADATA_TOPIC:
         return False
     if config.durability is Durability.DISK:
@@ -81,7 +84,7 @@ class LogFlusher:
         """True if the last write found no room."""
 
     def schedule(self, batch_size: int) -> None:
-        """Lets the write-ahead log or `end_turn` take a new batch, together with the others of this turn."""
+        """Schedules a new batch for the write-ahead log or `end_turn`, together with the others of this iteration."""
         if self._is_scheduled:
             return
         self._is_scheduled = True
@@ -105,7 +108,7 @@ class LogFlusher:
     # -- through the write-ahead log --------------------------------------------------------------------------
 
     def new_entry(self, durability: Durability) -> LoggedBatches | None:
-        """Returns the new batches for a frame of this durability; None if `end_turn` must write them."""
+        """Returns the new batches for a frame with this durability, or None if `end_turn` must write them."""
         log = self.log
         key = log.generation.key
         if key is None or self.writes_directly or self.durability is not durability or not log.is_steady():
@@ -113,7 +116,7 @@ class LogFlusher:
         return self._writer.new_entry(key, log.rules, log.log_end_offset)
 
     def entry_written(self) -> None:
-        """Notes that the batches of `new_entry` are logged."""
+        """Marks the batches of `new_entry` as logged."""
         log, tail = self.log, self._tail
         self._is_scheduled = False
         log.generation.has_entries = True
@@ -121,7 +124,7 @@ class LogFlusher:
         tail.logged_offset = log.log_end_offset
 
     def announce_entry(self) -> None:
-        """Tells the owner of the logged batches. This is a step of its own, so that the sync need not wait for it."""
+        """Notifies the owner of the logged batches. This is a separate step, so that it does not delay the fsync."""
         if self.durability is Durability.DISK:
             self._advance_by_logged(self._tail.logged_offset)
         else:
@@ -130,7 +133,7 @@ class LogFlusher:
             self.write_logged()
 
     def entry_synced(self, key: bytes, offset: int) -> None:
-        """Takes the end of an entry that is on stable storage. The segments have the entries of a void key."""
+        """Records the end of an entry that is on stable storage. Entries with a voided key are already in the segments."""
         if key is self.log.generation.key:
             self._advance_by_logged(offset)
 
@@ -142,7 +145,7 @@ class LogFlusher:
             log.owner.log_advanced()
 
     async def sync_logged(self) -> None:
-        """Returns once synced segments have all records that are logged by now. Raises `ApiError`."""
+        """Returns once all records logged so far are in fsynced segments. Raises `ApiError`."""
         end = self._tail.logged_offset
         self.write_logged()
         while self._sync.stable_offset < min(end, self._tail.logged_offset):
@@ -155,7 +158,7 @@ class LogFlusher:
     # -- to the segments --------------------------------------------------------------------------------------
 
     def end_turn(self) -> None:
-        """Writes everything appended in this turn of the loop straight to the segments."""
+        """Writes everything appended in this event loop iteration straight to the segments."""
         log = self.log
         self._is_scheduled = False
         if log.closed:
@@ -172,7 +175,7 @@ class LogFlusher:
             log.generation.begin_soon()
 
     def write_pending(self) -> None:
-        """Writes all records that the segments lack."""
+        """Writes all records that are not in the segments yet."""
         if self._tail.unwritten_bytes == self._tail.logged_bytes:
             self.write_logged()
         elif self._write(all_pending=True):
@@ -180,12 +183,12 @@ class LogFlusher:
             self._budget.shrink()
 
     def write_logged(self) -> None:
-        """Writes the records that the write-ahead log has and the segments lack."""
+        """Writes the records that are in the write-ahead log but not in the segments yet."""
         if self._tail.logged_bytes:
             self._write(all_pending=False)
 
     def _write(self, *, all_pending: bool) -> bool:
-        """Returns False if the log writes nothing now."""
+        """Writes to the segments. Returns False if the log cannot write now."""
         log, tail = self.log, self._tail
         if log.closed or log.failed is not None or log.truncation.running is not None:
             return False
@@ -207,7 +210,7 @@ class LogFlusher:
         return True
 
     def _settle(self) -> None:
-        """Notes the durable end after a write, and schedules a sync if one is needed."""
+        """Updates the durable offset after a write, and schedules an fsync if necessary."""
         log = self.log
         if log.failed is not None:
             return
@@ -230,12 +233,12 @@ class LogFlusher:
             self._sync.soon()
 
     def sync_if_due(self, now_ms: int) -> None:
-        """flush.ms: bounds for how long what is written may stay unsynced, where durability does not ask for more."""
+        """Enforces flush.ms, which bounds how long writes stay unsynced where the durability setting requires no fsync."""
         if self.log.truncation.running is None and self._sync.is_due(now_ms, self.log.config.flush_ms):
             self._sync.soon()
 
     def became_stable(self, offset: int) -> None:
-        """Takes the end of the segments that a sync has reached."""
+        """Records the offset up to which an fsync has made the segments stable."""
         log = self.log
         if self.durability not in _NOT_BY_SYNC and not log.closed:
             log.mark_durable(max(log.durable_offset, min(offset, self._tail.written_offset)))
@@ -243,16 +246,16 @@ class LogFlusher:
             self._advance_by_logged(self._logged_durable)
 
     def stored(self, offset: int) -> None:
-        """The object store has all records below `offset`."""
+        """Records that the object store has all records below `offset`."""
         log = self.log
         if offset > log.durable_offset and not log.closed:
             log.mark_durable(offset)
             log.owner.log_advanced()
 
     async def make_stable(self) -> None:
-        """Returns when everything appended so far is on stable storage. Raises `ApiError`.
+        """Waits until everything appended so far is on stable storage. Raises `ApiError`.
 
-        If the disk was full, the last appended records may have been removed.
+        If the disk was full, the latest records may have been rolled back.
         """
         self.write_pending()
         self._refuse_if_unwritten()
@@ -269,9 +272,9 @@ class LogFlusher:
     # -- a full disk ------------------------------------------------------------------------------------------
 
     def _cannot_write(self, error: OSError) -> None:
-        """Removes records that did not reach a file. If the disk is not full, the log fails.
+        """Rolls back the records that did not reach a file. If the cause is not a full disk, the log fails.
 
-        Records that are logged, or were acknowledged from memory, stay in memory until the disk has room.
+        Records that are logged, or were acknowledged from memory, stay in memory until the disk has space.
         """
         log, tail = self.log, self._tail
         if not is_full(error):
@@ -291,7 +294,7 @@ class LogFlusher:
             log.owner.log_rejected(log.log_end_offset, ApiError(ErrorCode.KAFKA_STORAGE_ERROR, f"{log}: {DISK_FULL}"))
 
     def room_again(self) -> None:
-        """Resumes, because the manager found room on the disk."""
+        """Resumes writing, because the manager has found free disk space."""
         self._refused_by_disk = False
         self.log.full = False
         self.log.owner.log_changed()

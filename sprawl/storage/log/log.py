@@ -1,22 +1,22 @@
-"""The log of one partition replica: it gives offsets to batches, and keeps them in its tail. Its offsets:
+"""The log of one partition replica, which assigns offsets to batches and buffers them in its tail.
 
     log_start_offset <= local_start_offset <= durable_offset <= servable_offset <= log_end_offset
-      first record kept   first one on disk     may count towards  in a segment, or     next record
+      first record kept   first one on disk     may count toward   in a segment, or     next record
                                                 the high watermark in the write-ahead log
 
 Records below `local_start_offset` are in the cloud tier. Without a tier there are none.
 
-A leader appends with `append_batch`, a follower with `append_replicated`. All else is done by the log's parts:
+A leader appends with `append_batch`, and a follower with `append_replicated`. The log's components do everything else:
 
-    flusher      brings batches to files, and decides when they are durable
+    flusher      writes batches to files, and decides when they are durable
     reader       finds batches in the tail and in the segments
-    start        moves `log_start_offset`, and drops segments
-    truncation   moves the end back
-    replacement  exchanges segments for compacted or repaired ones
-    checkpoints  spare the next start from reading the log
-    damage       notes wrong bytes, and their repair
+    start        advances `log_start_offset`, and drops segments
+    truncation   moves the log end back
+    replacement  swaps segments for compacted or repaired ones
+    checkpoints  save the next startup from reading the log
+    damage       records corruption and its repair
 
-The `LogOwner` is told of each step.
+The `LogOwner` is notified of each step.
 """
 
 from __future__ import annotations
@@ -60,27 +60,26 @@ def _ignore(*_: object) -> None:
 
 
 class LogOwner:
-    """Gets the calls of a log, each in the turn of the event loop in which the event happened."""
+    """Receives a log's events, each in the event loop iteration in which it happened."""
 
     def log_advanced(self) -> None:
-        """`Log.durable_offset` moved, or the log failed."""
+        """`Log.durable_offset` has advanced, or the log has failed."""
 
     def log_written(self) -> None:
-        """Records were written that are not durable yet. Followers may have them."""
+        """Records were written and are available to followers, but are not durable yet."""
 
     def log_rejected(self, first_offset: int, reason: ApiError) -> None:
-        """The log took back all records from `first_offset` on, because the disk is full."""
+        """The log rolled back all records from `first_offset` onward, because the disk is full."""
 
     def log_damaged(self) -> None:
-        """A read found damage, or more of it."""
+        """A read has found new damage."""
 
     def log_changed(self) -> None:
-        """Something else changed that leaders and followers tell each other: the log's start, its end without an
-        append, its soundness, or the room on the disk."""
+        """Other replicated state has changed: the log start, the log end without an append, damage, or disk space."""
 
 
 class LogCallbacks(LogOwner):
-    """Stands for an owner that is not compiled, and so cannot inherit from `LogOwner`."""
+    """An adapter for an owner that is not compiled, and therefore cannot inherit from `LogOwner`."""
 
     def __init__(
         self, advanced: Callable[[], None] = _ignore, rejected: Callable[[int, ApiError], None] = _ignore
@@ -104,7 +103,7 @@ class AppendInfo:
 
 
 class Log:
-    """Built by `LogManager.open`, which has recovered what it is made of."""
+    """An open log. `LogManager.open` builds it from the recovered state."""
 
     __slots__ = (
         "__weakref__",
@@ -169,10 +168,10 @@ class Log:
         place: str | None,
         write_ahead: WriteAheadLog,
     ) -> None:
-        """`make_room` gives up the space that is kept in reserve for a full disk; it returns False if there is none.
-        `may_use_reserve` returns True if this log may write to a full disk, because some of its records make room.
-        `in_trouble` is called when this log is `full`, or `failed`. `place`: see `LogIndex.note_written`;
-        None if the system cannot tell."""
+        """`make_room` releases the disk reserve, and returns False if there is none. `may_use_reserve` returns True if
+        this log may write to a full disk, because some of its records free space. `in_trouble` is called when the log
+        becomes `full` or `failed`. See `LogIndex.note_written` for `place`, which is None if the system has no boot ID.
+        """
         self.topic_id = at.topic_id
         self.topic = at.topic
         self.partition = at.partition
@@ -243,33 +242,33 @@ class Log:
 
     @property
     def local_start_offset(self) -> int:
-        """Returns the offset of the first record that is on this node, not only in the cloud tier."""
+        """Returns the offset of the first record on this broker's disk."""
         return max(self.log_start_offset, self.segments.all[0].base_offset)
 
     @property
     def written_offset(self) -> int:
-        """Returns the end of the segments."""
+        """Returns the end offset of the segments."""
         return self.tail.written_offset
 
     @property
     def servable_offset(self) -> int:
-        """Exclusive. Records below it are not removed when the disk is full, because followers may have them."""
+        """The end of the records that followers may have fetched, which a full disk therefore never rolls back."""
         return self.log_end_offset if self.flusher.durability is Durability.MEMORY else self.tail.logged_offset
 
     @property
     def last_epoch(self) -> int:
-        """The leader epoch of the last record; -1 if there is none, or if that is not known."""
+        """The leader epoch of the last record, or -1 if there is none or it is unknown."""
         return self.epochs.epoch_of(self.log_end_offset - 1) if self.log_end_offset > self.log_start_offset else -1
 
     def last_stable_offset(self, high_watermark: int) -> int:
-        """Returns the offset below which every record is committed, and its transaction decided. Exclusive (KIP-98)."""
+        """Returns the offset below which every record is committed and every transaction is decided (KIP-98)."""
         unstable = self.producers.unstable.first_offset
         if unstable is None or unstable >= high_watermark:
             return high_watermark
         return max(unstable, self.log_start_offset)
 
     def transactions_replicated(self, high_watermark: int) -> None:
-        """Transactions whose markers are below `high_watermark` are decided for good."""
+        """Marks the transactions whose markers are below `high_watermark` as final."""
         self.producers.unstable.replicated(high_watermark)
 
     def aborted_transactions(self, start: int, end: int) -> list[TransactionIndexEntry]:
@@ -277,7 +276,7 @@ class Log:
         return self.aborted.overlapping(start, end)
 
     def forget_aborted(self, transactions: Iterable[TransactionIndexEntry]) -> None:
-        """Compaction has removed all records of these transactions. They come in the order of their markers."""
+        """Drops aborted transactions whose records compaction has removed. They must be in marker order."""
         # The log may have been cut since they were found, and have others at these offsets.
         markers = [each.last_offset for each in transactions if self.aborted.ended_at(each.last_offset) == each]
         self.aborted.forget(markers)
@@ -297,14 +296,14 @@ class Log:
     def append_batch(
         self, batch: Buffer, header: BatchHeader, leader_epoch: int, now_ms: int, heard_ms: int | None = None
     ) -> None:
-        """Assigns offsets to a validated batch and its `header`. May change `batch`, and keep a reference to it.
+        """Assigns offsets to a validated batch and its `header`. It may modify `batch`, and keep a reference to it.
 
-        `now_ms` is needed for topics with the time of the append. `heard_ms` is the clock's `expiry_ms`, if the caller
-        has read it for a whole request.
+        `now_ms` is needed for topics with LogAppendTime. `heard_ms` is the clock's `expiry_ms`, if the caller has read
+        it once for the whole request.
 
-        Raises `ApiError` KAFKA_STORAGE_ERROR without any change if the log accepts nothing now. The same error is
-        raised if the log has records of a newer epoch: either they are damaged, or the leader of this epoch has a
-        successor.
+        Raises `ApiError` with KAFKA_STORAGE_ERROR, leaving the log unchanged, if it cannot accept records now. The same
+        error is raised if the log has records of a newer epoch, because either they are corrupt or this leader has been
+        replaced.
         """
         self.refuse_if_unfit()
         offset = self.log_end_offset
@@ -328,12 +327,13 @@ class Log:
         after_gap: bool = False,
         heard_ms: int | None = None,
     ) -> None:
-        """Take batches as a leader has them, checked by the caller; offsets, epochs and times stay. Keeps `buffer`.
+        """Appends a leader's batches, which the caller has verified, with their offsets, epochs and timestamps.
 
-        The first begins at the log's end, the others where the one before ends or behind: compaction leaves gaps.
-        `after_gap`: the first, too, may begin behind the log's end, for the leader has nothing in between.
-        Raises `ValueError` if they do not fit, `ProtocolError` for an unreadable transaction marker, `ApiError` as
-        `append_batch`; then nothing was changed.
+        It keeps a reference to `buffer`. The first batch must start at the log end, or later with `after_gap`. The
+        others may also follow gaps, which compaction leaves.
+
+        Raises `ValueError` if the batches do not fit, `ProtocolError` for an unreadable transaction marker, and
+        `ApiError` like `append_batch`. The log is then unchanged.
         """
         self.refuse_if_unfit()
         due, epoch = self.log_end_offset, self.last_epoch
@@ -374,23 +374,23 @@ class Log:
         self.flusher.schedule(header.size)
 
     def mark_durable(self, end: int) -> None:
-        """Moves `durable_offset`, which has no other writer. It goes back only with the end of the log."""
+        """Sets `durable_offset`, which has no other writer. It decreases only together with the log end."""
         assert min(self.durable_offset, self.log_end_offset) <= end <= self.log_end_offset, f"{self}: durable at {end}"
         self.durable_offset = end
 
     def write_pending(self) -> None:
-        """Writes all records that the segments lack."""
+        """Writes all records that are not in the segments yet."""
         self.flusher.write_pending()
 
     async def make_stable(self) -> None:
-        """Returns when everything appended so far is on stable storage. Raises `ApiError`."""
+        """Waits until everything appended so far is on stable storage. Raises `ApiError`."""
         await self.flusher.make_stable()
 
     def write_index(self) -> None:
         self._writer.write_index()
 
     def roll(self) -> None:
-        """Begin a new segment, unless the active one is empty, or cannot be written to now. Raises `ApiError`."""
+        """Rolls a new segment, unless the active one is empty or cannot be written now. Raises `ApiError`."""
         self.write_pending()
         if self.is_steady() and not self.segments.active.is_empty and not self.tail.logged_bytes:
             self.checkpoints.is_outdated = True
@@ -408,7 +408,7 @@ class Log:
     # -- taking records back --------------------------------------------------------------------------------
 
     def drop_unwritten(self, offset: int) -> None:
-        """Drops the batches that are only in memory, from the first one on that ends behind `offset`."""
+        """Drops the batches that are only in memory, starting with the first that ends after `offset`."""
         end = self.tail.drop_unlogged(offset)
         if end is not None:
             self.epochs.truncate_end(end)
@@ -417,7 +417,7 @@ class Log:
             self._move_end(end)
 
     def end_at(self, offset: int, producers: ProducerStates) -> None:
-        """Takes the new end of the files, with the producer states that belong to it."""
+        """Adopts the new end of the files, and the producer states at that offset."""
         self.epochs.truncate_end(offset)
         self.producers.restore(producers)
         self.aborted.truncate(offset)
@@ -426,7 +426,7 @@ class Log:
         self._ends(offset)
 
     def begin_at(self, offset: int, start: int) -> None:
-        """Takes the one empty segment that is left. The log's first record is `start`, in the cloud tier."""
+        """Adopts the one remaining empty segment. The log starts at `start`, in the cloud tier."""
         self.epochs.truncate_end(0)
         self.producers.clear()
         self.aborted.clear()
@@ -478,19 +478,19 @@ class Log:
             raise ApiError(ErrorCode.KAFKA_STORAGE_ERROR, f"{self}: {self.failed or 'the log is closed'}")
 
     def may_replace(self, *, heals: bool) -> bool:
-        """Returns whether segments may be replaced now. A damaged log allows only what heals it."""
+        """Returns whether segments may be replaced now. A damaged log allows only a replacement that repairs it."""
         if self.closed or self.failed is not None or self.truncation.running is not None:
             return False
         return self.damaged is None or heals
 
     def no_room(self) -> None:
-        """The disk is full."""
+        """Marks the log as full."""
         self.full = True
         self._in_trouble(self)
         self.owner.log_changed()
 
     def fail(self, reason: str) -> None:
-        """The log is beyond use, because nothing is known of its files any more."""
+        """Fails the log permanently, because the state of its files is unknown."""
         self.failed = reason
         self.index.forget_written()
         log_.critical("%s: %s", self, reason)
@@ -502,7 +502,7 @@ class Log:
             self.fail(f"sync failed, so the disk may lack any unsynced record: {error}")
 
     def close(self) -> None:
-        """Free everything. `checkpoints.sync_and_store` first, for a restart without reading."""
+        """Releases all resources. Call `checkpoints.sync_and_store` first, so that a restart has nothing to read."""
         self.closed = True
         self.owner = LogOwner()
         self._sync.close()
@@ -513,5 +513,5 @@ class Log:
         self.segments.close()
 
     async def until_closed(self) -> None:
-        """Waits until no thread works in the directory of the closed log."""
+        """Waits until no thread is using the closed log's directory."""
         await self._state.disk.ended()

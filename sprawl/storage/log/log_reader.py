@@ -1,10 +1,10 @@
-"""Reads the records of one log, by offset and by time.
+"""Reads one log's records, by offset and by timestamp.
 
-The newest records come from memory (`tail.py`), all others from the segment files (`reading.py`). A read begins again
-if segments were removed or truncated meanwhile. The reader reports damaged batches to the log, which then takes no more
-records.
+The latest records come from memory (`tail.py`), and all others from the segment files (`reading.py`). A read restarts
+if segments were removed or truncated meanwhile. The reader reports corrupt batches to the log, which then stops
+accepting records.
 
-Replicas close their segments at different offsets. So a new leader may continue a copy in the middle of a segment.
+Replicas roll their segments at different offsets, so a new leader may resume an upload in the middle of a segment.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ T = TypeVar("T")
 
 @dataclass(frozen=True, slots=True)
 class ClosedPart:
-    """A part of a log that no longer changes, with the facts that a copy needs."""
+    """An immutable part of a log, with the metadata needed to copy it."""
 
     segment: Segment
     position: int
@@ -50,13 +50,13 @@ class ClosedPart:
     below the last stable offset."""
 
     async def read(self, at: int, size: int) -> Buffer:
-        """`at` counts from the part's beginning. Raises `OSError`, `ValueError` once the segment is gone."""
+        """Reads from `at`, relative to the part's start. Raises `OSError` or `ValueError` once the segment is removed."""
         return await self.segment.file.read(self.position + at, min(size, self.size - at))
 
 
 @dataclass(frozen=True, slots=True)
 class SegmentEnd:
-    """The end of a segment at one moment. A copy can end there while the segment grows."""
+    """A snapshot of a segment's end, at which a copy can stop while the segment keeps growing."""
 
     segment: Segment
     position: int
@@ -65,7 +65,7 @@ class SegmentEnd:
 
 
 class LogReader:
-    """All methods raise `ApiError` KAFKA_STORAGE_ERROR for records that are damaged or cannot be read."""
+    """All methods raise `ApiError` with KAFKA_STORAGE_ERROR for corrupt or unreadable records."""
 
     def __init__(self, log: Log, state: LogState, tail: Tail, files: LogFiles) -> None:
         self._log = log
@@ -76,15 +76,15 @@ class LogReader:
     # -- by offset ------------------------------------------------------------------------------------------
 
     def in_memory(self, offset: int) -> bool:
-        """Returns True if a record is among the newest ones, which are read without their files."""
+        """Returns True if a record is in the in-memory tail."""
         start = self._tail.start_offset
         return start is not None and offset >= start
 
     def read_now(self, offset: int, max_bytes: int, until: int, minimum_one: bool = True) -> LogRead | None:
-        """Returns whole batches below `until`, from the one with `offset` on; None if that has to wait for the disk.
+        """Returns whole batches from the one containing `offset` up to `until`, or None if that would block.
 
-        They have at most `max_bytes` bytes. With `minimum_one`, the first batch comes whatever its size. Raises
-        `ApiError` OFFSET_OUT_OF_RANGE, OFFSET_MOVED_TO_TIERED_STORAGE.
+        They total at most `max_bytes`, except that `minimum_one` returns the first batch regardless of its size. Raises
+        `ApiError` with OFFSET_OUT_OF_RANGE or OFFSET_MOVED_TO_TIERED_STORAGE.
         """
         self._check_offset(offset)
         tail = self._tail
@@ -106,10 +106,10 @@ class LogReader:
     def part_now(
         self, offset: int, max_bytes: int, until: int, now_ms: int, *, minimum_one: bool, verify: bool = False
     ) -> LogPart | LogRead | None:
-        """Returns whole batches as a part of a file, if they were written lately; None if `read_now` must read them.
+        """Returns recently written batches as a file region, or None if `read_now` must read them.
 
-        Between two places where parts begin, it returns the batches up to the next one. With `verify`, it reads and
-        verifies all other batches, too. Keeps the limits of `read_now`, and raises as it does.
+        From an offset between two region boundaries, it returns the batches up to the next boundary. With `verify`, it
+        also reads and verifies all other batches. It has the limits and errors of `read_now`.
         """
         self._check_offset(offset)
         if self._log.damaged is not None:
@@ -138,11 +138,11 @@ class LogReader:
         return None if found is None else self._files.as_part(found)
 
     def as_part(self, read: LogRead) -> LogPart | None:
-        """Returns batches that were just read as a part of their file, which needs no memory, if that is possible."""
+        """Converts batches that were just read to a file region, which takes no memory, if possible."""
         return self._files.as_part(read)
 
     async def read(self, offset: int, max_bytes: int, until: int, minimum_one: bool = True) -> LogRead:
-        """Reads as `read_now` does, from the disk if necessary."""
+        """Like `read_now`, but reads from the disk if necessary."""
 
         async def read() -> LogRead:
             found = self.read_now(offset, max_bytes, until, minimum_one)
@@ -153,7 +153,7 @@ class LogReader:
         return await self._from_files(read)
 
     def batches_in_file(self, offset: int, max_bytes: int, until: int) -> BatchesInFile | None:
-        """Returns what `LogFiles.batches_in_file` does; None also for records that have left the disk."""
+        """Like `LogFiles.batches_in_file`, but also returns None for records that are no longer on disk."""
         log = self._log
         if log.damaged is not None or not log.local_start_offset <= offset < log.written_offset:
             return None
@@ -181,7 +181,7 @@ class LogReader:
     # -- by time --------------------------------------------------------------------------------------------
 
     async def offset_for_timestamp(self, timestamp: int) -> Located | None:
-        """Returns the first record that is as new as `timestamp`."""
+        """Returns the first record whose timestamp is at least `timestamp`."""
         self._log.write_pending()
         return await self._from_files(lambda: self._files.first_at_or_after(timestamp, self._log.log_start_offset))
 
@@ -193,7 +193,7 @@ class LogReader:
     # -- by segment -----------------------------------------------------------------------------------------
 
     def next_closed(self, offset: int, until: int) -> Segment | None:
-        """Returns the closed segment with `offset`, or the next one; None if its records are not all below `until`."""
+        """Returns the closed segment containing `offset`, or the next one, if all its records are below `until`."""
         segments = self._state.segments
         segment = segments[segments.holding(offset)]
         if segment.next_offset <= offset and segment is not segments.active:
@@ -205,7 +205,7 @@ class LogReader:
         return segment
 
     async def closed_part(self, offset: int, until: int) -> ClosedPart | None:
-        """Returns the segment of `next_closed`, from the batch with `offset` on."""
+        """Returns the segment of `next_closed`, starting at the batch that contains `offset`."""
         return await self._from_files(lambda: self._closed_part(offset, until))
 
     async def _closed_part(self, offset: int, until: int) -> ClosedPart | None:
@@ -216,15 +216,17 @@ class LogReader:
         return await self._part(offset, SegmentEnd(segment, segment.size, segment.next_offset, producers))
 
     def active_end(self) -> SegmentEnd:
-        """Writes the records that wait in memory to the active segment, and returns its end."""
+        """Writes buffered records to the active segment, and returns its end."""
         self._log.write_pending()
         active = self._state.segments.active
         producers = self._state.producers.as_of(active.next_offset).dump()
         return SegmentEnd(active, active.size, active.next_offset, producers)
 
     async def part_before(self, offset: int, end: SegmentEnd) -> ClosedPart | None:
-        """Returns the batches from `offset` up to an `active_end` below the last stable offset. Returns None if its
-        segment has been replaced or deleted since."""
+        """Returns the batches from `offset` up to an `active_end` that is below the last stable offset.
+
+        Returns None if its segment has since been replaced or deleted.
+        """
 
         async def read() -> ClosedPart | None:
             return await self._part(offset, end) if self._state.segments.has([end.segment]) else None
@@ -249,7 +251,7 @@ class LogReader:
     async def batches_at(
         self, segment: Segment, position: int, due: int
     ) -> tuple[memoryview, list[tuple[int, BatchHeader]]]:
-        """Reads batches for a walk through a segment, as `LogFiles.batches_at`. Raises `OSError`, `CutError` too."""
+        """Reads batches for a segment scan, like `LogFiles.batches_at`. Also raises `OSError` and `CutError`."""
         try:
             return await self._files.batches_at(segment, position, due)
         except DamagedError as error:
@@ -258,7 +260,7 @@ class LogReader:
     async def batches_for_repair(
         self, segment: Segment, position: int, due: int
     ) -> tuple[memoryview, list[tuple[int, BatchHeader]]]:
-        """Reads as `batches_at` does, but raises `DamagedError` for damage, which the log knows already."""
+        """Like `batches_at`, but raises `DamagedError` for damage, which the log has already recorded."""
         return await self._files.batches_at(segment, position, due)
 
     # -- problems -------------------------------------------------------------------------------------------

@@ -1,4 +1,4 @@
-"""Moves the start of a log up, stores it, and takes the segments before it out of the log."""
+"""Advances and stores the log start offset, and removes the segments below it from the log."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ class LogStart:
         self._storing: asyncio.Task[OSError | None] | None = None
 
     def advance(self, offset: int) -> None:
-        """Records below `offset` are gone. `until_stored` waits until that is durable. Raises `ApiError`."""
+        """Deletes the records below `offset`. `until_stored` waits until that is durable. Raises `ApiError`."""
         log = self._log
         if offset > log.log_start_offset:
             if log.truncation.running is not None:
@@ -48,7 +48,7 @@ class LogStart:
             self._storing = asyncio.create_task(self._store(is_retry=is_retry), name="store a log's start")
 
     async def until_stored(self) -> None:
-        """Waits until a restart would find the present start. Raises `ApiError`."""
+        """Waits until the current log start offset would survive a restart. Raises `ApiError`."""
         log = self._log
         start = log.log_start_offset
         while log.stored_start_offset < min(start, log.log_start_offset):
@@ -61,7 +61,7 @@ class LogStart:
                 raise ApiError(ErrorCode.KAFKA_STORAGE_ERROR, f"{log}: cannot store its new start offset: {error}")
 
     async def _store(self, *, is_retry: bool) -> OSError | None:
-        """Returns the error of a failed write."""
+        """Stores the start offset, and returns the error if the write fails."""
         log = self._log
         while log.stored_start_offset < log.log_start_offset:
             async with self._state.lock:
@@ -77,7 +77,7 @@ class LogStart:
         return None
 
     async def _write(self, note: Callable[[FileSystem, str, int], None], start: int) -> None:
-        """May use the reserve of a full disk, because a new start frees space. Raises `OSError`."""
+        """Writes the start offset, using the disk reserve if necessary because it frees space. Raises `OSError`."""
         log = self._log
         try:
             await self._state.disk.run(note, self._state.files, log.directory, start)
@@ -87,10 +87,9 @@ class LogStart:
             await self._state.disk.run(note, self._state.files, log.directory, start)
 
     async def drop_segments(self, count: int, *, tiered: bool = False) -> list[Segment]:
-        """Takes the oldest `count` segments out of the log, unless they change meanwhile. Their files are the caller's
-        to remove.
+        """Removes the oldest `count` segments from the log, unless they change meanwhile. The caller deletes the files.
 
-        `tiered`: their records are in the cloud tier, and stay in the log. Raises `ApiError`, `OSError`.
+        With `tiered`, their records remain part of the log, in the cloud tier. Raises `ApiError`, `OSError`.
         """
         log = self._log
         if count >= len(log.segments):

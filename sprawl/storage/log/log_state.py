@@ -1,4 +1,4 @@
-"""The state of one log that its parts share: the files, the index, and what is known of the records in them."""
+"""The state that a log's components share: the files, the index, and the state derived from the records."""
 
 from __future__ import annotations
 

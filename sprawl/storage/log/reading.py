@@ -1,6 +1,6 @@
-"""Reads a log's segment files, by offset and by time, and checks every batch.
+"""Reads a log's segment files by offset and by timestamp, and verifies every batch.
 
-A reader that continues where it stopped needs no index, because the last places are remembered.
+Recent read positions are cached, so a sequential reader needs no index lookup.
 """
 
 from __future__ import annotations
@@ -38,8 +38,7 @@ _AT_ONCE: Final = 500
 
 
 class LogRead(Struct):
-    """Whole batches. The first may begin before the offset asked for: clients skip records that they did not
-    request."""
+    """Whole batches. The first may start before the requested offset, and clients skip the extra records."""
 
     buffers: list[Buffer]
     size: int
@@ -52,7 +51,7 @@ class LogRead(Struct):
 
 @dataclass(slots=True)
 class LogPart:
-    """Whole batches as a part of a file, to be sent without being read."""
+    """Whole batches as a file region, to be sent without being read."""
 
     buffers: list[FilePart]
     size: int
@@ -61,7 +60,7 @@ class LogPart:
 
 
 class CutError(Exception):
-    """Segments were removed or truncated during a read, so the result may be outdated. Read again."""
+    """Segments were removed or truncated during a read, so the result may be stale and the read must be retried."""
 
 
 class LogFiles:
@@ -76,13 +75,13 @@ class LogFiles:
         """Offset to (segment, position): where readers stopped."""
 
     def cut(self) -> None:
-        """Segments went, or were cut."""
+        """Invalidates reads in progress, because segments were removed or truncated."""
         self._cuts += 1
         self._places.clear()
         self.recent.clear()
 
     def read_now(self, offset: int, max_bytes: int, until: int, minimum_one: bool) -> LogRead | None:
-        """None if the disk must be asked. Raises `DamagedError`."""
+        """Reads without blocking, or returns None if the disk is needed. Raises `DamagedError`."""
         segment, position, due = self._place_of(offset)
         wanted = 0
         while True:
@@ -98,7 +97,7 @@ class LogFiles:
             segment, position, due, wanted = again
 
     def part_now(self, offset: int, max_bytes: int, until: int, now_ms: int) -> LogPart | None:
-        """Returns a part of a file with batches from `offset` on, which were written lately; None without such."""
+        """Returns a file region with recently written batches from `offset` onward, or None if there are none."""
         found = self.recent.part(offset, max_bytes, until, now_ms)
         if found is None or found.size < _LEAST_PART:
             return None
@@ -109,7 +108,7 @@ class LogFiles:
         return LogPart([part], found.size, found.next_offset)
 
     def as_part(self, read: LogRead) -> LogPart | None:
-        """Returns batches that were read as a part of their file, which needs no memory until it is sent."""
+        """Converts batches that were read to a file region, which takes no memory while it waits to be sent."""
         if read.place is None or read.size < _LEAST_PART:
             return None
         segment, position = read.place
@@ -131,7 +130,7 @@ class LogFiles:
             segment, position, due, wanted = again
 
     def batches_in_file(self, offset: int, max_bytes: int, until: int) -> BatchesInFile | None:
-        """Returns the place of about `max_bytes`, from the batch with `offset` on; None if there are far fewer."""
+        """Returns the location of about `max_bytes` from the batch containing `offset`, or None if there is far less."""
         segment, position, begin = self._place_of(offset)
         if segment.next_offset <= until and segment.size - position <= max_bytes:
             behind, end = segment.size, segment.next_offset
@@ -158,7 +157,7 @@ class LogFiles:
         return data
 
     def _place_of(self, offset: int) -> tuple[Segment, int, int]:
-        """Returns the place at which to begin to read, and the offset due there."""
+        """Returns the position at which to start reading, and the offset expected there."""
         segment = self._segments[self._segments.holding(offset)]
         known = self._places.get(offset)
         if known is not None and known[0] == segment.base_offset:
@@ -168,7 +167,7 @@ class LogFiles:
     def _next_step(
         self, found: Found, segment: Segment, position: int, until: int, minimum_one: bool
     ) -> tuple[Segment, int, int, int] | None:
-        """Returns the place to read next, the offset due there, and the size; None if there is enough, or no more."""
+        """Returns the next read's position, expected offset and size, or None if there is enough or nothing is left."""
         if len(found.data):
             return None
         if found.wanted:
@@ -198,9 +197,9 @@ class LogFiles:
             self._places.popitem(last=False)
 
     async def first_at_or_after(self, timestamp: int, from_offset: int) -> Located | None:
-        """The first record at or behind `from_offset` whose timestamp is not below `timestamp`.
+        """Returns the first record at or after `from_offset` whose timestamp is at least `timestamp`.
 
-        Raises `DamagedError`, `OSError`, `CutError`, as does `newest`.
+        Raises `DamagedError`, `OSError` or `CutError`, as does `newest`.
         """
         for segment in list(self._segments):
             if segment.next_offset <= from_offset:
@@ -215,7 +214,7 @@ class LogFiles:
         return None
 
     async def newest(self, from_offset: int) -> Located | None:
-        """The first of the records with the largest timestamp."""
+        """Returns the first record with the largest timestamp."""
         best: Segment | None = None
         largest = -1
         for segment in list(self._segments):
@@ -235,10 +234,10 @@ class LogFiles:
         return await self._scan(best, self._index.place_of(best.base_offset, behind), largest, from_offset)
 
     async def _learn_times(self, segment: Segment) -> None:
-        """Look for the largest timestamp of a segment that seems to have none.
+        """Finds the largest timestamp of a segment that appears to have none.
 
-        The index may say so only because the batches' headers did when it was written (see `newest_timestamp`). The
-        last batches tell it well enough for such a log, without reading all of it.
+        The index may lack it only because the batch headers did (see `newest_timestamp`). For such a log, the last
+        batches are a good enough estimate, which avoids reading the whole segment.
         """
         if segment.max_timestamp > 0 or segment.timeless or segment.is_empty:
             return
@@ -251,7 +250,7 @@ class LogFiles:
             self._index.write(self._index.closed(segment.base_offset, SegmentFacts.of(segment)))
 
     async def _newest_behind(self, segment: Segment, from_offset: int) -> int:
-        """The largest timestamp from an offset in the middle of a segment on: its newest record may lie before."""
+        """Returns the largest timestamp from an offset inside a segment onward, since the segment's own may be earlier."""
         largest = -1
         async for data, header, _ in self.walk(segment, self._index.place_of(segment.base_offset, from_offset)):
             if header.last_offset < from_offset or header.max_timestamp <= largest:
@@ -271,7 +270,7 @@ class LogFiles:
         return None
 
     async def position_of(self, segment: Segment, offset: int) -> int:
-        """Returns the position of the first batch that ends behind `offset`. Raises as `first_at_or_after`."""
+        """Returns the position of the first batch that ends after `offset`. Raises like `first_at_or_after`."""
         async for _, header, position in self.walk(segment, self._index.place_of(segment.base_offset, offset)):
             if header.next_offset > offset:
                 return position
@@ -280,7 +279,7 @@ class LogFiles:
     async def walk(
         self, segment: Segment, place: tuple[int, int]
     ) -> AsyncIterator[tuple[memoryview, BatchHeader, int]]:
-        """Yields each batch with its header and position. `place`: the first position, and the offset due there."""
+        """Yields each batch with its header and position. `place` is the first position and the offset expected there."""
         position, due = place
         while position < segment.size:
             data, batches = await self.batches_at(segment, position, due)
@@ -291,10 +290,10 @@ class LogFiles:
     async def batches_at(
         self, segment: Segment, position: int, due: int
     ) -> tuple[memoryview, list[tuple[int, BatchHeader]]]:
-        """Reads at least one batch from `position` on, which must be before the segment's end.
+        """Reads at least one batch from `position`, which must be before the segment's end.
 
-        No batch may have an offset below `due`. The headers have the right `max_timestamp`, whatever the file says.
-        Raises as `first_at_or_after`.
+        No batch may have an offset below `due`. The headers have the correct `max_timestamp`, even if the file does
+        not. Raises like `first_at_or_after`.
         """
         left = segment.size - position
         data = memoryview(await self._bytes(segment, position, min(_SCAN_CHUNK, left)))
@@ -346,22 +345,22 @@ _OFFSET_SIZE = 8
 
 
 class Order:
-    """Verifies the base offset and leader epoch of batches, which their checksums do not cover.
+    """Verifies the base offsets and leader epochs of batches, which their checksums do not cover.
 
-    Takes batches in the order of their segment, and raises `DamagedError` if one does not fit. Offsets must ascend.
-    Gaps, as after compaction, are allowed. The log knows the epoch of each offset.
+    It takes batches in segment order, and raises `DamagedError` if one does not fit. Offsets must ascend, although gaps
+    from compaction are allowed, and each epoch must match the log's epoch cache.
     """
 
     def __init__(self, segment: Segment, epochs: LeaderEpochs, due: int) -> None:
-        """`due`: no batch to be shown may begin below this offset."""
+        """`due` is the lowest offset at which a batch may start."""
         self._segment = segment
         self._epochs = epochs
         self.due = due
 
     def admit(self, data: memoryview, position: int, pos: int, header: BatchHeader) -> bool:
-        """The next batch, at `pos` of `data`, which was read at `position` of the segment.
+        """Verifies the next batch, at `pos` in `data`, which was read at `position` in the segment.
 
-        False: where the batch behind it begins must be known first, and was not read. Raises `DamagedError`.
+        Returns False if that needs the start of the following batch, which has not been read. Raises `DamagedError`.
         """
         if not self.due <= header.base_offset <= header.last_offset < self._segment.next_offset:
             self._refuse(position + pos, f"{_offsets(header)} instead of {self.due}")
@@ -380,9 +379,9 @@ class Order:
         return True
 
     def admit_row(self, data: memoryview, pos: int, end: int, until: int) -> int:
-        """Accepts batches between `pos` and `end` that are in order and below the offset `until`.
+        """Accepts the batches between `pos` and `end` that are in order and below offset `until`.
 
-        Returns the end of these batches. `admit` must judge the next one.
+        Returns their end position. The next batch must go through `admit`.
         """
         until = min(until, self._segment.next_offset)
         written = self._epochs.within(self.due, until)
@@ -403,7 +402,7 @@ def _offsets(header: BatchHeader) -> str:
 
 @dataclass(slots=True)
 class Found:
-    """Whole batches out of one read."""
+    """The whole batches from one read."""
 
     data: memoryview
     position: int
@@ -418,10 +417,10 @@ class Found:
 def batches_in(
     order: Order, segment: Segment, data: Buffer, position: int, offset: int, until: int, room: int, minimum_one: bool
 ) -> Found:
-    """Returns the batches from the one with `offset` up to `until`, in `room` bytes. `data` was read at `position`.
+    """Returns up to `room` bytes of batches, from the one containing `offset` up to `until`.
 
-    Each returned batch has the right checksum and fits its predecessors. They end before any damage. Raises
-    `DamagedError` if there is no intact batch to return.
+    `data` was read at `position`. Each returned batch has a valid checksum and follows its predecessor, and the result
+    stops before any damage. Raises `DamagedError` if there is no intact batch to return.
     """
     view = memoryview(data)
     begin = end = wanted = 0

@@ -1,10 +1,10 @@
-"""Remembers where this process wrote batches within the last minutes, so that they can be sent without being read.
+"""Tracks where this process wrote batches in the last few minutes, so that they can be sent without being read.
 
-Their checksums were right then, and the system most likely still has them in memory. Older batches are read and
-verified for each reader, because a disk may have damaged them meanwhile.
+Their checksums were valid then, and they are most likely still in the page cache. Older batches are read and verified
+for each reader, because the disk may have corrupted them since.
 
-One place for each `_STEP` bytes is noted, whatever the size of the batches. A part of a segment leads from one place to
-another. `LogWriter` notes places, and `LogReader` asks for parts.
+One position is recorded per `_STEP` bytes, regardless of batch size, and a file region spans from one such position to
+another. `LogWriter` records positions, and `LogReader` requests regions.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ class _Place(NamedTuple):
 
 
 class SegmentPart(NamedTuple):
-    """Whole batches in the file of a segment."""
+    """Whole batches in a segment file."""
 
     segment: Segment
     position: int
@@ -44,7 +44,7 @@ class RecentPlaces:
         self._places: list[_Place] = []
 
     def note(self, segment: Segment, offset: int, position: int, now_ms: int) -> None:
-        """A batch with this base offset is about to be written at `position`."""
+        """Records that a batch with this base offset is about to be written at `position`."""
         places = self._places
         if places and places[-1].segment is segment and position - places[-1].position < _STEP:
             return
@@ -55,11 +55,11 @@ class RecentPlaces:
             del places[0]
 
     def clear(self) -> None:
-        """Segments were removed, replaced or truncated."""
+        """Discards all positions, because segments were removed, replaced or truncated."""
         self._places.clear()
 
     def next_after(self, offset: int) -> int | None:
-        """Returns the offset of the first place behind `offset`; None if only a few follow.
+        """Returns the offset of the first recorded position after `offset`, or None if only a few follow.
 
         A reader near the end of the log would need more requests if it stopped there.
         """
@@ -67,7 +67,7 @@ class RecentPlaces:
         return self._places[at].offset if 0 < at < len(self._places) - _FEW else None
 
     def part(self, offset: int, max_bytes: int, until: int, now_ms: int) -> SegmentPart | None:
-        """Returns batches from `offset` on, below `until`; None if no place with this offset was noted lately."""
+        """Returns the batches from `offset` up to `until`, or None if no recent position has exactly this offset."""
         places = self._places
         at = bisect_right(places, offset, key=_OFFSET) - 1
         if at < 0 or places[at].offset != offset or not 0 <= now_ms - places[at].noted_ms <= _TRUSTED_MS:

@@ -1,25 +1,24 @@
 """Recovers one log from its files after a restart.
 
-Takes the directory and the index. Returns segments, epochs and producer states, and the position of any damage.
-Recovery trusts only data that were synced before the last checkpoint. It reads every later batch and verifies its
-checksum.
+From the directory and the index, it returns the segments, epochs and producer states, and the position of any damage.
+Recovery trusts only data that was fsynced before the last checkpoint, and verifies the checksum of every later batch.
 
-- After `kill -9` the page cache has every write. So recovery trusts the files up to the last written checkpoint, if the
-  machine has not restarted and the directory is no copy. It syncs nothing then, because `LogSync` does so later. Logs
-  with `fsync` durability begin at the last checkpoint in any case.
-- After a clean shutdown there is a checkpoint at the end of the files, so nothing has to be read. `storage/manager.py`
-  tells that nothing has to be synced.
-- A file that ends within a batch behind the checkpoint has a torn tail, because the process died while it wrote. The
-  tail is truncated. So are bytes at the end that are no batch, if a power failure is possible.
-- Any other wrong or misplaced batch is damage. So is a last batch after a gap, unless a checkpoint confirms it
-  (`syncing.py`). The log is served up to there and accepts no records until it is repaired. Nothing is truncated.
-- After a power failure, unsynced data may be torn anywhere, also before whole batches, and a segment may lack its end.
-  So the log is truncated at the first error behind the checkpoint. With `fsync` durability, all acknowledged records
-  lie before it. The other kinds of durability accept this risk.
-- A missing or wrong index is rebuilt from the files. Its entries behind the checkpoint are never used, because that
-  part may have been truncated and written again.
-- An unfinished reset (`files/log_start_file.py`) is completed first. So is a replacement of segments: a segment that
-  lies within its predecessor is a remainder of it.
+- After `kill -9`, the page cache has every write, so recovery trusts the files up to the last written checkpoint,
+  provided that the host has not rebooted and the directory is not a copy. It then fsyncs nothing, because `LogSync`
+  does so later. Logs with `fsync` durability always start at the last synced checkpoint.
+- After a clean shutdown, the checkpoint is at the end of the files, so nothing is read. `storage/manager.py` indicates
+  that nothing needs to be fsynced.
+- A file that ends inside a batch after the checkpoint has a torn tail, because the process died during a write. The
+  tail is truncated, as are trailing bytes that are not a batch if there may have been a power failure.
+- Any other corrupt or misplaced batch is damage, and so is a final batch after a gap unless a checkpoint confirms it
+  (`syncing.py`). Nothing is truncated. The log is served up to the damage, and rejects appends until it is repaired.
+- After a power failure, unsynced data may be torn anywhere, even before intact batches, and a segment may be missing
+  its end. The log is therefore truncated at the first error after the checkpoint. With `fsync` durability, all
+  acknowledged records precede it, and the other durability levels accept this risk.
+- A missing or incorrect index is rebuilt from the files. Index entries after the checkpoint are never used, because
+  that part of the log may have been truncated and rewritten.
+- An unfinished reset (`files/log_start_file.py`) or segment replacement is completed first. A segment whose offsets are
+  within its predecessor's is left over from a replacement.
 """
 
 from __future__ import annotations
@@ -78,7 +77,7 @@ class Recovered:
 
 @dataclass(slots=True)
 class _Start:
-    """The place from which recovery reads the files."""
+    """The position from which recovery reads the files."""
 
     segment: int = -1
     position: int = 0
@@ -106,9 +105,11 @@ async def recover(
     clean_end: int | None,
     place: str | None,
 ) -> Recovered:
-    """Raises `OSError`. An empty directory is an empty log without segments. `power_failed`: None if not known.
-    `clean_end`: where the log ended when it was closed in order, if it was. `place`: see `LogIndex.note_written`; None
-    if a written checkpoint must not be used."""
+    """Recovers a log. An empty directory is an empty log without segments. Raises `OSError`.
+
+    `power_failed` is None if unknown. `clean_end` is the log's end at a clean shutdown, if there was one. See
+    `LogIndex.note_written` for `place`, which is None if a written checkpoint must not be used.
+    """
     for name in files.list(directory):
         if name.endswith((DELETED, CLEANED)):
             files.remove(f"{directory}/{name}")
@@ -150,7 +151,7 @@ async def recover(
 
 
 def _forget_gone_segments(directory: str, index: LogIndex, first: int) -> None:
-    """Missing oldest segments are no damage, because retention may have removed them just before a crash."""
+    """Ignores missing oldest segments, because retention may have removed them just before a crash."""
     if gone := index.closed_before(first):
         log.warning(
             "%s: the files with offsets %d to %d are gone; going on without them", directory, gone[0], first - 1
@@ -221,7 +222,7 @@ async def _point(index: LogIndex, segments: list[Segment], known: tuple[Checkpoi
 
 
 async def _fits(checkpoint: Checkpoint, segment: Segment, following: Segment | None) -> bool:
-    """Returns False if the checkpoint's offset may not lie at its position.
+    """Returns False if the checkpoint's offset may no longer be at its position.
 
     Releases up to 0.2.0 kept a checkpoint when compaction replaced its segment. Only closed segments are replaced.
     """
@@ -287,15 +288,14 @@ class _Recovery:
         return Recovered(kept, self._epochs, self._producers, self._aborted, damaged, cut, self._read)
 
     def _end_before(self, segments: list[Segment], due: int) -> tuple[str | None, int]:
-        """The log ends at `due`, and these lie behind a gap. Returns a description of the damage, or None, and the
-        number of truncated bytes."""
+        """Ends the log at `due`, before segments that follow a gap. Returns any damage and the bytes truncated."""
         if self._may_cut(due):
             return None, self._remove(segments)
         _close(segments)
         return f"offsets {due} to {segments[0].base_offset - 1} are missing", 0
 
     async def _end_within(self, segment: Segment, error: DamagedError, behind: list[Segment]) -> tuple[str | None, int]:
-        """The log ends where the error is. Returns as `_end_before`."""
+        """Ends the log at the error. Returns like `_end_before`."""
         if self._may_cut(segment.next_offset):
             return None, self._cut(segment, error.position) + self._remove(behind)
         if not behind and await self._is_torn_tail(segment, error):
@@ -304,11 +304,11 @@ class _Recovery:
         return str(error), 0
 
     async def _make_stable(self, kept: list[Segment]) -> None:
-        """Sync what was read, because it may be in the page cache only, and a cut may be undone. Raises `OSError`.
+        """Fsyncs what was read, which may be only in the page cache, and any truncation. Raises `OSError`.
 
-        The process before this one may have ended because a sync failed, also after a power failure that is not yet
-        made good. What that sync should have written counts as clean since, and no sync will ever write it: it has to
-        be written again. After a failed sync there is no written checkpoint.
+        The previous process may have exited because an fsync failed, possibly while recovering from a power failure.
+        The kernel then marks those pages as clean and never writes them, so they must be rewritten. There is no written
+        checkpoint after a failed fsync.
         """
         if self._start.stable is not None:
             return
@@ -321,9 +321,9 @@ class _Recovery:
                 segment.synced = segment.size
 
     def _may_cut(self, offset: int) -> bool:
-        """Returns whether records from `offset` on may have been lost in the power failure there was.
+        """Returns whether the power failure may have lost the records from `offset` onward.
 
-        A log without a checkpoint is younger than the interval between checkpoints.
+        A log without a checkpoint is younger than the checkpoint interval.
         """
         if not self._power_failed:
             return False
@@ -337,14 +337,14 @@ class _Recovery:
         return size
 
     def _remove(self, segments: list[Segment]) -> int:
-        """Removes segments behind a gap. They contain no acknowledged records."""
+        """Removes the segments after a gap, which contain no acknowledged records."""
         for segment in segments:
             segment.file.close()
             self._files.remove(segment.file.path)
         return sum(segment.size for segment in segments)
 
     def _missing(self, kept: list[Segment]) -> str | None:
-        """Returns what is missing of the records that were stable at the last checkpoint."""
+        """Describes any missing records that were on stable storage at the last checkpoint."""
         checkpoint = self._start.checkpoint
         if checkpoint is None:
             return None
@@ -371,9 +371,9 @@ class _Recovery:
         return segment.size if segment.base_offset < stable else position if segment.base_offset == stable else 0
 
     async def _read_segment(self, segment: Segment, following: int | None) -> None:
-        """Every batch from the starting point on. Raises `DamagedError` where they end before the file does.
+        """Reads every batch from the starting point. Raises `DamagedError` if they end before the file does.
 
-        `following`: where the next segment begins.
+        `following` is the next segment's base offset.
         """
         position = 0
         if segment.base_offset != self._start.segment or self._start.position == 0:
@@ -414,9 +414,9 @@ class _Recovery:
     def _read_chunk(
         self, segment: Segment, data: memoryview, position: int, following: int | None, *, more: bool
     ) -> int:
-        """Take in whole batches of `data`, at most `_AT_ONCE`; returns the bytes they fill.
+        """Processes up to `_AT_ONCE` whole batches of `data`, and returns their size in bytes.
 
-        `more` of the file can be had at once.
+        `more` is True if more of the file is available immediately.
         """
         pos = batches = 0
         while len(data) - pos >= HEADER_SIZE and batches < _AT_ONCE:
@@ -466,14 +466,16 @@ class _Recovery:
             self._changes.append(self._index.aborted(aborted))
 
     def _expected(self, segment: Segment, header: BatchHeader) -> bool:
-        """Returns whether base offset and leader epoch, which the checksum does not cover, are those that were due."""
+        """Returns whether the base offset and leader epoch, which the checksum does not cover, are as expected."""
         return header.base_offset == segment.next_offset and header.partition_leader_epoch == self._epochs.latest
 
     def _confirm(
         self, segment: Segment, header: BatchHeader, behind: BatchHeader | None, position: int, following: int | None
     ) -> None:
-        """Offsets may be missing before a batch, and its epoch may be new, if what comes behind it agrees: the next
-        batch, or the next segment, which begins at `following`. Raises `DamagedError`."""
+        """Accepts a gap or a new epoch before a batch only if what follows agrees. Raises `DamagedError`.
+
+        That is the next batch, or the next segment, which starts at `following`.
+        """
         epoch, due = header.partition_leader_epoch, segment.next_offset
         newest = epoch if behind is None else behind.partition_leader_epoch
         if not self._epochs.latest <= epoch <= newest:
@@ -511,7 +513,7 @@ def _close(segments: list[Segment]) -> None:
 
 
 async def _end_of(segment: Segment) -> int:
-    """The offset behind the last batch, as the batches themselves say it."""
+    """Returns the offset after the last batch, according to the batch headers."""
     position, end = 0, segment.base_offset
     while position < segment.file.size:
         head = memoryview(await segment.file.read(position, HEADER_SIZE))
@@ -550,7 +552,7 @@ async def _is_whole_to_the_end(segment: Segment, position: int) -> bool:
 
 
 async def _has_batch_behind(segment: Segment, position: int) -> bool:
-    """Returns True if a whole batch with a right checksum begins at `position` or later."""
+    """Returns True if a whole batch with a valid checksum starts at or after `position`."""
     end = segment.file.size
     magic = bytes((MAGIC,))
     while position + HEADER_SIZE <= end:

@@ -1,7 +1,7 @@
-"""Resumes waiting requests after the state of all partitions has changed, never in the middle of a change.
+"""Resumes waiting requests after all partitions have been updated, never in the middle of a change.
 
-A sync makes the batches of many partitions durable. Each partition moves its high watermark and names the requests that
-may go on. These then run one after the other, and see all the news together.
+One fsync makes the batches of many partitions durable. Each partition advances its high watermark and registers the
+requests that can continue. Those then run one after another, and see all changes together.
 """
 
 from __future__ import annotations
@@ -11,7 +11,7 @@ from collections.abc import Callable
 
 
 class Round:
-    """One for each node. It ends with the `with` block around the changes, or else with the turn of the event loop."""
+    """A broker's round of changes. It ends with the enclosing `with` block, or with the event loop iteration."""
 
     def __init__(self) -> None:
         self._due: list[Callable[[], None]] = []
@@ -25,7 +25,7 @@ class Round:
             asyncio.get_running_loop().call_soon(self._end)
 
     def __enter__(self) -> None:
-        """Only for callbacks of the event loop, so that no request is resumed within another one."""
+        """Use this only in event loop callbacks, so that no request is resumed inside another."""
         self._will_end = True
 
     def __exit__(self, *exception: object) -> None:

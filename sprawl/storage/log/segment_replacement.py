@@ -1,19 +1,19 @@
-"""Replaces closed segments of a log with one compacted file, atomically.
+"""Atomically replaces consecutive closed segments of a log with one compacted file.
 
-In: segments that follow each other, and a file, synced, with batches over just their offsets. Out: the file in their
-place. Readers go on; what is cut, deleted or copied away meanwhile has precedence: the swap is not done then.
+The file must be fsynced, and span exactly their offsets. Readers continue meanwhile. A concurrent truncation, deletion
+or upload takes precedence, and cancels the swap.
 
-After a crash at any point the log is the old one or the new one. For that the steps have an order:
+After a crash at any point, the log is either the old one or the new one, because the steps are ordered:
 
-    1. nothing stored names a position in the segments any more: the log voids its entries in the write-ahead log, the
-       checkpoint moves behind the segments, and the index forgets the places of the first one. The index also forgets
-       aborted transactions whose markers are not in the new file, and notes what is to come (durable)
-    2. the file gets the first segment's name (durable): this is the moment of the swap
-    3. the files of the other segments go
-    4. the index learns the new places, and that the swap is done
+1. Remove all stored references to positions in the segments. The log voids its WAL entries, the checkpoint moves past
+   the segments, and the index drops the first one's positions. The index also drops aborted transactions whose markers
+   are not in the new file, and records the pending swap. This step is durable.
+2. Durably rename the file to the first segment's name. This is the commit point.
+3. Remove the other segments' files.
+4. Index the new positions, and mark the swap as complete.
 
-If the node dies between 2 and 3, `recovery.py` removes what is left of the others: it lies within what the first one
-holds. If it dies before 4, look-ups in the segment begin at its beginning, until `mend` has noted its places.
+After a crash between steps 2 and 3, `recovery.py` removes the remaining segments, whose offsets are within the first
+one's. After a crash before step 4, lookups scan the segment from its start until `mend` has indexed it.
 """
 
 from __future__ import annotations
@@ -41,7 +41,7 @@ log_ = logging.getLogger("sprawl.storage.segment_replacement")
 
 @dataclass(slots=True)
 class Replacement:
-    """The file that takes the place of a run of segments, while it is written and afterwards."""
+    """The file that replaces a run of segments, during and after writing."""
 
     segment: Segment
     places: list[Change] = field(default_factory=list)
@@ -49,7 +49,7 @@ class Replacement:
     """Offsets of the transaction markers in the file."""
 
     def pass_by(self, header: BatchHeader, index: LogIndex, interval: int) -> None:
-        """The next batch in the file; its size is counted here."""
+        """Accounts for the next batch in the file, including its size."""
         segment = self.segment
         if segment.size - segment.last_indexed >= interval:
             self.places += index.place(segment.base_offset, header.base_offset, segment.size, segment.max_timestamp)
@@ -77,7 +77,7 @@ class SegmentReplacement:
         self._sync = sync
 
     def begin(self, run: Sequence[Segment]) -> Replacement:
-        """Returns an empty file that may take the place of `run`. Raises `OSError`."""
+        """Returns an empty file that can replace `run`. Raises `OSError`."""
         first = run[0]
         path = first.file.path + CLEANED
         if self._files.exists(path):
@@ -95,14 +95,14 @@ class SegmentReplacement:
         self._files.remove(new.segment.file.path)
 
     async def swap(self, run: Sequence[Segment], new: Replacement, *, heals: bool = False) -> bool:
-        """Puts `new`, which is synced, in the place of `run`. Returns False if the segments or the log forbid it now;
-        then `new` is dropped.
+        """Replaces `run` with the fsynced file `new`. Returns False, and drops `new`, if that is not possible now.
 
-        With `heals`, `run` is a damaged segment and `new` the same without the damage. Raises `OSError`: the log is
-        unchanged then, or `failed`.
+        With `heals`, `run` is a damaged segment and `new` is its repaired copy. After an `OSError`, the log is either
+        unchanged or `failed`.
 
-        An aborted transaction is forgotten if its marker is not in `new`: a consumer would wait for the marker, and
-        drop later records of the producer. So a marker must stay until all records of its transaction are gone.
+        An aborted transaction is dropped from the index if its marker is not in `new`, because a consumer would wait
+        for the marker and skip the producer's later records. A marker must therefore stay until all records of its
+        transaction are gone.
         """
         if await self._void_entries():
             await self._sync.until_synced()
@@ -114,7 +114,7 @@ class SegmentReplacement:
         return False
 
     async def _prepare(self, run: Sequence[Segment], new: Replacement, *, heals: bool) -> bool:
-        """Takes step 1. Returns False if the segments cannot be replaced."""
+        """Performs step 1. Returns False if the segments cannot be replaced."""
         if not self._may_swap(run, new.segment, heals=heals):
             return False
         self._log.write_index()
@@ -141,7 +141,7 @@ class SegmentReplacement:
             self._index.checkpoint(checkpoint, producers, self._aborted)
 
     async def _void_entries(self) -> bool:
-        """Keeps a replay from writing old batches into the new file. Returns False if the disk does not allow that."""
+        """Prevents a WAL replay from writing old batches into the new file. Returns False on a disk error."""
         try:
             await self._log.generation.void()
         except (ApiError, OSError) as error:
@@ -150,12 +150,12 @@ class SegmentReplacement:
         return True
 
     def _may_swap(self, run: Sequence[Segment], new: Segment, *, heals: bool) -> bool:
-        """Returns whether the log still has just these segments, and no sync of their files is to come."""
+        """Returns whether the log still has exactly these segments, and no fsync of their files is pending."""
         is_whole = self._segments.has(run) and run[-1].next_offset == new.next_offset
         return self._log.may_replace(heals=heals) and is_whole and self._sync.is_done_with(run[-1])
 
     async def _put_in_place(self, run: Sequence[Segment], new: Replacement, *, heals: bool) -> None:
-        """Takes steps 2 to 4."""
+        """Performs steps 2 to 4."""
         segment, path = new.segment, run[0].file.path
         try:
             self._files.rename(segment.file.path, path)
@@ -180,7 +180,7 @@ class SegmentReplacement:
             await self._log.damage.healed(base)
 
     async def mend(self, interval: int) -> None:
-        """Note the places of segments whose swap a crash interrupted. Raises `DamagedError`, `OSError`, `CutError`."""
+        """Indexes the segments whose swap was interrupted by a crash. Raises `DamagedError`, `OSError`, `CutError`."""
         for base in self._index.swaps():
             segment = self._segments[self._segments.holding(base)]
             if segment.base_offset != base or segment is self._segments.active:

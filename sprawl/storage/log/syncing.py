@@ -1,14 +1,15 @@
-"""Brings the files of one log to stable storage: one sync at a time, for everything written before it.
+"""Fsyncs one log's files, with one fsync at a time that covers everything written before it.
 
-In: segments as they are written and rolled. Out: `stable_offset`, below which everything survives a power failure.
-After a failed fsync, any unsynced data may be lost, so the log fails.
+It maintains `stable_offset`, below which everything survives a power failure. After a failed fsync, any unsynced data
+may be lost, so the log fails.
 
-A new segment takes records at once. Its name becomes durable with the next sync, before any of its records.
+A new segment accepts records immediately. Its directory entry becomes durable with the next fsync, before any of its
+records.
 
-Checksums do not cover offsets. So recovery believes offsets before a gap only if a later batch confirms them. Where a
-gap lies before the last batch, a checkpoint confirms it, and the batch is stable only with that.
+Checksums do not cover offsets, so recovery accepts the offsets around a gap only if a later batch confirms them. If the
+last batch follows a gap, a checkpoint confirms it instead, and the batch is stable only once that is stored.
 
-After `kill -9`, segments may have bytes that the former process did not sync. The first sync includes them.
+After `kill -9`, segments may contain bytes that the previous process did not fsync. The first fsync includes them.
 """
 
 from __future__ import annotations
@@ -29,10 +30,10 @@ class LogSync:
         on_stable: Callable[[int], None],
         on_failure: Callable[[BaseException], None],
     ) -> None:
-        """`on_stable` is told the offset that was written when a successful sync began.
+        """`on_stable` receives the offset that had been written when a successful fsync started.
 
-        `checkpoint_if_due` returns the work that stores a checkpoint of the present end, once everything before it is
-        synced. It returns None if none is due.
+        `checkpoint_if_due` returns None, or a callback that stores a checkpoint of the current end once everything
+        before it is fsynced.
         """
         self._state = state
         self._segments = segments = state.segments
@@ -63,21 +64,22 @@ class LogSync:
         return now_ms - self._last_ms >= flush_ms and self.stable_offset < self._segments.active.next_offset
 
     def is_done_with(self, segment: Segment) -> bool:
-        """Returns True if a segment is closed and stable, as are all earlier ones. No sync uses their files again."""
+        """Returns True if a segment and all earlier ones are closed and stable, so that no fsync uses their files
+        again."""
         return segment is not self._segments.active and all(segment is not rolled for rolled in self._rolled)
 
     def rolled(self, segment: Segment) -> None:
-        """The segment was closed, and the next one created."""
+        """Records that the segment was closed, and the next one created."""
         self._rolled.append(segment)
         self.names_changed()
 
     def names_changed(self) -> None:
-        """A file of the log was created or removed."""
+        """Records that one of the log's files was created or removed."""
         self._name_changes += 1
         self.soon()
 
     def soon(self) -> asyncio.Future[None]:
-        """Syncs everything written so far. The future ends when that is done or has failed, or the log is closed."""
+        """Fsyncs everything written so far. The future completes on success, on failure, or when the log is closed."""
         done = self._next
         if done is None:
             done = self._next = asyncio.get_running_loop().create_future()
@@ -86,11 +88,11 @@ class LogSync:
         return done
 
     async def until_synced(self) -> None:
-        """Waits as the future of `soon`. Later writes do not prolong the wait."""
+        """Waits like the future of `soon`. Later writes do not extend the wait."""
         await asyncio.shield(self.soon())
 
     def _go_on(self) -> None:
-        """Begins the next sync, if one is wanted. Mostly that is one file, and needs no task: producers wait for it."""
+        """Starts the next fsync, if one is wanted. The usual single file needs no task, which saves producer latency."""
         done, self._next = self._next, None
         if done is None:
             return
@@ -120,7 +122,7 @@ class LogSync:
         size: int,
         store_checkpoint: Callable[[], Awaitable[None]] | None,
     ) -> None:
-        """Syncs closed segments first, and stores the checkpoint of the end last. Raises `OSError`, `ValueError`."""
+        """Fsyncs closed segments first, and stores the checkpoint last. Raises `OSError`, `ValueError`."""
         for segment in rolled:
             if segment.synced < segment.size:
                 await segment.file.sync()
@@ -156,18 +158,18 @@ class LogSync:
             self._go_on()
 
     def _fail(self, done: asyncio.Future[None], error: BaseException) -> None:
-        """Ends all syncing, because a later sync may report success without writing anything."""
+        """Stops all syncing, because a later fsync may report success without writing anything."""
         self._is_closed = True
         done.set_result(None)
         self._on_failure(error)
 
     def cut(self, offset: int) -> None:
-        """The log ends at `offset` now, all of it synced."""
+        """Records that the log was truncated to `offset`, and is fully synced."""
         self.records = 0
         self.stable_offset = min(self.stable_offset, offset)
 
     def begin_anew(self, offset: int) -> None:
-        """The log is empty, and begins at `offset`. Its former segments were synced."""
+        """Records that the log is empty and starts at `offset`. Its former segments were synced."""
         self.records = 0
         self.stable_offset = offset
 

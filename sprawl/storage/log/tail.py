@@ -1,16 +1,15 @@
-"""The hot tail: the newest batches of each log, in memory, under one budget for the node.
+"""The hot tail, which keeps each log's latest batches in memory under one broker-wide budget.
 
-In: batches as they are appended. Out: runs of them, to readers and to the files. The tail is the only copy of new
-batches, and two cursors tell how far the files have them:
+The tail is the only copy of new batches, and two cursors track how far they have reached the files:
 
     written_offset <= logged_offset <= the end of the log
     in their segment  in the write-ahead log
 
-Over budget the oldest batches of all logs go first, but no batch that is not in its segment yet. A log writes such
-batches then, if the write-ahead log has them.
+Over budget, the oldest batches across all logs are evicted first, but never one that is not in its segment yet. A log
+then writes such batches if they are in the write-ahead log.
 
-Small batches lie together in pieces of up to 64 KB. With objects for each of them, Python's garbage collector stopped a
-node for 100 ms after each 30,000 records. Each large batch is a piece by itself.
+Small batches are packed into pieces of up to 64 KB, because an object per batch would make Python's garbage collector
+pause the broker for 100 ms every 30,000 records. Each large batch is its own piece.
 """
 
 from __future__ import annotations
@@ -38,7 +37,7 @@ _FIRST_PIECE: Final = 1024
 
 
 class Stretch:
-    """Batches that lie together in memory, with the facts that their segment keeps about them."""
+    """Batches that are contiguous in memory, with the metadata that their segment keeps about them."""
 
     __slots__ = ("base_offset", "data", "first_timestamp", "max_timestamp", "max_timestamp_base", "next_offset")
 
@@ -52,7 +51,7 @@ class Stretch:
 
 
 class _Piece:
-    """Batches that follow each other without gaps. Their bytes never change, because readers may still send them."""
+    """Contiguous batches. Their bytes are immutable, because readers may still be sending them."""
 
     __slots__ = (
         "_offsets",
@@ -85,7 +84,7 @@ class _Piece:
         """Newest timestamp of each batch."""
 
     def add(self, next_offset: int, timestamp: int, size: int) -> None:
-        """Takes the next `size` bytes of `data` for a batch."""
+        """Claims the next `size` bytes of `data` for a batch."""
         self.size += size
         self.room -= size
         self.next_offset = next_offset
@@ -94,14 +93,14 @@ class _Piece:
         self._timestamps = append(self._timestamps, timestamp)
 
     def batches(self, offset: int) -> Iterator[Stretch]:
-        """Yields each batch from `offset` on."""
+        """Yields each batch from `offset` onward."""
         offsets, positions = self._offsets, self._positions
         for at in range(_count_below(offsets, offset), len(self._timestamps)):
             data = self.data[positions[at] : positions[at + 1]]
             yield Stretch(offsets[at], offsets[at + 1], self._timestamps[at], data)
 
     def stretch(self, offset: int, until: int) -> Stretch:
-        """Returns the batches from `offset` up to `until` as one. The piece must have one of them."""
+        """Returns the batches from `offset` up to `until` as one stretch. The piece must contain at least one."""
         offsets, positions = self._offsets, self._positions
         first = _count_below(offsets, offset)
         stop = _count_below(offsets, min(until, self.next_offset))
@@ -118,13 +117,13 @@ class _Piece:
         return stretch
 
     def between(self, offset: int, until: int) -> Buffer:
-        """Returns the batches that have the offsets from `offset` up to `until`. The piece must have both."""
+        """Returns the batches with the offsets from `offset` up to `until`. The piece must contain both."""
         offsets, positions = self._offsets, self._positions
         first = _count_below(offsets, offset + 1) - 1
         return cut(self.memory, positions[first], positions[_count_below(offsets, until)])
 
     def part(self, offset: int, until: int, max_bytes: int, minimum_one: bool) -> tuple[memoryview, int]:
-        """Returns batches from the one with `offset` on, and the next offset."""
+        """Returns batches starting with the one that contains `offset`, and the next offset."""
         offsets, positions = self._offsets, self._positions
         first = _count_below(offsets, offset + 1) - 1
         begin: int = positions[first]
@@ -136,7 +135,7 @@ class _Piece:
         return self.data[begin : positions[stop]], offsets[stop]
 
     def truncate(self, offset: int) -> None:
-        """Forgets batches that end behind `offset`."""
+        """Drops the batches that end after `offset`."""
         kept = max(_count_below(self._offsets, offset + 1) - 1, 0)
         self._offsets = self._offsets[: kept + 1]
         self._positions = self._positions[: kept + 1]
@@ -147,7 +146,7 @@ class _Piece:
 
 
 def _count_below(column: vec[i64], value: i64) -> int:
-    """Returns how many numbers of an ascending column are below `value`. Begins at the end, where most readers are."""
+    """Counts the numbers below `value` in an ascending column, searching from the end, where most readers are."""
     high: int = len(column)
     step = 1
     while step <= high and column[high - step] >= value:
@@ -164,10 +163,10 @@ def _count_below(column: vec[i64], value: i64) -> int:
 
 
 class MemoryBudget:
-    """Limit for the memory of all tails of a node, in bytes."""
+    """The memory limit for all of a broker's tails, in bytes."""
 
     def __init__(self, limit: int, frames: ReusedMemory | None = None) -> None:
-        """`frames` gets the memory of evicted batches. What waits there counts, too."""
+        """`frames` receives the buffers of evicted batches for reuse. Pooled buffers count toward the budget too."""
         self.limit = limit
         self.frames = frames or ReusedMemory()
         self.used = 0
@@ -183,7 +182,7 @@ class MemoryBudget:
         self._oldest.append(piece)
 
     def shrink(self) -> None:
-        """Evict the oldest written pieces until the budget holds."""
+        """Evicts the oldest written pieces until the budget is met."""
         oldest = self._oldest
         while self.used + self.frames.size > self.limit and oldest:
             piece = oldest[0]
@@ -197,7 +196,7 @@ class MemoryBudget:
 
 
 class Tail:
-    """One log's part: all batches from some offset on, up to the log end."""
+    """One log's tail, which has all batches from some offset up to the log end."""
 
     __slots__ = (
         "_budget",
@@ -212,7 +211,7 @@ class Tail:
     )
 
     def __init__(self, budget: MemoryBudget, write_logged: Callable[[], None] = lambda: None, end: int = 0) -> None:
-        """`end` is that of the segments."""
+        """`end` is the end offset of the segments."""
         self.write_logged = write_logged
         self.written_offset = end
         """Records below it are in their segment, and may be evicted."""
@@ -231,7 +230,7 @@ class Tail:
 
     @property
     def start_offset(self) -> int | None:
-        """The first offset held; None if nothing is."""
+        """The first offset in the tail, or None if it is empty."""
         return max(self._pieces[0].base_offset, self._forgotten) if self._pieces else None
 
     @property
@@ -239,7 +238,7 @@ class Tail:
         return sum([piece.size for piece in self._pieces])
 
     def append(self, base_offset: int, next_offset: int, timestamp: int, batch: Buffer) -> None:
-        """Keeps a batch whose newest record has this timestamp. `batch` may change from now on if it is small."""
+        """Appends a batch with this largest timestamp. A small `batch` is copied, so the caller may reuse its buffer."""
         size = len(batch)
         if size >= SMALL_BYTES:
             if _kept_by(memoryview(batch)) > 2 * size:
@@ -265,7 +264,7 @@ class Tail:
         return piece
 
     def newest(self, offset: int, until: int, max_bytes: int) -> Buffer | None:
-        """Returns all batches from the one with `offset` up to `until`; None unless they are here and fit."""
+        """Returns all batches from the one containing `offset` up to `until`, or None unless they are here and fit."""
         if not self._pieces or offset < self._forgotten:
             return None
         piece = self._pieces[-1]
@@ -278,7 +277,7 @@ class Tail:
         return read.buffers[0] if len(read.buffers) == 1 else b"".join(read.buffers)
 
     def find(self, offset: int, until: int, max_bytes: int, minimum_one: bool) -> LogRead | None:
-        """The batches from the one that holds `offset` on; None if that one is not here."""
+        """Returns the batches from the one containing `offset` onward, or None if it is not in the tail."""
         pieces = self._pieces
         if not pieces or offset < pieces[0].base_offset or offset < self._forgotten:
             return None
@@ -301,18 +300,18 @@ class Tail:
         return LogRead(buffers, size, next_offset)
 
     def unlogged(self) -> Buffer:
-        """Returns the batches that no file has. There must be one."""
+        """Returns the batches that are not in any file. There must be at least one."""
         size, last = self.unwritten_bytes - self.logged_bytes, self._pieces[-1]
         if size <= last.size:
             return cut(last.memory, last.size - size, last.size)
         return b"".join([stretch.data for stretch in self._stretches(self.logged_offset, last.next_offset)])
 
     def logged(self) -> list[Stretch]:
-        """Returns the batches that the write-ahead log has and the segments lack."""
+        """Returns the batches that are in the write-ahead log but not in the segments."""
         return self._stretches(self.written_offset, self.logged_offset)
 
     def unwritten(self) -> Iterator[Stretch]:
-        """Yields each batch that the segments lack."""
+        """Yields each batch that is not in the segments."""
         for piece in self._pieces_behind(self.written_offset):
             yield from piece.batches(self.written_offset)
 
@@ -328,7 +327,7 @@ class Tail:
         return self._pieces[first:]
 
     def note_written(self, offset: int, size: int) -> None:
-        """Notes that `size` more bytes are in the segments, which end at `offset` and have all logged batches."""
+        """Records that `size` more bytes are in the segments, which end at `offset` and include all logged batches."""
         assert offset >= self.logged_offset, "logged batches are written together"
         self.written_offset = self.logged_offset = offset
         self.logged_bytes = 0
@@ -337,7 +336,7 @@ class Tail:
             self.max_timestamp = -1
 
     def drop_unlogged(self, offset: int) -> int | None:
-        """Drops the batches that no file has and that end behind `offset`. Returns the new end; None if it stays."""
+        """Drops the batches that are in no file and end after `offset`. Returns the new end, or None if unchanged."""
         offset = max(offset, self.logged_offset)
         if not self._pieces or self._pieces[-1].next_offset <= offset:
             return None
@@ -353,12 +352,12 @@ class Tail:
         del self._pieces[:count]
 
     def forget_before(self, offset: int) -> None:
-        """Serve no records below `offset`, because the file says it otherwise now."""
+        """Stops serving the records below `offset`, because their file has been rewritten."""
         self._forgotten = max(self._forgotten, offset)
         self._drop_first(bisect_right(self._pieces, offset, key=_NEXT_OFFSET))
 
     def truncate(self, offset: int) -> None:
-        """Forgets batches that end behind `offset`. None of them may be logged and unwritten."""
+        """Drops the batches that end after `offset`. None of them may be logged but unwritten."""
         assert offset >= self.logged_offset or not self.logged_bytes, "a log voids its entries before a truncation"
         self.written_offset = min(self.written_offset, offset)
         self.logged_offset = min(self.logged_offset, offset)
@@ -372,7 +371,7 @@ class Tail:
         self.unwritten_bytes = sum(len(stretch.data) for stretch in self._stretches(self.written_offset, offset))
 
     def begin_at(self, offset: int) -> None:
-        """Forgets all batches, because the log is empty and ends at `offset`."""
+        """Drops all batches, because the log is empty and ends at `offset`."""
         self.clear()
         self.written_offset = self.logged_offset = offset
 
@@ -396,5 +395,5 @@ _NOTHING: Final = memoryview(b"")
 
 
 def _kept_by(view: memoryview) -> int:
-    """Returns the size of the whole buffer that the view lies in."""
+    """Returns the size of the whole buffer that the view keeps alive."""
     return len(view.obj) if isinstance(view.obj, (bytes, bytearray)) else view.nbytes

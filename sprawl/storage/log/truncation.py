@@ -1,25 +1,24 @@
-"""Truncates a log, or begins it anew.
+"""Truncates or resets a log.
 
-    truncate_to          the leader's log goes on differently from some offset on
-    reset_to             the leader's log begins behind the end of this one
+    truncate_to          the leader's log diverges at some offset
+    reset_to             the leader's log starts after the end of this one
     begin_behind_tier    all earlier records are in the cloud tier
 
-One truncation runs at a time. Meanwhile the log takes and writes no records, and its segments stay as they are for
-other tasks. Before it, the log voids its entries in the write-ahead log (`wal/generation.py`).
+One truncation runs at a time. Meanwhile the log neither accepts nor writes records, and other tasks cannot change its
+segments. The log first voids its entries in the write-ahead log (`wal/generation.py`).
 
-After a crash at any point the log is a prefix of the old one that ends at or behind the target, and it has no gap.
-For that the steps have an order, and each is durable before the next:
+After a crash at any point, the log is a gapless prefix of the old one that ends at or after the target, because each
+step is durable before the next starts:
 
     `truncate_to`                                          `reset_to`
-    1. everything written is on stable storage             1. the index knows nothing of the log
-    2. the index knows the log up to the target only, and  2. `reset-to` is there (`files/log_start_file.py`): from now
-       has a checkpoint right there                           on, the next start completes it
-    3. later segments go, the newest first                 3. segments go, one new segment comes
-    4. the segment with the target is truncated, and       4. `reset-to` goes
-       synced
+    1. fsync everything written                            1. remove the log from the index
+    2. truncate the index to the target, and write a       2. write `reset-to` (`files/log_start_file.py`), after which
+       checkpoint there                                       the next startup completes the reset
+    3. remove later segments, newest first                 3. remove the segments, and create a new one
+    4. truncate and fsync the target's segment             4. remove `reset-to`
 
-So the index never claims what the files do not hold. No truncated byte can come back after a power failure once
-anything new was appended in its place.
+The index therefore never refers to data that the files lack, and once anything new has been appended, no truncated byte
+can reappear after a power failure.
 """
 
 from __future__ import annotations
@@ -62,11 +61,11 @@ class Truncation:
         self._writer = writer
 
     async def truncate_to(self, offset: int) -> None:
-        """Drops every batch that holds a record at or behind `offset`. The log ends behind the last batch that is left.
+        """Drops every batch with a record at or after `offset`, so that the log ends after the last remaining batch.
 
-        That is `offset`, unless it lies within a batch or a gap between two. If nothing is left, the log is empty at
-        `log_start_offset`. A damaged log is sound again if the damage was truncated (`damaged_from`). Raises `ApiError`
-        and `OSError`: the log is as it was then, or `failed`.
+        That is `offset`, unless it is inside a batch or a gap. If nothing remains, the log is empty at
+        `log_start_offset`. A damaged log is intact again if the damage was truncated (`damaged_from`). After `ApiError`
+        or `OSError`, the log is either unchanged or `failed`.
         """
         await self._others_done()
         log = self._log
@@ -84,9 +83,10 @@ class Truncation:
         log.truncated()
 
     async def copy_aside(self, offset: int) -> str:
-        """Copies the records from `offset` on to a directory that `topic import` reads, and returns its path.
+        """Copies the records from `offset` onward to a directory that `topic import` can read, and returns its path.
 
-        Raises `ApiError`, `OSError`."""
+        Raises `ApiError`, `OSError`.
+        """
         log, files, disk = self._log, self._state.files, self._state.disk
         offset, end = max(offset, log.local_start_offset), log.log_end_offset
         root, name = posixpath.split(self._state.directory)
@@ -108,7 +108,7 @@ class Truncation:
         return path
 
     async def reset_to(self, offset: int) -> None:
-        """Drops everything: the log is empty, begins and ends at `offset`, and is sound. Raises as `truncate_to`."""
+        """Drops everything, leaving an intact, empty log at `offset`. Raises like `truncate_to`."""
         await self._others_done()
         self._log.drop_unwritten(-1)
         await self._run(lambda: self._reset(offset))
@@ -117,9 +117,9 @@ class Truncation:
     async def begin_behind_tier(
         self, offset: int, start: int, epochs: Iterable[tuple[int, int]], producers: ProducerStates
     ) -> None:
-        """Drops everything: the log goes on at `offset`, and earlier records, from `start` on, are in the cloud tier.
+        """Drops all local records. The log continues at `offset`, and the cloud tier has the records from `start`.
 
-        `epochs` and `producers` are those at `offset`. Raises as `truncate_to`.
+        `epochs` and `producers` are the state at `offset`. Raises like `truncate_to`.
         """
         await self._others_done()
         self._log.drop_unwritten(-1)
@@ -144,7 +144,7 @@ class Truncation:
         self._log.refuse_if_beyond_use()
 
     async def _run(self, work: Callable[[], Awaitable[None]]) -> None:
-        """Runs work to its end, even if the caller is cancelled."""
+        """Runs work to completion, even if the caller is cancelled."""
         self.running = asyncio.create_task(self._between_syncs(work), name=f"truncate {self._log}")
         self.running.add_done_callback(self._ended)
         await asyncio.shield(self.running)
@@ -185,9 +185,9 @@ class Truncation:
             raise self._half_done(error) from None
 
     async def _find(self, target: int, damaged_from: int | None) -> LogPlace:
-        """Returns the last place between two batches that is not behind `target`. Raises `DamagedError`, `OSError`.
+        """Returns the last batch boundary at or before `target`. Raises `DamagedError`, `OSError`.
 
-        The log is known to be damaged from `damaged_from` on. Damage behind `target` raises nothing.
+        The log is known to be damaged from `damaged_from` onward. Damage after `target` raises nothing.
         """
         last, now_ms = self._segments.holding(target), self._state.clock.expiry_ms()
         place, first = self._known_before(last, target)
@@ -210,7 +210,7 @@ class Truncation:
         return place
 
     def _known_before(self, last: int, target: int) -> tuple[LogPlace, int]:
-        """Returns the nearest place before `target` with known producer states, and the number of its segment."""
+        """Returns the nearest position before `target` with stored producer states, and its segment's index."""
         known = self._index.last_checkpoint()
         for at in range(last, -1, -1):
             segment = self._segments[at]
@@ -230,7 +230,7 @@ class Truncation:
         return LogPlace(oldest, 0, oldest.base_offset, -1, -1, ProducerStates()), 0
 
     def _lower_index(self, place: LogPlace) -> None:
-        """Lets the index end at `place`."""
+        """Truncates the index to `place`."""
         segment = place.segment.base_offset
         checkpoint = Checkpoint(
             place.offset,
@@ -249,7 +249,7 @@ class Truncation:
             self._index.confirm(checkpoint)
 
     def _cut_last_file(self, place: LogPlace) -> None:
-        """Lets the files end at `place`. The caller syncs the segment that ends there. Raises `OSError`."""
+        """Truncates the files to `place`. The caller fsyncs the segment that ends there. Raises `OSError`."""
         segment = place.segment
         self._segments.end_with(segment)
         if segment.file.size > place.position:
@@ -265,7 +265,7 @@ class Truncation:
         self._reading.cut()
 
     async def _reset(self, offset: int, start: int | None = None) -> None:
-        """Lets the log begin and end at `offset`. With `start`, it begins there, in the cloud tier."""
+        """Makes the log start and end at `offset`. With `start`, it starts there instead, in the cloud tier."""
         files, directory = self._state.files, self._state.directory
         if start is not None:
             await self._state.disk.run(note_tier_start, files, directory, start)
@@ -289,7 +289,7 @@ class Truncation:
         self._log.begin_at(offset, offset if start is None else start)
 
     async def _flush_index(self) -> None:
-        """Raises `ApiError` if the changes of the index are not durable."""
+        """Flushes the index. Raises `ApiError` if its changes are not durable."""
         await self._index.flush()
         if self._index.broken:
             raise ApiError(
@@ -298,7 +298,7 @@ class Truncation:
         self._log.refuse_if_beyond_use()
 
     def _half_done(self, error: Exception) -> ApiError:
-        """Stops the log, because only the next start can complete the truncation."""
+        """Fails the log, because only the next startup can complete the truncation."""
         reason = f"cannot be truncated: {error}"
         self._log.fail(reason)
         return ApiError(ErrorCode.KAFKA_STORAGE_ERROR, f"{self._log}: {reason}")
@@ -306,7 +306,7 @@ class Truncation:
 
 @dataclass(slots=True)
 class LogPlace:
-    """A position between two batches, with the facts about everything before it."""
+    """A batch boundary, with the log's state at that point."""
 
     segment: Segment
     position: int

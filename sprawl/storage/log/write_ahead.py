@@ -1,14 +1,14 @@
-"""The write-ahead log of a data directory: one write and one sync for the small batches of all partitions.
+"""A data directory's write-ahead log (WAL): one write and one fsync for the small batches of all partitions.
 
-A log whose batches are here keeps them in memory, and writes them to its segment later, in large pieces. Whenever the
-write-ahead log cannot take batches, their log writes and syncs its segment instead. That is slower, and as safe.
+A log keeps its logged batches in memory, and writes them to its segment later, in large chunks. Whenever the WAL cannot
+accept batches, the log writes and fsyncs its segment directly, which is slower but equally safe.
 
-Two files take turns. While one takes frames (`wal/write_ahead_frames.py`), the logs of the other one sync their
-segments. That file then gets the name of a new lap, and is overwritten later, so that a sync changes no metadata. Bytes
-that the new lap does not overwrite are wiped when it ends, so that no deleted record stays here. Each lap has a second
-file with the receipts of its frames. No producer waits for its sync.
+Two files alternate as WAL segments. While one receives frames (`wal/write_ahead_frames.py`), the logs with entries in
+the other fsync their segments. That file is then renamed to become a new WAL segment and overwritten in place, so that
+an fsync changes no file metadata. Bytes that the new WAL segment does not overwrite are zeroed when it ends, so that no
+deleted record remains. Each WAL segment has a second file with its frames' receipts, whose fsync no producer waits for.
 
-`docs/inside/storage-design.md` has the invariants. `wal/write_ahead_replay.py` reads the files after a crash.
+`docs/inside/storage-design.md` has the invariants, and `wal/write_ahead_replay.py` reads the files after a crash.
 """
 
 from __future__ import annotations
@@ -86,7 +86,7 @@ class _Lap:
 
 
 class _FrameEntry:
-    """The entry of one log, from the write of its frame to the sync."""
+    """One log's entry, from the write of its frame until the fsync."""
 
     __slots__ = ("batches", "end_offset", "flusher")
 
@@ -98,7 +98,7 @@ class _FrameEntry:
 
 class WriteAheadLog:
     def __init__(self, runtime: Runtime, directory: str, lap_bytes: int, budget: MemoryBudget) -> None:
-        """With `lap_bytes` 0, it only replays what a former process left, and removes that when it is closed."""
+        """If `lap_bytes` is 0, the WAL only replays a previous process's files, and removes them when it is closed."""
         self._runtime = runtime
         self._files = runtime.files
         self._directory = directory
@@ -129,7 +129,7 @@ class WriteAheadLog:
         self._disk = DiskWork(runtime)
 
     async def start(self) -> None:
-        """Raises `OSError` if the files of the former process cannot be read."""
+        """Opens the WAL. Raises `OSError` if the previous process's files cannot be read."""
         await self.replay.run()
         self._has_replayed = True
         if self._lap_bytes:
@@ -146,9 +146,10 @@ class WriteAheadLog:
 
     @property
     def is_open(self) -> bool:
-        """Returns True if it takes frames. It does so only while the disk has room for all that may follow from them.
+        """Returns True if the WAL accepts frames, which requires disk space for all the writes that they may cause.
 
-        A lap may grow to one and a half times its size while the other one is not free yet."""
+        A WAL segment may grow to 1.5 times its size while the other one is not free yet.
+        """
         lap = self._lap
         if lap is None or lap.has_ended or self._failed or 2 * lap.size >= 3 * self._lap_bytes:
             return False
@@ -163,14 +164,14 @@ class WriteAheadLog:
         return True
 
     def add(self, flusher: LogFlusher) -> None:
-        """Asks a log for its new batches at the end of this turn, or once the running sync has ended."""
+        """Collects a log's new batches at the end of this iteration, or once the running fsync has finished."""
         due = self._due_for_sync if flusher.durability is Durability.FSYNC else self._due_for_write
         if not due and (self._syncing is None or due is self._due_for_write):
             asyncio.get_running_loop().call_soon(self._write, due, flusher.durability)
         due.append(flusher)
 
     def _write(self, waiting: list[LogFlusher], durability: Durability) -> None:
-        """Writes one frame for all logs that wait. A log that gets no entry writes to its segment."""
+        """Writes one frame for all waiting logs. A log that gets no entry writes to its segment instead."""
         entries: list[_FrameEntry] = []
         direct: list[LogFlusher] = []
         for flusher in waiting:
@@ -190,7 +191,7 @@ class WriteAheadLog:
             self._budget.shrink()
 
     def _log_entries(self, entries: list[_FrameEntry], *, needs_sync: bool) -> bool:
-        """Writes a frame, and begins its sync. Returns False if it was not written."""
+        """Writes a frame and starts its fsync. Returns False if it was not written."""
         frame, lap = self._write_frame(entries), self._lap
         if frame is None or lap is None:
             return False
@@ -205,7 +206,7 @@ class WriteAheadLog:
         return True
 
     def _write_frame(self, entries: list[_FrameEntry]) -> bytes | None:
-        """Returns the frame; None if it was not written."""
+        """Writes a frame and returns it, or returns None if it was not written."""
         lap = self._lap
         if lap is None:
             return None
@@ -232,7 +233,7 @@ class WriteAheadLog:
             self._cannot_write(lap, list(lap.logs), error)
 
     def _cannot_write(self, lap: _Lap, logs: list[LogFlusher], error: OSError) -> None:
-        """Ends the lap, because a power failure could join a frame that was cut short with the end of the next one."""
+        """Ends the WAL segment, because a power failure could splice a partial frame with the end of the next one."""
         lap.has_ended = True
         self._lap_is_due.set()
         lap.stale_end = lap.file.size
@@ -294,7 +295,7 @@ class WriteAheadLog:
                 await sleep(_WRITE_SECONDS)
 
     async def overwrite(self) -> None:
-        """Returns once the files have none of their present records. The caller limits the time."""
+        """Returns once the files contain none of their current records. The caller sets the timeout."""
         goal = self._ended_laps + _LAPS_TO_OVERWRITE
         while self._lap_bytes and self._ended_laps < goal:
             self._lap_has_ended.clear()
@@ -302,7 +303,7 @@ class WriteAheadLog:
             await self._lap_has_ended.wait()
 
     async def _make_files(self) -> None:
-        """Replaces the files of the former process, once all its entries are replayed. Raises `OSError`."""
+        """Replaces the previous process's files, once all their entries are replayed. Raises `OSError`."""
         if not self.replay.is_complete:
             return
         names = [self._new_name(), self._new_name()]
@@ -331,7 +332,7 @@ class WriteAheadLog:
         return _Lap(name, file, self._files.open(f"{self._receipts_directory}/{name}"), stale_end)
 
     async def _next_lap(self) -> None:
-        """Changes to the other file, and frees the present one. Raises `ApiError`, `OSError`."""
+        """Switches to the other file, and frees the current one. Raises `ApiError`, `OSError`."""
         assert self._lap is not None and self._other is not None, "the files are made"
         if not self._other.has_ended:
             self._lap_is_due.clear()
@@ -349,16 +350,18 @@ class WriteAheadLog:
         ended.file.close()
 
     async def _wipe(self, lap: _Lap) -> None:
-        """Writes zeros over the records that a freed lap has not overwritten. Raises `OSError`.
+        """Zeroes the records that a freed WAL segment did not overwrite. Raises `OSError`.
 
-        A steady load leaves next to nothing to wipe. A shorter file would make later syncs change metadata."""
+        A steady load leaves almost nothing to wipe. Truncating the file instead would make later fsyncs change its
+        metadata.
+        """
         end = min(lap.stale_end, lap.file.size)
         for position in range(lap.size, end, _WIPE_BYTES):
             await self._disk.run(lap.file.write_at, position, bytes(min(_WIPE_BYTES, end - position)))
             await lap.file.sync()
 
     def _free(self, lap: _Lap, name: LapName) -> None:
-        """Gives the file of an ended lap a new name. Receipts without their lap count as damage. Raises `OSError`."""
+        """Renames the file of a finished WAL segment. Receipts without their segment count as damage. Raises `OSError`."""
         if self._files.exists(receipts := f"{self._receipts_directory}/{lap.name}"):
             self._files.remove(receipts)
         self._files.sync_dir(self._receipts_directory)
@@ -380,14 +383,14 @@ class WriteAheadLog:
         return LapName(self._lap_number, self._runtime.token_bytes(SALT_BYTES), boot_of(self._runtime) or 0)
 
     def give_up_free_file(self) -> bool:
-        """Frees the disk space of the next lap. Returns False if it has none. Raises `OSError`."""
+        """Releases the disk space of the next WAL segment. Returns False if there is none. Raises `OSError`."""
         if self._other is None or self._other.has_ended or not self._other.file.size:
             return False
         self._other.file.truncate(0)
         return True
 
     async def close(self) -> None:
-        """Removes the files if synced segments have all entries. Call it while the logs are open."""
+        """Removes the files if all entries are in fsynced segments. Call it while the logs are still open."""
         await cancel_all([self._task])
         await self._disk.ended()
         if self._syncing is not None:
@@ -428,7 +431,7 @@ def _logs_of(entries: list[_FrameEntry]) -> list[LogFlusher]:
 
 
 async def _write_segments(lap: _Lap) -> None:
-    """Writes the logged batches of the logs that have waited longest. The end of the lap writes those of all logs."""
+    """Writes the logged batches of the logs that have waited longest. The end of a WAL segment writes all of them."""
     waiting = [flusher for flusher in lap.logs if flusher.log.tail.logged_bytes]
     async for flusher in in_turns(waiting[:_LOGS_OF_A_WRITE], _LOGS_AT_ONCE):
         lap.logs[flusher] = lap.logs.pop(flusher)  # to the end of the line

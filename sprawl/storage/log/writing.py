@@ -1,10 +1,10 @@
-"""Writes the batches of one log from its tail to its segment files, and notes in the index where they are.
+"""Writes a log's batches from its tail to its segment files, and indexes their positions.
 
-In: the batches that wait in the tail. Out: segments, written with one `writev` for all of them (group commit), and
-rolled where they are full. `flusher.py` decides when to write, and what follows from an error.
+All waiting batches are written with one `writev` (group commit), and segments are rolled when full. `flusher.py`
+decides when to write, and how to handle errors.
 
-The first batches that wait may be *logged*: the write-ahead log has them, with their place in the active segment. So
-they must be written to just this place.
+The first waiting batches may be *logged*. The write-ahead log then has them together with their position in the active
+segment, so they must be written at exactly that position.
 """
 
 from __future__ import annotations
@@ -54,9 +54,10 @@ class LogWriter:
         self._index_is_due = False
 
     def new_entry(self, key: bytes, rules: AppendRules, end_offset: int) -> LoggedBatches | None:
-        """Returns the batches that are not logged; None if there are none, or so many that they need their own write.
+        """Returns the unlogged batches, or None if there are none, or so many that they need their own write.
 
-        Also returns None for the first batches of a segment, because they decide when it is closed."""
+        It also returns None for a segment's first batches, because they determine when it is rolled.
+        """
         tail, active = self._tail, self._segments.all[-1]
         if not 0 < tail.unwritten_bytes - tail.logged_bytes < LARGE_RUN or not active.size:
             return None
@@ -67,9 +68,10 @@ class LogWriter:
         return LoggedBatches(key, active.base_offset, active.size + tail.logged_bytes, tail.unlogged())
 
     def write_run(self, config: TopicConfig) -> None:
-        """Writes the logged batches, or else those up to the end of the segment they fall in. Raises `OSError`.
+        """Writes the logged batches, or otherwise those that fit into their segment. Raises `OSError`.
 
-        Logged batches share their places in the index, because a reader skips small ones quickly."""
+        Logged batches share index entries, because a reader skips small batches quickly.
+        """
         run = self._tail.logged() if self._tail.logged_bytes else self._fitting(config.append_rules)
         active = self._segments.active
         written = active.file.append([stretch.data for stretch in run])
@@ -88,7 +90,7 @@ class LogWriter:
         self._sync.records += active.next_offset - run[0].base_offset
 
     def _fitting(self, rules: AppendRules) -> list[Stretch]:
-        """Returns the batches that wait, up to the end of a segment. Rolls if the first one does not fit."""
+        """Returns the waiting batches that fit into the segment, rolling first if the first one does not fit."""
         batches = self._tail.unwritten()
         first = next(batches)
         jitter_ms = self._roll_jitter_ms
@@ -112,9 +114,9 @@ class LogWriter:
         self._recent.note(segment, offset, segment.size, segment.modified_ms)
 
     def roll(self) -> None:
-        """Begin a new segment where the old one ends, also if the next batch leaves a gap behind it. Raises `OSError`.
+        """Starts a new segment where the old one ends, even if the next batch follows a gap. Raises `OSError`.
 
-        So there are no gaps between segments, and a missing segment shows.
+        Segments are therefore contiguous, so that a missing one is detected.
         """
         assert not self._tail.logged_bytes, "logged batches belong to the old segment"
         old = self._segments.active
@@ -127,17 +129,17 @@ class LogWriter:
         self._sync.rolled(old)
 
     def write_index_if_due(self) -> None:
-        """Tells the index of small batches together, because each write to it takes 20 µs."""
+        """Batches the index updates for small batches, because each index write takes 20 µs."""
         if self._index_is_due or len(self._changes) >= _MOST_CHANGES:
             self.write_index()
 
     def write_index(self) -> None:
-        """Tell the index what was written."""
+        """Writes the pending index updates."""
         self._index_is_due = False
         if self._changes:
             changes, self._changes = self._changes, []
             self._index.write(changes)
 
     def begin_anew(self) -> None:
-        """The index knows nothing of the log any more."""
+        """Resets the writer after the log was removed from the index."""
         self._changes.clear()

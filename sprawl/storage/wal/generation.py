@@ -1,10 +1,10 @@
-"""The generation of a log: a random number that ties entries of the write-ahead log to the log's present files.
+"""A log's generation, which is a random number that ties WAL entries to the log's current files.
 
-An empty file in the partition's directory has the generation in its name. A replay uses only entries of this
-generation. So a deleted directory voids its entries. A log voids them itself, by removing the file, before it truncates
-or replaces a segment. That needs no room on the disk.
+The generation is stored in the name of an empty file in the partition's directory. A replay applies only entries of
+that generation, so deleting the directory voids them. A log also voids them by removing the file before it truncates or
+replaces a segment, which needs no free disk space.
 
-A log begins a new generation when it first has a use for one. Until the file is durable, it writes to its segments.
+A log starts a new generation on first use, and writes directly to its segments until the file is durable.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ class LogGeneration:
     def __init__(
         self, runtime: Runtime, directory: str, log_id: bytes, sync_entries: Callable[[], Awaitable[None]]
     ) -> None:
-        """`sync_entries` returns once synced segments have all entries of the log. It raises `ApiError`."""
+        """`sync_entries` returns once all the log's entries are in fsynced segments, and raises `ApiError`."""
         self._runtime = runtime
         self._directory = directory
         self._log_id = log_id
@@ -63,7 +63,7 @@ class LogGeneration:
         await sleep(_RETRY_SECONDS)
 
     async def void(self) -> None:
-        """Returns once no replay can change the log's present files. Raises `ApiError`, `OSError`."""
+        """Returns once no replay can modify the log's current files. Raises `ApiError`, `OSError`."""
         async with self._lock:
             await self._void()
 
@@ -86,12 +86,12 @@ class LogGeneration:
 
 
 def stored_generations(files: FileSystem, directory: str) -> list[bytes]:
-    """Returns one generation at most, unless the power failed while a new one began. Raises `OSError`."""
+    """Returns the stored generations: at most one, unless power failed while a new one started. Raises `OSError`."""
     return [bytes.fromhex(match[1]) for name in files.list(directory) if (match := _NAME.fullmatch(name))]
 
 
 def remove_generations(files: FileSystem, directory: str) -> None:
-    """The caller syncs the directory. Raises `OSError`."""
+    """Removes the generation files. The caller fsyncs the directory. Raises `OSError`."""
     for generation in stored_generations(files, directory):
         files.remove(_path(directory, generation))
 

@@ -1,23 +1,24 @@
-"""The format of the write-ahead log: frames in lap files, and the rule that tells a torn end from damage. No I/O.
+"""The WAL's file format, and the rule that distinguishes a torn write from corruption. It does no I/O.
 
-A lap is one use of a file, from its first byte on. The file's name has the lap's number and its random salt. A frame is
-one write:
+A WAL segment is one use of a file, starting at its first byte. The file name has the segment's number and a random
+salt. A frame is one write:
 
-    salt, checksum, number of entries, synced lap, synced size      the head
-    key, segment, position, size, checksum                          one row for each entry
+    salt, checksum, entry count, synced WAL segment, synced size    the header
+    key, log segment, position, size, checksum                      one row per entry
     the bytes of all entries
     salt
 
-The head's checksum covers the rest of the head and the rows. Frames of earlier laps have another salt, and producers
-cannot know the salt. So a search for the salt finds all frames of the lap, also behind damage, and nothing else.
+The header's checksum covers the rest of the header and the rows. Frames from earlier uses of the file have a different
+salt, and producers cannot guess it. Searching for the salt therefore finds exactly this WAL segment's frames, even
+after corrupt bytes.
 
-A *receipt* in another file repeats the head and the rows of a frame, before its records are acknowledged. So a replay
-knows the entries of a frame that is damaged or missing, and can look for them in the segments.
+A *receipt* in a second file repeats a frame's header and rows before its records are acknowledged. A replay therefore
+knows the entries of a corrupt or missing frame, and can look for them in the log segments.
 
-Wrong bytes are damage if they are proven to have been whole. A later frame proves that with the size that was synced
-when it was written, and so does the receipt of a synced frame. Without a power failure, any receipt and any later salt
-prove it. All other wrong bytes are a torn end. An unproven frame without its last salt does not count at all: the disk
-may have refused its end, and other records may have taken the places of its entries.
+Invalid bytes are corruption if they provably were once intact. A later frame proves that through the synced size in its
+header, and so does the receipt of a synced frame. Without a power failure, any receipt or later salt proves it. All
+other invalid bytes are a torn write. An unproven frame without its trailing salt is ignored entirely, because the disk
+may have rejected its end, and other records may since have taken its entries' positions.
 """
 
 from __future__ import annotations
@@ -48,7 +49,7 @@ _NAME: Final = re.compile(r"(\d{10,})-([0-9a-f]{16})-([0-9a-f]{8})\.wal")
 
 @mypyc_attr(acyclic=True)
 class LoggedBatches:
-    """An entry of a frame: batches of one log, and their place in its files."""
+    """One entry of a frame: batches of one log, and their position in its files."""
 
     __slots__ = ("data", "key", "position", "segment")
 
@@ -77,7 +78,7 @@ class LapName(NamedTuple):
 
 
 class Synced(NamedTuple):
-    """The first `size` bytes of a lap are on stable storage."""
+    """The first `size` bytes of a WAL segment are on stable storage."""
 
     lap: int
     size: int
@@ -100,7 +101,7 @@ def pack_frame(salt: bytes, synced: Synced, entries: list[LoggedBatches]) -> byt
 
 
 def pack_receipt(frame: bytes, start: int, *, is_synced: bool) -> list[bytes]:
-    """Returns the parts of the receipt for a frame at position `start` of its lap."""
+    """Returns the buffers of the receipt for a frame at position `start` in its WAL segment."""
     count: int = read_u32_be(frame, _COUNTS_AT)
     out = BytesWriter()
     write_i64_be(out, start)
@@ -140,7 +141,7 @@ class LapContents:
 
 @dataclass(frozen=True, slots=True)
 class _Table:
-    """The head and the rows of a frame."""
+    """A frame's header and rows."""
 
     size: int
     synced: Synced
@@ -153,7 +154,7 @@ class _Table:
 
 @dataclass(slots=True)
 class _LapFrames:
-    """The frames that a lap's file or its receipts name."""
+    """The frames listed in a WAL segment's file or in its receipts."""
 
     tables: dict[int, _Table]
     """By the position of the frame."""
@@ -164,7 +165,7 @@ class _LapFrames:
 def read_laps(
     laps: Sequence[tuple[LapName, bytes]], boot: int | None, receipts: Sequence[tuple[LapName, bytes]] = ()
 ) -> LapContents:
-    """Reads the files of all laps. `boot` is that of the present machine; None if it is not known."""
+    """Reads the files of all WAL segments. `boot` identifies the current boot, and is None if unknown."""
     files, receipt_files = dict(laps), dict(receipts)
     frames = {
         name: _frames(name, files.get(name, b""), receipt_files.get(name, b""), boot)
@@ -197,7 +198,7 @@ def read_laps(
 
 
 def _frames(name: LapName, data: bytes, receipts: bytes, boot: int | None) -> _LapFrames:
-    """Finds the frames whose head and rows are intact, in the lap's file or in a receipt."""
+    """Finds the frames whose header and rows are intact, either in the WAL segment or in a receipt."""
     is_same_boot = name.boot == boot
     frames = _LapFrames({}, max(data.rfind(name.salt), 0) if is_same_boot else 0)
     start = data.find(name.salt)
@@ -214,7 +215,7 @@ def _frames(name: LapName, data: bytes, receipts: bytes, boot: int | None) -> _L
 
 
 def _receipts(view: memoryview) -> Iterator[tuple[int, _Table, bool]]:
-    """Yields position, table and `is_synced` of each frame, up to the first torn receipt."""
+    """Yields each frame's position, table and `is_synced`, up to the first torn receipt."""
     position = 0
     while (table := _table_at(view, position)) is not None:
         end = view[position + table.size : position + table.size + _RECEIPT_END.size]

@@ -1,9 +1,9 @@
-"""Replays the write-ahead log after a crash: writes each entry to its place in its segment, and syncs the segment.
+"""Replays the write-ahead log after a crash, by writing each entry to its segment and fsyncing the segment.
 
-The files then are as if each log had synced its own writes, and `log/recovery.py` derives all state from them as usual.
-An entry always puts the same bytes in the same place, so an interrupted replay can be repeated.
+The files are then as if each log had fsynced its own writes, and `log/recovery.py` derives all state from them as
+usual. An entry always writes the same bytes to the same position, so an interrupted replay can be repeated.
 
-A log whose entries are damaged gets a note in its directory. It counts as damaged until a repair truncates it.
+A log with corrupt entries gets a marker file in its directory, and counts as damaged until a repair truncates it.
 """
 
 from __future__ import annotations
@@ -37,7 +37,7 @@ _AT_ONCE: Final = 8
 
 
 def boot_of(runtime: Runtime) -> int | None:
-    """Returns the checksum of the boot id; None if the system reports none."""
+    """Returns the checksum of the boot ID, or None if the system has none."""
     return crc32c(runtime.boot_id.encode()) if runtime.boot_id else None
 
 
@@ -52,11 +52,11 @@ class Replay:
 
     @property
     def is_complete(self) -> bool:
-        """Returns True if the files of the former process are not needed any more."""
+        """Returns True if the previous process's files are no longer needed."""
         return not self._left
 
     async def run(self) -> None:
-        """Replays all logs that can be written to. `finish` tries the others again. Raises `OSError`."""
+        """Replays all writable logs; `finish` retries the others. Raises `OSError`."""
         self._contents = contents = await self._runtime.in_disk_thread(self._read)
         for problem in contents.incomplete:
             log_.warning("write-ahead log: %s; looking for its records in the segments", problem)
@@ -88,7 +88,7 @@ class Replay:
             log_.error("%s: its newest records stay in the write-ahead log until it opens: %s", path, error)
 
     async def finish(self, path: str) -> None:
-        """Replays the log in a directory, unless that is done. Raises `OSError`."""
+        """Replays the log in a directory, unless that is already done. Raises `OSError`."""
         directory = self._left.get(path)
         if directory is None:
             return
@@ -105,13 +105,13 @@ class Replay:
         self.forget(path)
 
     def forget(self, path: str) -> None:
-        """Drops the entries of a log that is replayed, or whose replica has left this node."""
+        """Drops the entries of a log that has been replayed, or whose replica has left this broker."""
         self._left.pop(path, None)
         if not self._left:
             self._contents = LapContents()
 
     async def _write(self, path: str, entries: Sequence[StoredEntry]) -> str | None:
-        """Returns a description of damage that the segments cannot make good; None if there is none."""
+        """Writes a log's entries. Returns a description of any damage that the segments cannot make up for."""
         oldest = min(base_offsets_in(self._files, path), default=0)
         damage = None
         for segment, segment_entries in groupby(entries, key=lambda entry: entry.segment):
@@ -122,7 +122,7 @@ class Replay:
         return damage
 
     async def _write_segment(self, path: str, segment: int, entries: list[StoredEntry]) -> str | None:
-        """Writes the entries of one segment, and returns as `_write`."""
+        """Writes one segment's entries, and returns like `_write`."""
         damage = None
         with closing(self._files.open(f"{path}/{file_name(segment)}", create=True)) as file:
             for number, entry in enumerate(entries):
@@ -140,7 +140,7 @@ class Replay:
         return damage
 
     async def _keep_behind_gap(self, path: str, entries: list[StoredEntry]) -> None:
-        """Gives each run of intact entries its own segment, so that an operator can keep it (`storage/salvage.py`)."""
+        """Writes each run of intact entries to its own segment, so that an operator can salvage it (`salvage.py`)."""
         rows: list[bytearray] = []
         due = -1
         for entry in entries:
@@ -155,7 +155,7 @@ class Replay:
 
 
 async def _intact_data(file: File, entry: StoredEntry) -> Buffer | None:
-    """Returns the bytes of an entry, from the segment if the entry is damaged; None if both copies are."""
+    """Returns an entry's bytes, from the segment if the entry is corrupt, or None if both copies are."""
     if not entry.damaged:
         return entry.data
     data = await file.read(entry.position, entry.size)
