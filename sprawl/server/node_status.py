@@ -1,4 +1,6 @@
-"""A pipe through which a broker reports readiness and liveness to its supervisor, as a single broker does to systemd."""
+"""A pipe through which a broker reports readiness and liveness to its supervisor, as a single broker does to
+systemd.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,6 @@
-"""Implements `sprawl recover-quorum`: finds the host's brokers, prints the plan, and checks that the others are lost."""
+"""Implements `sprawl recover-quorum`: finds the host's brokers, prints the plan, and checks that the others are
+lost.
+"""
 
 from __future__ import annotations
 

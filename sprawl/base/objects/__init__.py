@@ -1,6 +1,6 @@
 """Object stores for the cloud tier: S3, Google Cloud Storage, Azure Blob Storage or a directory, behind one interface.
 
-In: a URL and a `Runtime` (`open_store`). Out: an `ObjectStore`, which puts, gets, lists and deletes whole immutable
-objects. Each request has a deadline, and each object a checksum. This package knows nothing of segments, topics or
-metadata. Read `contract.py` first, then `store.py` and `errors.py`.
+`open_store` takes a URL and a `Runtime`, and returns an `ObjectStore` that puts, gets, lists and deletes immutable
+objects. Each request has a deadline, and each object has a checksum. This package is independent of segments, topics
+and metadata. Start with `contract.py`, then read `store.py` and `errors.py`.
 """

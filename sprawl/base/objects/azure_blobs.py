@@ -1,7 +1,7 @@
-"""The backend for Azure Blob Storage: makes one attempt at one request, with Microsoft's library.
+"""The `Backend` for Azure Blob Storage, using Microsoft's library. Each method makes one attempt.
 
-Implements `Backend`. Each put has an MD5, so that Azure refuses bytes that were damaged on the way. The CRC-32C is in
-the blob's metadata. A large object is a list of blocks, whose commit has the condition. Azure lists no uncommitted
+Each put has an MD5, so that Azure rejects bytes that were corrupted in transit, and the CRC-32C is stored in the blob's
+metadata. A large object is a list of blocks, whose commit carries the condition. Azure does not list uncommitted
 blocks, and drops them after a week.
 """
 

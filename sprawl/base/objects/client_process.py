@@ -1,6 +1,6 @@
-"""Runs the bucket's client in a process of its own: `python -m sprawl.base.objects.client_process URL`.
+"""Runs the object store client in a separate process: `python -m sprawl.base.objects.client_process URL`.
 
-In: calls of `Backend`, several at a time, from `sprawl.base.objects.client_proxy`. Out: their results or errors.
+It serves concurrent `Backend` calls from `sprawl.base.objects.client_proxy`.
 """
 
 from __future__ import annotations

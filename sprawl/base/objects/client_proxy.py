@@ -1,8 +1,8 @@
-"""The backend of a node for a bucket: passes each call to the client's own process (`client_process.py`).
+"""A broker's `Backend` for a bucket, which passes each call to the client process (`client_process.py`).
 
-One request keeps a library busy for milliseconds, and producers would wait for that on the node's event loop.
-Implements `Backend`. If the process dies, the next call starts another; the outcome of the calls under way is unknown
-then. For real nodes only: simulated ones have a bucket in memory.
+The libraries spend milliseconds of CPU per request, which would delay producers on the broker's event loop. If the
+process dies, in-flight calls have an unknown outcome, and the next call starts a new one. Simulated brokers use an
+in-memory bucket instead.
 """
 
 from __future__ import annotations

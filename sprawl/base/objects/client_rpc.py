@@ -1,7 +1,7 @@
-"""Encodes calls of a `Backend`, and their results, as messages between two processes.
+"""Encodes `Backend` calls and their results as messages between two processes.
 
-In: values of `sprawl.base.objects.contract`, errors, plain values, and at most one run of bytes among them. Out: values
-that JSON can hold, and the bytes unchanged.
+Values of `sprawl.base.objects.contract`, errors and plain values become JSON. At most one argument may be bytes, which
+are passed unchanged.
 """
 
 from __future__ import annotations

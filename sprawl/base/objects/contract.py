@@ -1,8 +1,8 @@
-"""The values of an object store, and the interface `Backend` for buckets and directories.
+"""The data types of an object store, and the `Backend` interface for buckets and directories.
 
-Objects are immutable bytes under a name. A put takes effect as a whole or not at all. There are two layers: a `Backend`
-makes one attempt at one request. `ObjectStore` (`store.py`) stands on any backend: it adds retries, deadlines, limits
-and multipart uploads. Every checksum is the CRC-32C of an object's whole content.
+Objects are immutable bytes under a key, and a put is atomic. A `Backend` makes one attempt at one request.
+`ObjectStore` (`store.py`) wraps any backend with retries, deadlines, limits and multipart uploads. Every checksum is
+the CRC-32C of an object's whole content.
 """
 
 from __future__ import annotations

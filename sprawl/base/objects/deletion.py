@@ -1,8 +1,8 @@
-"""The only module that deletes the objects of a cluster. `make lint` refuses all others.
+"""The only module that deletes a cluster's objects, which `make lint` enforces.
 
-A node decides by its own beliefs, which may be those of an old disk or of a replaced cluster. So each deletion first
-asks the bucket whether the node's history is the present one (`broker/tiers/bucket/fence.py`). Segments come here only
-through the trash (`broker/tiers/bucket/trash.py`).
+A broker decides from its local state, which may come from a stale disk or a replaced cluster. Each deletion therefore
+first checks with the bucket that the broker's history is the current one (`broker/tiers/bucket/fence.py`). Segments get
+here only through the trash (`broker/tiers/bucket/trash.py`).
 """
 
 from __future__ import annotations

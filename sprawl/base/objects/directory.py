@@ -1,9 +1,9 @@
-"""The backend for a plain directory: the embedded default, with the same interface as S3.
+"""The `Backend` for a plain directory, which is the embedded default and has the same interface as S3.
 
-An object `a/b/c` is the file `a/b/c` below the root: its bytes, then a trailer (`Trailer`). A put writes a draft,
-syncs it, and renames it into place under a lock that all processes on this directory share. So a put takes effect as a
-whole or not at all, and its conditions hold among all processes. Unlike in S3, an object `a` and an object `a/b` cannot
-both exist. Empty directories stay. Threads do all that may block.
+The object `a/b/c` is the file `a/b/c` under the root, with its bytes followed by a `Trailer`. A put writes and fsyncs a
+temporary file, and renames it into place under a lock that all processes on the directory share. Puts are therefore
+atomic, and their conditions hold across processes. Unlike in S3, the objects `a` and `a/b` cannot both exist. Empty
+directories are not removed. All blocking work runs in threads.
 """
 
 from __future__ import annotations

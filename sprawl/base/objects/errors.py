@@ -1,8 +1,7 @@
-"""Errors of an object store, one class for each kind. The text names the object or the store, the problem, and the
-next step.
+"""Object store errors, with one class per cause. Each message has the object or store, the problem, and the next step.
 
-`StoreUnavailable` and `Corrupt` may be temporary: the store tries the request again before it raises them. It raises
-all others at once.
+`StoreUnavailable` and `Corrupt` may be transient, so the store retries before it raises them. It raises all others
+immediately.
 """
 
 from __future__ import annotations

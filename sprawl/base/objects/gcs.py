@@ -1,9 +1,9 @@
-"""The backend for Google Cloud Storage: makes one attempt at one request, with Google's library.
+"""The `Backend` for Google Cloud Storage, using Google's library. Each method makes one attempt.
 
-Implements `Backend`. An object's generation is its etag, because conditions name generations. A large object is one
-resumable upload: its parts follow each other, and its condition is sent first and checked last. Google lists no such
-uploads, charges nothing for them, and drops them after a week. The library blocks, so each request has a thread.
-A cancelled request gives its thread back at once (`abortable`).
+An object's generation serves as its ETag, because conditions refer to generations. A large object is one resumable
+upload with sequential parts, whose condition is sent first and checked last. Google does not list or charge for
+unfinished uploads, and drops them after a week. The library blocks, so each request runs in a thread, which a
+cancellation frees immediately (`abortable`).
 """
 
 from __future__ import annotations

@@ -1,7 +1,6 @@
-"""Opens the object store at a URL.
+"""Opens the object store at `sprawl.tier.url`, without sending a request; `probe` does that.
 
-In: `sprawl.tier.url` and a `Runtime`. Out: an `ObjectStore`. Sends no request to the store: `probe` does that. A node
-runs the bucket's client in a process of its own and never imports it. A command imports the client only to use it.
+A broker runs the store's client in a separate process, and never imports it. A command imports it only on use.
 """
 
 from __future__ import annotations

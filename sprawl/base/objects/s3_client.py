@@ -1,9 +1,8 @@
-"""Holds the botocore client for S3, and replaces it when its credentials have changed.
+"""Holds the botocore client for S3, and replaces it when its credentials change.
 
-In: a profile of the AWS configuration, or none. Out: one client for all requests, made at the first. If the store
-refuses the credentials, they are read again from their files. So a node needs no restart after credentials were rotated
-or corrected. botocore's own retries, checksums and payload signing are off, because `ObjectStore` retries, and to hash
-a part twice would hold the event loop.
+One client, created on first use, serves all requests. If the store rejects the credentials, they are reloaded from
+their files, so rotating or correcting them needs no restart. botocore's own retries, checksums and payload signing are
+disabled, because `ObjectStore` retries, and hashing a part twice would block the event loop.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
-"""Translates the errors of S3 and its client into errors of the object store, each with the next step.
+"""Translates the exceptions of botocore and aiohttp to `StoreError`s, each with the next step.
 
-In: exceptions of botocore and aiohttp. Out: `StoreError`s. The codes are those of AWS, MinIO and Ceph. A known code
-counts more than the status: S3 may begin an answer with 200 and end it with an error, which botocore reports as 500.
+It covers the error codes of AWS, MinIO and Ceph. A known code takes precedence over the HTTP status, because S3 may
+start a response with 200 and end it with an error, which botocore reports as 500.
 """
 
 from __future__ import annotations

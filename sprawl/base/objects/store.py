@@ -1,8 +1,8 @@
-"""An object store on any backend: adds retries, deadlines, limits and multipart uploads.
+"""An object store on any backend, which adds retries, deadlines, limits and multipart uploads.
 
-The store tries a request again, after a pause of random length, until its deadline. It limits the requests under way
-and the parts in memory. A conditional put may succeed although its answer is lost; the retry then fails, because the
-object exists. So each put leaves a random mark in the object, by which the store finds its own success.
+It retries a request with jittered backoff until its deadline, and limits in-flight requests and buffered parts. A
+conditional put may succeed although its response is lost, so that the retry fails because the object exists. Each put
+therefore stores a random token in the object, by which the store recognizes its own write.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
-"""Reads long lists page by page, and large objects piece by piece: to copy, restore or verify them.
+"""Streams long listings page by page, and large objects chunk by chunk, to copy, restore or verify them.
 
-In: a store, a prefix or a key. Out: listed objects, or an object's bytes in order, all from the same put, with at most
-one piece in memory. The checksum is compared at the end: do not use the pieces if `Corrupt` is raised.
+An object's chunks are in order and all from the same put, with at most one in memory. The checksum is verified at the
+end, so discard the chunks if `Corrupt` is raised.
 """
 
 from __future__ import annotations

@@ -1,7 +1,6 @@
-"""Cuts a stream into the parts of an upload, and sends several at a time.
+"""Splits a stream into the parts of a multipart upload, and sends several concurrently.
 
-In: buffers of any size. Out: parts of equal size (the last may be smaller), and the checksum of all. A semaphore limits
-the number of parts in memory.
+All parts but the last have the same size, and a checksum covers them all. A semaphore limits the parts in memory.
 """
 
 from __future__ import annotations

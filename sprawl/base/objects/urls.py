@@ -1,6 +1,6 @@
-"""Parses an object store's URL (`sprawl.tier.url`): a directory, or a bucket of S3, Google or Azure.
+"""Parses an object store URL (`sprawl.tier.url`) for a directory, or for a bucket of S3, Google or Azure.
 
-In: text. Out: a `Location`, or `BadUrl` with the allowed forms. Opens nothing.
+It returns a `Location`, or raises `BadUrl` with the allowed forms. It opens nothing.
 """
 
 from __future__ import annotations

@@ -42,7 +42,10 @@ takes 0.05 ms."""
 
 
 class AdmissionRules(Protocol):
-    """Dynamic connection limits. Each `excess` method counts a connection, and returns the required delay in seconds."""
+    """Dynamic connection limits.
+
+    Each `excess` method counts a connection, and returns the required delay in seconds.
+    """
 
     @property
     def total(self) -> float: ...
@@ -242,6 +245,8 @@ class ConnectionLimits:
     """Time for the login."""
 
     def with_login(self, max_frame: int, seconds: float) -> ConnectionLimits:
-        """Returns the limits for a listener with authentication, which allows one request at a time until it succeeds."""
+        """Returns the limits for a listener with authentication, which allows one request at a time until it
+        succeeds.
+        """
         strict = replace(self, max_frame=min(max_frame, self.max_frame), max_pipelined=1)
         return replace(self, before_login=strict, login_seconds=seconds)

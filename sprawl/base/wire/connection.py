@@ -377,7 +377,10 @@ class Connection(asyncio.BufferedProtocol):
             self._transport.abort()
 
     def check_deadlines(self, now: float) -> None:
-        """Closes the connection if it is idle, or stalled while holding scarce memory. The listener calls it regularly."""
+        """Closes the connection if it is idle, or stalled while holding scarce memory.
+
+        The listener calls it regularly.
+        """
         unread, arriving, login = self._unread, self._arriving, self.context.login
         if (
             now - self._last_activity <= self._limits.max_idle
@@ -435,7 +438,10 @@ class Connection(asyncio.BufferedProtocol):
         return False
 
     def _is_full(self, requests: int) -> bool:
-        """Returns True at the in-flight limit. A relay has none, because the other broker limits each of its clients."""
+        """Returns True at the in-flight limit.
+
+        A relay has none, because the other broker limits each of its clients.
+        """
         return requests >= self._limits.max_pipelined and self.context.relayed is None
 
     def dispatch(self, frame: Buffer) -> Pending:

@@ -104,7 +104,10 @@ class KafkaListener:
         return len(self._connections)
 
     async def open(self, *, shares_port: bool = False) -> None:
-        """Binds the address. `shares_port` leaves the other IP version to another listener (KIP-797). Raises `OSError`."""
+        """Binds the address.
+
+        `shares_port` leaves the other IP version to another listener (KIP-797). Raises `OSError`.
+        """
         self._listener = await self._network.listen(
             self._accept if self.tls is None else self._accept_tls,
             self.host if shares_port else host_to_bind(self.host),

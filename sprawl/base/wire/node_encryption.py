@@ -82,7 +82,9 @@ class NodeEncryption:
         return server_context(KeyStore(pem, (certificate,)))
 
     def client_context(self) -> ssl.SSLContext:
-        """Returns a context with this broker's listener certificate, because the peer may require a client certificate."""
+        """Returns a context with this broker's listener certificate, because the peer may require a client
+        certificate.
+        """
         own = self._own()
         return self._anonymous if own is None else own.client_context
 

@@ -78,7 +78,10 @@ class PeerConnections:
         encryption: NodeEncryption | None = None,
         given_up: GivenUpNodes | None = None,
     ) -> None:
-        """`address_of` returns a broker's current address, if known. Without `encryption`, connections are plaintext."""
+        """`address_of` returns a broker's current address, if known.
+
+        Without `encryption`, connections are plaintext.
+        """
         self._runtime = runtime
         self._me = me
         self._secrets = secrets

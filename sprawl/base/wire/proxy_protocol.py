@@ -74,7 +74,10 @@ class ProxyGate:
 
 
 async def refuse_header_before_tls(accepted: AcceptedSocket) -> None:
-    """Reports an unexpected header, which would otherwise be an obscure TLS error. Raises `ProtocolError`, `OSError`."""
+    """Reports an unexpected header, which would otherwise be an obscure TLS error.
+
+    Raises `ProtocolError`, `OSError`.
+    """
     async with asyncio.timeout(_HEADER_SECONDS):
         if await accepted.peek(4) in PROXY_STARTS:
             raise ProtocolError(UNEXPECTED_PROXY_HEADER)

@@ -78,7 +78,10 @@ class Forwarder:
         return self._metadata.image
 
     def leader_of(self, name: str, topic_id: UUID, index: int) -> int:
-        """Returns the partition's leader or NOBODY. A missing partition maps to this broker, which reports the error."""
+        """Returns the partition's leader or NOBODY.
+
+        A missing partition maps to this broker, which reports the error.
+        """
         return self.leaders_of(name, topic_id, [index])[0]
 
     def leaders_of(self, name: str, topic_id: UUID, indexes: list[int]) -> list[int]:
@@ -141,7 +144,9 @@ class Forwarder:
         return opened(request, context.api_version, answer)
 
     def _lane(self, context: RequestContext) -> str:
-        """Returns a channel per client connection, so that its requests stay in order and never wait for other clients."""
+        """Returns a channel per client connection, so that its requests stay in order and never wait for other
+        clients.
+        """
         lane = f"client-{context.connection_id}"
         connection = context.connection
         if connection is not None and not connection.passes_on:
@@ -260,7 +265,10 @@ class SplitRequest(Generic[P, A]):
     """Returns True if a part may be sent again after a failure with unknown outcome."""
 
     async def ask(self, parts: Sequence[P], timeout: float) -> list[A]:
-        """Returns the responses in the order of `parts`. An isolated broker tries once, because its metadata is frozen."""
+        """Returns the responses in the order of `parts`.
+
+        An isolated broker tries once, because its metadata is frozen.
+        """
         clock, isolation = self.forwarder.clock, self.forwarder.isolation
         deadline = clock.monotonic() + timeout
         answers: dict[int, A] = {}

@@ -48,7 +48,10 @@ def _once_proven(context: RequestContext, request: Request, proofs: list[LeaderP
 async def _wait_for_proofs(
     context: RequestContext, request: Request, proofs: list[LeaderProof], outcome: Response | Awaitable[Response | None]
 ) -> Response | None:
-    """Waits for the proofs. An error needs one too, because it may be fatal to a producer or member. Raises `ApiError`."""
+    """Waits for the proofs.
+
+    An error needs one too, because it may be fatal to a producer or member. Raises `ApiError`.
+    """
     answer: Response | ApiError | None
     try:
         answer = outcome if isinstance(outcome, Response) else await outcome

@@ -67,7 +67,10 @@ def check_produce(
     checks: ProducerChecks,
     settings_of: TopicSettings,
 ) -> Checked | Callable[[], Checked]:
-    """Returns the validated batch, or the remaining work for a thread. `checks` belongs to the producer's connection."""
+    """Returns the validated batch, or the remaining work for a thread.
+
+    `checks` belongs to the producer's connection.
+    """
     if not records:
         raise ApiError(ErrorCode.INVALID_RECORD, f"{partition}: the request holds no records for this partition")
     rules = partition.log.rules

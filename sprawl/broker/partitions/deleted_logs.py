@@ -40,7 +40,10 @@ class DeletedLogs:
             self._changed.set()
 
     async def run(self) -> None:
-        """Runs until the broker stops. Start it only after registration, because an older image may lack an undelete."""
+        """Runs until the broker stops.
+
+        Start it only after registration, because an older image may lack an undelete.
+        """
         while True:
             self._changed.clear()
             await self._settled(self._image().offset)

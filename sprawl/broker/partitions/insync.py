@@ -175,7 +175,10 @@ class InSync:
     # -- changes ----------------------------------------------------------------------------------------------------
 
     def expect_joining(self, now: float, eligible: Callable[[int, int], bool]) -> bool:
-        """Finds the followers that are about to join, and returns whether there are any. See `wanted` for `eligible`."""
+        """Finds the followers that are about to join, and returns whether there are any.
+
+        See `wanted` for `eligible`.
+        """
         self.joining = tuple(
             each
             for each, state in self.followers.items()

@@ -137,7 +137,9 @@ class PartitionManager:
         return self._unopenable.keys()
 
     def counted_on_in_vain(self) -> list[tuple[UUID, int]]:
-        """Returns the replicas that cannot be opened here, have other copies, and that the controller still relies on."""
+        """Returns the replicas that cannot be opened here, have other copies, and that the controller still
+        relies on.
+        """
         image = self._wanted
         found = []
         for topic_id, index in self._unopenable:
@@ -266,7 +268,9 @@ class PartitionManager:
             opened.set_result(None)
 
     async def served(self, offset: int) -> None:
-        """Like `settled`, but also waits for partitions that are loading from the object store, which may take longer."""
+        """Like `settled`, but also waits for partitions that are loading from the object store, which may take
+        longer.
+        """
         await self.settled(offset)
         if (leaders := self._diskless()) is not None:
             await leaders.until_led()
@@ -401,7 +405,9 @@ class PartitionManager:
         await self._take_role(partition, wanted, config)
 
     async def _take_role(self, partition: Partition, wanted: PartitionImage, config: TopicConfig) -> None:
-        """Applies settings and role atomically, because min.insync.replicas and the ISR are only consistent together."""
+        """Applies settings and role atomically, because min.insync.replicas and the ISR are only consistent
+        together.
+        """
         async with partition.replica.lock:
             if partition.log.config != config:
                 self._logs.apply_config(partition.log, config)

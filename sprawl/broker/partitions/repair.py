@@ -277,7 +277,10 @@ class SegmentRepair:
             due = found[-1][1].next_offset
 
     async def _fetched(self, partition: Partition, segment: Segment, due: int, size: int) -> _Batches:
-        """Fetches one batch. Raises `ApiError` if no replica has it, and `ProtocolError` if it does not fit this log."""
+        """Fetches one batch.
+
+        Raises `ApiError` if no replica has it, and `ProtocolError` if it does not fit this log.
+        """
         # Compaction may have removed the markers of aborted transactions here, whose records another replica still has.
         compacted = partition.log.config.compacts and due < partition.log.index.compacted_until()
         read = await self._elsewhere.read(partition, due, size, committed=compacted)

@@ -340,11 +340,16 @@ class Replica(LogOwner):
         return max(self.waiting.proofs.values()) < state.followed_after
 
     def is_deserted(self, since: float) -> bool:
-        """Returns True if a replica that may have been elected has not fetched from this leader since the given time."""
+        """Returns True if a replica that may have been elected has not fetched from this leader since the given
+        time.
+        """
         return self.insync is not None and not self.surely_leads and self.insync.misses_candidate(since)
 
     def set_doubt(self, in_doubt: bool) -> None:
-        """Puts the leader in doubt, or clears the doubt. Rejected records stay in the log, and may still be committed."""
+        """Puts the leader in doubt, or clears the doubt.
+
+        Rejected records stay in the log, and may still be committed.
+        """
         self.in_doubt = in_doubt
         self._accept()
         if in_doubt:
@@ -509,7 +514,10 @@ class Replica(LogOwner):
         self.high_watermark = offset
 
     async def begin_behind_tier(self, beginning: Beginning, log_start_offset: int) -> None:
-        """Restarts the log at the cloud tier's end, leaving earlier records there (KIP-405). Raises like `truncate_to`."""
+        """Restarts the log at the cloud tier's end, leaving earlier records there (KIP-405).
+
+        Raises like `truncate_to`.
+        """
         await self.log.truncation.begin_behind_tier(
             beginning.offset, log_start_offset, beginning.epochs, beginning.producers
         )

@@ -1,6 +1,6 @@
-"""Tells the journal where the records of diskless partitions are, and notes what it changes (`sprawl/broker/diskless`).
+"""Implements the diskless journal's catalog interface (`sprawl/broker/diskless`) on top of `__sprawl_tier`.
 
-In: claims and sections. Out: records of `__sprawl_tier`, and the standing of a partition by its catalog.
+It writes claims and sections as records, and reports where a partition's data is.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
-"""Builds the cloud tier of a node from its parts, and runs them.
+"""Assembles and runs a broker's cloud tier.
 
-In: settings, and the services of the node that the tier needs. Out: access to a partition's records in the tier
-(`cold`), the offset up to which the disk may delete a log (`tiered_until`), and the background work (`run`).
+It provides a partition's tiered records (`cold`), the offset up to which local segments may be deleted
+(`tiered_until`), and the background work (`run`).
 """
 
 from __future__ import annotations

@@ -276,7 +276,9 @@ class Rebalancing:
         return self._path(givers, under.__contains__, edges) if under else []
 
     def _path(self, sources: Iterable[int], wanted: Callable[[int], bool], edges: _Edges) -> list[tuple[int, int, int]]:
-        """Finds a shortest path from a source to a wanted broker, as (partition, giver, taker) steps from the source."""
+        """Finds a shortest path from a source to a wanted broker, as (partition, giver, taker) steps from the
+        source.
+        """
         reached: dict[int, tuple[int, int] | None] = dict.fromkeys(sources)
         waiting = deque(reached)
         while waiting:

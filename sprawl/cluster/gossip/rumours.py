@@ -113,7 +113,10 @@ class LatestDigests:
         return mine
 
     def merge(self, notes: Iterable[DigestNote], now: float, snapshot_of: int | None = None) -> None:
-        """Merges digests. `snapshot_of` is the push-pull peer, whose copies of others may be minutes old without UDP."""
+        """Merges digests.
+
+        `snapshot_of` is the push-pull peer, whose copies of others may be minutes old without UDP.
+        """
         for note in notes:
             held = self._latest.get(note.node_id)
             if held is None and len(self._latest) >= self._settings.most_members:

@@ -168,7 +168,10 @@ class Swim:
             suspicion.postpone(seconds)
 
     def leave(self, now: float) -> None:
-        """Announces that this broker is leaving. It stops probing and responding, and a few more ticks spread the news."""
+        """Announces that this broker is leaving.
+
+        It stops probing and responding, and a few more ticks spread the news.
+        """
         if self.left:
             return
         self.left = True

@@ -237,7 +237,10 @@ class Follower:
             await self._pause()
 
     async def _sync(self) -> None:
-        """Waits until the log is durable. On a slow disk it returns early, and the fsync continues. Raises `ApiError`."""
+        """Waits until the log is durable.
+
+        On a slow disk it returns early, and the fsync continues. Raises `ApiError`.
+        """
         while True:
             with suppress(TimeoutError):
                 async with asyncio.timeout(_SYNC_SECONDS):

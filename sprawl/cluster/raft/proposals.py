@@ -120,7 +120,10 @@ class Proposals:
         return begun
 
     def close(self, refusal: ApiError) -> None:
-        """Fails pending proposals after losing leadership. Only the next leader can tell whether they were committed."""
+        """Fails pending proposals after losing leadership.
+
+        Only the next leader can tell whether they were committed.
+        """
         self.refusal = refusal
         lost = [*self._uncommitted, *self._unwritten]
         self._uncommitted.clear()
@@ -279,7 +282,9 @@ class LeaderTerm:
         self._told: list[Callable[[bool], None]] = []
 
     def subscribe(self, callback: Callable[[bool], None]) -> None:
-        """Calls back with True once this broker is in charge, possibly immediately, and with False when the term ends."""
+        """Calls back with True once this broker is in charge, possibly immediately, and with False when the
+        term ends.
+        """
         self._told.append(callback)
         if self.in_charge:
             callback(True)

@@ -125,7 +125,10 @@ class Raft:
         jitter: Callable[[], float],
         now: float,
     ) -> None:
-        """`state` is the persisted state. A former leader does not resume its epoch. `jitter` is random, from 0 to 1."""
+        """`state` is the persisted state.
+
+        A former leader does not resume its epoch. `jitter` is random, from 0 to 1.
+        """
         self.me = me
         self.state = state
         self.role = Role.UNATTACHED
@@ -378,7 +381,9 @@ class Raft:
         self._slow_followers.silence_ended(seconds, now)
 
     def resign(self, reason: str, now: float) -> None:
-        """Steps down voluntarily, because this broker is stopping, is no longer a voter, or cannot write to its disk."""
+        """Steps down voluntarily, because this broker is stopping, is no longer a voter, or cannot write to its
+        disk.
+        """
         if self.role is Role.LEADER:
             self._stop_leading(reason, now)
 

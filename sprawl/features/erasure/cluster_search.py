@@ -1,13 +1,13 @@
-"""Lets all nodes search for a key, step by step.
+"""Coordinates all brokers' search for a key, one step at a time.
 
-Records are copied during the search. So the steps follow the way of a record, and each source is searched before its
-copies: a value that has left its source by then is in the copy already.
+Records keep moving during the search, so the steps follow a record's path, and search each source before its copies. A
+value that has left its source by then is already in the copy.
 
     journal -> the leader's disk -> tier, trash, second region -> table -> all other disks
 
-The write-ahead log and the tier's cache have parts of batches, in which a value may lack its key. So the nodes empty
-them instead, once no other place has a value. Old versions of objects come last, because each deletion from a
-versioned bucket creates one.
+The write-ahead log and the tier's cache hold partial batches, in which a value may appear without its key. Brokers
+therefore empty them instead, once no other location has a value. Old object versions come last, because each deletion
+from a versioned bucket creates one.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Counts the values of a key in stored batches: also aborted, undecided and trimmed ones."""
+"""Counts a key's values in stored batches, including aborted, undecided and trimmed ones."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Finds the files and objects of a topic by listing them, because no index or catalog knows forgotten ones.
+"""Finds a topic's files and objects by listing them, because no index or catalog covers orphans.
 
 All functions raise `StoreError` or `OSError`.
 """

@@ -1,4 +1,4 @@
-"""Searches all data files of a topic's table, also those of older snapshots and those that no snapshot names."""
+"""Searches all data files of a topic's table, including those of older snapshots and unreferenced ones."""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""Access control: ACLs, SCRAM users and delegation tokens. `BrokerNode` sets up authentication before it has metadata."""
+"""Access control: ACLs, SCRAM users and delegation tokens.
+
+`BrokerNode` sets up authentication before it has metadata.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The web console: static pages for browsers that show and change the cluster by the documented HTTP API.
+"""The web console: static pages that show and change the cluster through the documented HTTP API.
 
-`pages.py` serves the files of `static`. There, `main.mjs` is the start, and `views` has one file per screen.
+`pages.py` serves the files in `static`, where `main.mjs` is the entry point and `views` has one file per screen.
 """

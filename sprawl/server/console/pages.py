@@ -1,7 +1,7 @@
-"""Serves the files of the web console, and the start page that leads to everything on the HTTP port.
+"""Serves the web console's files, and the index page of the HTTP port.
 
-Paths of files contain a hash of all files. Browsers keep them for good, and get new ones after an upgrade. All links
-are relative, so that a proxy can show the console under any path.
+File paths contain a hash of all files, so browsers cache them indefinitely and fetch new ones after an upgrade. All
+links are relative, so that a proxy can serve the console under any path.
 """
 
 from __future__ import annotations

@@ -1,5 +1,5 @@
-"""`sprawl demo`: runs real nodes with the traffic of a small shop, and reports what they do. Read `story.py` first.
+"""`sprawl demo`, which runs real brokers with a small shop's traffic and narrates it. Start with `story.py`.
 
-The demo is an ordinary user of the cluster: it has settings, Kafka's protocol and the HTTP API. Its only other
-influence is the invented history that it puts into the data directories (`invented_past.py`).
+The demo is an ordinary user of the cluster, through settings, the Kafka protocol and the HTTP API. Its only other
+influence is the synthetic history that it writes to the data directories (`invented_past.py`).
 """

@@ -1,7 +1,7 @@
-"""Invents the load reports of the shop's last days, and gives them to the nodes.
+"""Generates synthetic load reports for the shop's last few days, and writes them to the data directories.
 
-A node hands such files over to the cluster as those of a formerly single node (`intelligence/load/diary.py`). The
-reports have traffic only. So the cluster learns how full that makes a node from its own measurements alone.
+A broker imports these files like those of a formerly single broker (`intelligence/load/diary.py`). The reports contain
+only traffic, so the cluster learns its cost from its own measurements.
 """
 
 from __future__ import annotations

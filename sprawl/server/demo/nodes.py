@@ -1,4 +1,4 @@
-"""The processes of the demo's nodes. Each one ends when its standard input closes, so none outlives the demo."""
+"""The demo's broker processes. Each exits when its standard input closes, so none outlives the demo."""
 
 from __future__ import annotations
 

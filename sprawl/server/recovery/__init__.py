@@ -1,1 +1,1 @@
-"""Plans and carries out `sprawl recover-quorum`, on stopped nodes. Read `plan.py` first."""
+"""Plans and executes `sprawl recover-quorum` on stopped brokers. Start with `plan.py`."""

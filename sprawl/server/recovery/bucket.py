@@ -1,7 +1,7 @@
-"""Reads the bucket for `recover-quorum`, because the cluster may have gone on without the survivors.
+"""Reads the bucket for `recover-quorum`, because the cluster may have continued without the survivors.
 
-The recovery uses newer segments, journals and schemas of the topics that the survivors know. It cannot use newer
-metadata. That is an obstacle, which the operator may accept: the objects then stay
+The recovery uses any newer segments, journals and schemas of the topics in the survivors' metadata. It cannot use newer
+metadata, which blocks the recovery unless the operator accepts it. The objects are then retained
 (`broker/tiers/bucket/former_objects.py`).
 """
 

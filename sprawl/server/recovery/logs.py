@@ -1,4 +1,4 @@
-"""Compares the survivors' logs with the bucket, and plans the changes that give them what only the bucket has."""
+"""Compares the survivors' logs with the bucket, and plans the changes that add the records that only the bucket has."""
 
 from __future__ import annotations
 

@@ -1,11 +1,11 @@
-"""Makes the stopped nodes of one machine the cluster, after the loss of a majority of the voters.
+"""Forms a cluster from one host's stopped brokers, after a majority of the voters has been lost.
 
-In: their data directories, and the bucket. Out: a plan (`cluster/controller/survivors.py` and `logs.py` decide), and
-on request changed logs and a new metadata snapshot.
+It builds a plan from their data directories and the bucket (`cluster/controller/survivors.py` and `logs.py` decide),
+and on request changes the logs and writes a new metadata snapshot.
 
-The node with the newest metadata becomes the only voter, and adds the others once they run. Its snapshot is the one
-step that counts, and is atomic: after it any other survivor can fetch the snapshot. After a crash before it, the nodes
-refuse to start until the command has run again.
+The broker with the latest metadata becomes the only voter, and adds the others once they are running. Its snapshot is
+the atomic commit point, after which any other survivor can fetch it. After an earlier crash, the brokers do not start
+until the command has been run again.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Opens the data directories of stopped nodes for `recover-quorum`: their state, metadata and logs."""
+"""Opens the data directories of stopped brokers for `recover-quorum`, with their state, metadata and logs."""
 
 from __future__ import annotations
 

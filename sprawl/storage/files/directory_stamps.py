@@ -100,7 +100,10 @@ class DirectoryStamps:
         return known
 
     async def advance(self) -> None:
-        """Stores a new stamp if the directory has changed, and other brokers' stamps. A full disk keeps the last one."""
+        """Stores a new stamp if the directory has changed, and other brokers' stamps.
+
+        A full disk keeps the last one.
+        """
         await self._until_idle()
         progress = self.progress()
         stamp = self.newest if self.newest is not None and progress == self._stamped_progress else self._next_stamp()

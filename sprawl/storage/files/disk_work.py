@@ -13,7 +13,10 @@ Ts = TypeVarTuple("Ts")
 
 
 class DiskWork:
-    """One owner's disk operations. Threads cannot be cancelled, so the owner awaits `ended` before it releases files."""
+    """One owner's disk operations.
+
+    Threads cannot be cancelled, so the owner awaits `ended` before it releases files.
+    """
 
     __slots__ = ("_running", "_runtime")
 

@@ -387,7 +387,9 @@ class LogIndex:
         return self._written == (self._store.openings, checkpoint)
 
     def confirm(self, checkpoint: Checkpoint) -> None:
-        """Records that the previous process's last checkpoint is still valid, and that the index has nothing past it."""
+        """Records that the previous process's last checkpoint is still valid, and that the index has nothing
+        past it.
+        """
         self._written = (self._store.openings, checkpoint)
 
     def checkpoint(self, checkpoint: Checkpoint, producers: bytes, aborted: Iterable[TransactionIndexEntry]) -> None:

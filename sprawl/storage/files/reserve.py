@@ -30,7 +30,10 @@ class DiskReserve:
         return self._size() == 0
 
     def hold(self, least_free: int) -> bool:
-        """Creates the reserve if more than `least_free` bytes remain free. Returns True if it exists. Raises `OSError`."""
+        """Creates the reserve if more than `least_free` bytes remain free.
+
+        Returns True if it exists. Raises `OSError`.
+        """
         if self._size():
             return True
         if self._files.free_bytes(self._directory) <= least_free + _SIZE:

@@ -70,7 +70,10 @@ class UnstableTransactions:
             self.first_offset = offset
 
     def end(self, producer_id: int, offset: int) -> int:
-        """Ends a transaction at its marker's `offset`. Returns the last stable offset once that marker is replicated."""
+        """Ends a transaction at its marker's `offset`.
+
+        Returns the last stable offset once that marker is replicated.
+        """
         first = self._open.pop(producer_id)
         ended = self._ended
         while ended and ended[-1].first_offset >= first:
@@ -161,7 +164,9 @@ class AbortedTransactions:
         return place > 0
 
     def keep_only(self, start: int, end: int, markers: Collection[int]) -> list[int]:
-        """Removes the transactions that ended from `start` up to `end`, except at `markers`, and returns their offsets."""
+        """Removes the transactions that ended from `start` up to `end`, except at `markers`, and returns their
+        offsets.
+        """
         ended = [self._last_offset(place) for place in range(self._place(start), self._place(end))]
         gone = [offset for offset in ended if offset not in markers]
         self.forget(gone)

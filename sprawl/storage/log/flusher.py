@@ -133,7 +133,10 @@ class LogFlusher:
             self.write_logged()
 
     def entry_synced(self, key: bytes, offset: int) -> None:
-        """Records the end of an entry that is on stable storage. Entries with a voided key are already in the segments."""
+        """Records the end of an entry that is on stable storage.
+
+        Entries with a voided key are already in the segments.
+        """
         if key is self.log.generation.key:
             self._advance_by_logged(offset)
 
@@ -233,7 +236,9 @@ class LogFlusher:
             self._sync.soon()
 
     def sync_if_due(self, now_ms: int) -> None:
-        """Enforces flush.ms, which bounds how long writes stay unsynced where the durability setting requires no fsync."""
+        """Enforces flush.ms, which bounds how long writes stay unsynced where the durability setting requires
+        no fsync.
+        """
         if self.log.truncation.running is None and self._sync.is_due(now_ms, self.log.config.flush_ms):
             self._sync.soon()
 

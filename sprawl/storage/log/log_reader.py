@@ -50,7 +50,10 @@ class ClosedPart:
     below the last stable offset."""
 
     async def read(self, at: int, size: int) -> Buffer:
-        """Reads from `at`, relative to the part's start. Raises `OSError` or `ValueError` once the segment is removed."""
+        """Reads from `at`, relative to the part's start.
+
+        Raises `OSError` or `ValueError` once the segment is removed.
+        """
         return await self.segment.file.read(self.position + at, min(size, self.size - at))
 
 

@@ -130,7 +130,9 @@ class LogFiles:
             segment, position, due, wanted = again
 
     def batches_in_file(self, offset: int, max_bytes: int, until: int) -> BatchesInFile | None:
-        """Returns the location of about `max_bytes` from the batch containing `offset`, or None if there is far less."""
+        """Returns the location of about `max_bytes` from the batch containing `offset`, or None if there is far
+        less.
+        """
         segment, position, begin = self._place_of(offset)
         if segment.next_offset <= until and segment.size - position <= max_bytes:
             behind, end = segment.size, segment.next_offset
@@ -250,7 +252,9 @@ class LogFiles:
             self._index.write(self._index.closed(segment.base_offset, SegmentFacts.of(segment)))
 
     async def _newest_behind(self, segment: Segment, from_offset: int) -> int:
-        """Returns the largest timestamp from an offset inside a segment onward, since the segment's own may be earlier."""
+        """Returns the largest timestamp from an offset inside a segment onward, since the segment's own may be
+        earlier.
+        """
         largest = -1
         async for data, header, _ in self.walk(segment, self._index.place_of(segment.base_offset, from_offset)):
             if header.last_offset < from_offset or header.max_timestamp <= largest:
@@ -279,7 +283,10 @@ class LogFiles:
     async def walk(
         self, segment: Segment, place: tuple[int, int]
     ) -> AsyncIterator[tuple[memoryview, BatchHeader, int]]:
-        """Yields each batch with its header and position. `place` is the first position and the offset expected there."""
+        """Yields each batch with its header and position.
+
+        `place` is the first position and the offset expected there.
+        """
         position, due = place
         while position < segment.size:
             data, batches = await self.batches_at(segment, position, due)

@@ -92,7 +92,10 @@ class LogSync:
         await asyncio.shield(self.soon())
 
     def _go_on(self) -> None:
-        """Starts the next fsync, if one is wanted. The usual single file needs no task, which saves producer latency."""
+        """Starts the next fsync, if one is wanted.
+
+        The usual single file needs no task, which saves producer latency.
+        """
         done, self._next = self._next, None
         if done is None:
             return

@@ -238,7 +238,10 @@ class Tail:
         return sum([piece.size for piece in self._pieces])
 
     def append(self, base_offset: int, next_offset: int, timestamp: int, batch: Buffer) -> None:
-        """Appends a batch with this largest timestamp. A small `batch` is copied, so the caller may reuse its buffer."""
+        """Appends a batch with this largest timestamp.
+
+        A small `batch` is copied, so the caller may reuse its buffer.
+        """
         size = len(batch)
         if size >= SMALL_BYTES:
             if _kept_by(memoryview(batch)) > 2 * size:

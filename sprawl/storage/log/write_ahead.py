@@ -361,7 +361,10 @@ class WriteAheadLog:
             await lap.file.sync()
 
     def _free(self, lap: _Lap, name: LapName) -> None:
-        """Renames the file of a finished WAL segment. Receipts without their segment count as damage. Raises `OSError`."""
+        """Renames the file of a finished WAL segment.
+
+        Receipts without their segment count as damage. Raises `OSError`.
+        """
         if self._files.exists(receipts := f"{self._receipts_directory}/{lap.name}"):
             self._files.remove(receipts)
         self._files.sync_dir(self._receipts_directory)

@@ -1,16 +1,17 @@
-"""Format of the backup that a cluster keeps in its bucket, so that it can be restored from the bucket alone.
+"""The format of the backup that a cluster keeps in its bucket, so that it can be restored from the bucket alone.
 
-The backup has sections. Each is an object of its own, with one writer:
+The backup consists of sections, each of which is one object with one writer:
 
-    backup/<cluster id>/cluster.json     the active controller: topics, settings, users, ACLs, quotas, the next ids
-    backup/<cluster id>/tier-<n>.json    the leader of `__sprawl_tier`-n: the segments that this partition speaks of
-    backup/<cluster id>/node-<id>.json   each node: where the logs that it leads begin, and what was committed
-    backup/<cluster id>/groups-<n>.json  the leader of `__consumer_offsets`-n: its groups' records, as they lie there
+    backup/<cluster id>/cluster.json     the active controller: topics, settings, users, ACLs, quotas, the next IDs
+    backup/<cluster id>/tier-<n>.json    the leader of `__sprawl_tier`-n: the segments in that partition's catalogs
+    backup/<cluster id>/node-<id>.json   each broker: the start offsets and high watermarks of the logs that it leads
+    backup/<cluster id>/groups-<n>.json  the leader of `__consumer_offsets`-n: its groups' records, unchanged
     backup/<cluster id>/schemas.json     the leader of `_schemas`: its committed batches
 
-`cluster/metadata/cluster_state.py` lists the state that these sections must have.
+`cluster/metadata/cluster_state.py` lists the state that these sections must cover.
 
-A section has two lines of JSON: a heading with format, cluster and a checksum over all of it, and the body. Pure.
+A section is two lines of JSON: a header with the format, the cluster and a checksum of the whole section, and the body.
+This module does no I/O.
 """
 
 from __future__ import annotations

@@ -1,8 +1,8 @@
-"""Measures the backup's age: the time since the oldest record arrived that the bucket lacks.
+"""Measures the backup's age, which is the time since the oldest record arrived that is not in the bucket yet.
 
-In: the partitions that this node leads, and their catalogs, about once a second. Out: their ages. The timestamps of
-records are not used, because producers choose them. So a new leader does not know the age of records that it has
-inherited, and uploads them at once (`upload/archiver.py`).
+It samples the led partitions and their catalogs about once a second. Record timestamps are not used, because producers
+choose them. A new leader therefore cannot tell the age of the records that it inherited, and uploads them immediately
+(`upload/archiver.py`).
 """
 
 from __future__ import annotations

@@ -1,13 +1,13 @@
-"""Remembers earlier values in a section of the backup, so that a restore can go back to one moment. Pure.
+"""Keeps earlier values in a backup section, so that a restore can go back to a consistent point in time.
 
     section    key                        value
     cluster    topic id                   number of partitions
     cluster    topic id/left out          present while the topic has no backup
-    node-N     topic id/partition         committed end of the log
+    node-N     topic id/partition         high watermark
     groups-N   key of an offset's record  value of that record
 
-A history is a list of observations: the writer saw this value at that time. Old ones are thinned out: within the first
-hour, no gap grows beyond half of its age. So a value that always changes has about 30 of them.
+A history is a list of timestamped observations. Old ones are thinned out so that, within the first hour, no gap exceeds
+half its age. A constantly changing value therefore has about 30 observations.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
-"""Reads a cluster's whole backup from its bucket.
+"""Reads a cluster's whole backup from its bucket, without writing anything.
 
-In: an object store. Out: a `Backup`, or an error that names the object and the next step. Writes nothing.
+It returns a `Backup`, or raises an error that identifies the object and the next step.
 """
 
 from __future__ import annotations

@@ -1,8 +1,7 @@
-"""Finds the segments that the cluster's backup in a bucket still names.
+"""Finds the segments and pages that the backup still references, whose deletion must wait because a restore needs them.
 
-In: segments and pages that are due for deletion. Out: those whose objects must stay for now, because a
-restore would need them. A section is written some time after the tier's records have changed, sometimes long after the
-grace time. Once a section does not name a segment that is being deleted, it never names it again.
+A section is written some time after the catalog has changed, sometimes long after the grace period. Once a section has
+dropped a segment that is being deleted, it never references that segment again.
 """
 
 from __future__ import annotations

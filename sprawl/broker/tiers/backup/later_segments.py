@@ -1,11 +1,10 @@
-"""Finds segments that were uploaded after a cluster's backup was written, for a restore and for `tier verify`.
+"""Extends a backup with the segments that were uploaded after it was written, for a restore and for `tier verify`.
 
-In: a backup, and the list of objects. Out: the same backup, with these segments at the ends of their partitions. The
-last leader's journal of a diskless partition begins where the tier ended when it took over. The backup may know an
-earlier end, and then only these segments have the records between.
+A diskless partition's latest journal starts where the tier ended when its leader took over. If the backup has an
+earlier end, only these segments have the records in between.
 
-A manifest counts if its leader was not replaced when the backup was written. `__sprawl_tier` refuses segments of
-replaced leaders, and their successors upload the records again.
+A manifest is used only if its leader had not been replaced when the backup was written, because `__sprawl_tier` rejects
+the segments of replaced leaders, and their successors upload those records again.
 """
 
 from __future__ import annotations

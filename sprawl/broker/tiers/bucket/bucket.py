@@ -1,4 +1,4 @@
-"""A bucket of the tier, with the services that all work on it needs. A node has one for each region."""
+"""One bucket of the tier, with the services that all work on it needs. A broker has one per region."""
 
 from __future__ import annotations
 

@@ -1,22 +1,22 @@
-"""Derives the tier's segments of one partition from the records of `__sprawl_tier`.
+"""Derives one partition's tiered segments from the records of `__sprawl_tier`, without I/O.
 
-Pure. In: records, in order. Out: for each, None if it takes effect, or the reason why it is void. Every node that reads
-the topic comes to the same state and the same refusals. So a leader that was replaced cannot publish segments.
+Each record either takes effect or is void for a stated reason. Every broker that reads the topic reaches the same state
+and voids the same records, so a replaced leader cannot publish segments.
 
     state            record           written by                                      new state
     (unknown)        COPY_STARTED     the leader that claimed the partition last      COPY_STARTED
     COPY_STARTED     COPY_FINISHED    the leader that started it, if the segment      COPY_FINISHED
-                                      begins at the chain's end or behind, or
+                                      starts at or after the chain's end, or
                                       replaces others, which become DELETE_STARTED
-    COPY_STARTED     DELETE_STARTED   any leader not replaced                         DELETE_STARTED
-    COPY_FINISHED    DELETE_STARTED   any leader not replaced                         DELETE_STARTED
-    DELETE_STARTED   DELETE_FINISHED  any leader not replaced                         (unknown)
+    COPY_STARTED     DELETE_STARTED   any leader that has not been replaced           DELETE_STARTED
+    COPY_FINISHED    DELETE_STARTED   any leader that has not been replaced           DELETE_STARTED
+    DELETE_STARTED   DELETE_FINISHED  any leader that has not been replaced           (unknown)
 
-The chain has the readable segments: they are finished, in the order of their offsets, and do not overlap. A gap in it
-lies below the log's start, because its records were deleted before they were uploaded.
+The *chain* is the readable segments, which are finished, in offset order, and do not overlap. Any gap in it is below
+the log start offset, because those records were deleted before they were uploaded.
 
-An entry may be a page, which stands for many old segments (`upload/paging.py`). Its deletion is that of all these
-segments. Any other change within a page is void until the page is opened.
+An entry may be a page, which stands for many old segments (`upload/paging.py`). Deleting it deletes all of them, and
+any other change within a page is void until the page is opened.
 """
 
 from __future__ import annotations

@@ -1,7 +1,6 @@
-"""Keeps a `Catalog` for each partition, as far as this node has read `__sprawl_tier`.
+"""Keeps a `Catalog` for each partition, up to this broker's position in `__sprawl_tier`.
 
-In: the topic's records, in order. Out: the catalogs. Tells writers whether their record took effect, and subscribers
-that a catalog has changed. No I/O.
+It reports to writers whether their record took effect, and notifies subscribers when a catalog changes. It does no I/O.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
-"""Keeps `__sprawl_tier` short: replaces old records with a snapshot when most of them do not count any more.
+"""Keeps `__sprawl_tier` short by replacing old records with a snapshot once most of them are obsolete.
 
-The leader of a partition of the topic writes the snapshot into it, and deletes the records before it once the snapshot
-is committed. So a node that starts reads no more than the present size of the tier requires.
+The leader of each partition appends the snapshot, and deletes the earlier records once it is committed. The amount that
+a broker reads at startup is therefore proportional to the current size of the tier.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Counts the tier's work since the node started, for the metrics."""
+"""Counts the tier's operations since startup, for metrics."""
 
 from __future__ import annotations
 

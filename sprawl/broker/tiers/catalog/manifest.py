@@ -1,12 +1,12 @@
-"""The manifest of an uploaded segment: a JSON object with all that is needed to read the segment, or to restore it.
+"""An uploaded segment's manifest, a JSON object with everything needed to read or restore the segment.
 
-In: the segment's bytes, piece by piece (`ManifestBuilder`), each batch checked as it passes. Out: a `Manifest`. It
-divides the segment into chunks of equal size, and has the checksum and the first batch of each. So a reader fetches no
-more than it needs, and checks all that it fetches.
+`ManifestBuilder` verifies each batch as the segment streams through it. The manifest divides the segment into equal
+chunks, and records each chunk's checksum and first batch, so that a reader downloads only what it needs and can verify
+all of it.
 
-The manifest lists the aborted transactions that have records in the segment. The list is made from the very bytes that
-are uploaded, so that a reader always gets the records and the right list together. The abort marker may lie in a later
-segment: only records below the last stable offset are uploaded, and their transactions are decided by then.
+The manifest also lists the aborted transactions with records in the segment. The list is derived from the uploaded
+bytes themselves, so it always matches the records. An abort marker may be in a later segment, but only records below
+the last stable offset are uploaded, so their transactions are already decided.
 
     position  ...chunk 0...|...chunk 1...|...chunk 2...
     batches   [  a  ][  b     ][ c ][   d    ][ e ]         chunk 1: first batch c; chunk 2: first batch e

@@ -1,9 +1,7 @@
-"""Finds the partitions of `__sprawl_tier` that this node owns: it leads them, and has read all records of former
-leaders.
+"""Finds the `__sprawl_tier` partitions that this broker *owns*: it leads them, and has read all earlier records.
 
-In: the metadata image, and how far the topic has been read. Out: for each owned partition of the topic its leader
-epoch, and the partitions whose records it has. Their owner writes their part of the backup, here and in the second
-region. No I/O.
+For each, it returns the leader epoch and the user partitions that it covers. The owner writes their part of the backup
+in both regions. The module does no I/O.
 """
 
 from __future__ import annotations

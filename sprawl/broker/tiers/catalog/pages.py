@@ -1,11 +1,12 @@
-"""Pages of the catalog: immutable objects that list old segments, so that no node keeps these in memory.
+"""Catalog pages, which are immutable objects that list old segments so that no broker keeps them in memory.
 
     pages/<topic id>/<partition>/<offset>-<id>.json
 
-In a catalog and in the backup, one `TierSegment` stands for the whole page, with the sums of its segments and the
-checksum of its object. The segments of a page follow each other without a gap, are not cut, and have timestamps.
-A page has nothing that their manifests lack. So a lost page is rebuilt from these, and its checksum proves the result.
-`upload/paging.py` writes pages. To visit each segment of a partition, use `CatalogReader.walk`.
+In a catalog and in the backup, one `TierSegment` represents the whole page, with its segments' totals and its object's
+checksum. A page's segments are contiguous, untruncated and timestamped. A page contains nothing that their manifests
+lack, so a lost one is rebuilt from them and verified by its checksum.
+
+`upload/paging.py` writes pages. To visit every segment of a partition, use `CatalogReader.walk`.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
-"""The records of the topic `__sprawl_tier`: one for each step in the life of an uploaded segment (KIP-405).
+"""The records of `__sprawl_tier`, one for each step in an uploaded segment's lifecycle (KIP-405).
 
-Records are JSON, which any consumer of the topic can read. The key names the partition and the segment. Each record has
-its writer's leader epoch: records of a leader are void once the next one has claimed the partition (`catalog.py`).
+They are JSON, so any consumer can read them, and the key identifies the partition and the segment. Each record has its
+writer's leader epoch, and is void if a later leader has already claimed the partition (`catalog.py`).
 """
 
 from __future__ import annotations

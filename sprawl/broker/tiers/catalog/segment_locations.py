@@ -1,8 +1,7 @@
-"""Lists a partition's segments with their locations: this node's disk, the cloud, or both.
+"""Lists a partition's segments in offset order, with their location: local disk, cloud tier, or both.
 
-In: the log's segments, the tier's chain. Out: one list in the order of offsets. Segments in the cloud may have other
-bounds, because replicas close their segments at different offsets and compaction merges some. A segment on disk counts
-as being in the cloud, too, if all its offsets are there.
+Tiered segments may have different boundaries, because replicas roll at different offsets and compaction merges
+segments. A local segment also counts as tiered if all its offsets are.
 """
 
 from __future__ import annotations

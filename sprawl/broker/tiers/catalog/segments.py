@@ -1,7 +1,7 @@
-"""Describes an uploaded part of a log, and names its objects.
+"""Describes an uploaded segment, and derives its object keys.
 
-A segment has two objects: its batches, as they lie in the log, and a manifest (`manifest.py`), which is put last and
-deleted first. Names are never used twice: a second upload of the same records has another id.
+A segment has two objects: its batches, exactly as in the log, and a manifest (`manifest.py`), which is written last and
+deleted first. Keys are never reused, because a second upload of the same records gets a new ID.
 """
 
 from __future__ import annotations

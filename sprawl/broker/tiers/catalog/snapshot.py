@@ -1,8 +1,8 @@
-"""Snapshots of `__sprawl_tier`: the catalogs up to an offset in a few records, so that older records can be deleted.
+"""Encodes and decodes snapshots of `__sprawl_tier`, which hold the catalogs up to an offset in a few records.
 
-In: catalogs. Out: parts, each a record of the topic, and the catalogs again. Pure. A node that has read the topic from
-its beginning skips them. A node that begins behind the first records (`CatchingUp`) takes its catalogs from them.
-The topic cannot be compacted by key, because the last record of a segment may be void, which only earlier ones show.
+A broker that has read the topic from the beginning skips them, and one that starts after the deleted prefix
+(`CatchingUp`) loads its catalogs from them. The topic cannot be compacted by key, because a segment's last record may
+be void, which only the earlier records reveal.
 """
 
 from __future__ import annotations

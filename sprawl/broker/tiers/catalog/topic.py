@@ -1,8 +1,7 @@
-"""Writes and reads the topic `__sprawl_tier`. Leaders of tiered partitions write it; every node reads all of it.
+"""Produces to and consumes `__sprawl_tier`, which tiered partitions' leaders write and every broker reads in full.
 
-In: records to write. Out: all records, in order, to the `Catalogs`. All records of one partition are in one partition
-of the topic, so that all nodes read them in the same order. It is an ordinary replicated topic, written and read by
-ordinary requests to the leaders of its partitions.
+All records about one user partition go to the same partition of the topic, so all brokers read them in the same order.
+It is an ordinary replicated topic, accessed with ordinary requests.
 """
 
 from __future__ import annotations

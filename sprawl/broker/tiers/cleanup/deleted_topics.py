@@ -1,8 +1,7 @@
-"""Deletes the segments of deleted topics from the tier.
+"""Deletes the tiered segments of deleted topics, and runs the orphan cleanup once per grace period.
 
-In: the metadata image, the catalogs. Out: deletions. Also runs the cleanup of orphaned objects, once in a grace time.
-The leader of a partition of `__sprawl_tier` deletes the segments that this partition names. A topic must be missing for
-the whole grace time, which begins when it can no longer be undeleted. So its segments skip the trash.
+The leader of each `__sprawl_tier` partition deletes the segments that it lists. A topic must be absent for a whole
+grace period after it can no longer be undeleted, so its segments skip the trash.
 
     topic gone > grace > DELETE_STARTED of each segment > delete grace > objects > DELETE_FINISHED > forgotten
 """

@@ -1,16 +1,15 @@
-"""Moves objects that no record of the tier names to the trash.
+"""Moves objects that no catalog references to the trash.
 
-In: a bucket's lists, the catalogs. Out: deletions. The leader of a partition of `__sprawl_tier` checks the objects
-whose records belong in that partition. An object must be older than the grace time, this node must have read all
-records after it was listed, and the backup in the bucket must not name it. Those of a former cluster get no expiry
-(`bucket/former_objects.py`).
+The leader of each `__sprawl_tier` partition checks the objects that belong to it. An object is an orphan only if it is
+older than the grace period, the broker has read the whole topic since listing it, and the backup does not reference it.
+A former cluster's objects get no expiry (`bucket/former_objects.py`).
 
-    object unknown    > grace > trash: an upload that outlived its leader, a delete that the store did not do
-    upload unfinished > grace > aborted
-    page unknown      > grace > deleted: it has no records
-    page missing              > put again
+    unknown object    > grace > trash: an upload that outlived its leader, or a delete that the store dropped
+    unfinished upload > grace > aborted
+    unknown page      > grace > deleted, because it has no records
+    missing page              > written again
 
-The offsets of a page are listed only while it is new, and then once in 720 grace times: a month, by default.
+A page's offsets are listed while it is new, and then once per 720 grace periods, which is a month by default.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
-"""Deletes segments from the trash when their time is over, or when an erasure demands it.
+"""Deletes segments from the trash when they expire, or when an erasure requires it.
 
-The leader of a partition keeps its trash. Without a topic, the node that has the partition's catalog does.
+A partition's leader manages its trash or, once the topic is deleted, the broker that owns its catalog.
 """
 
 from __future__ import annotations

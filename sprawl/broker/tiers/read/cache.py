@@ -1,8 +1,7 @@
-"""Caches chunks of uploaded segments: the newest in memory, the others on the disk, within a budget.
+"""Caches chunks of tiered segments within a budget, the most recent in memory and the rest on disk.
 
-In: chunks, under a name. Out: the same bytes, if they are still there; the caller checks them. The cache is empty after
-a restart, and skips chunks that the disk does not take. Threads wait for the disk.
-Chunks without readers leave within an hour, so that deleted records do not stay here.
+The caller verifies the bytes that it gets back. The cache is empty after a restart, skips chunks that cannot be
+written, and does disk I/O in threads. Unread chunks are evicted within an hour, so that deleted records do not linger.
 """
 
 from __future__ import annotations

@@ -1,7 +1,6 @@
-"""Finds batches in the chunks of an uploaded segment. Pure: raises `Missing` with the number of a chunk that it needs.
+"""Finds whole batches in the verified chunks of a tiered segment, without I/O.
 
-In: access to chunks, whose checksums are verified. Out: whole batches, many in a row, without a copy. Only a batch that
-lies across chunks is copied.
+It raises `Missing` with the number of any chunk that it needs. Only a batch that spans chunks is copied.
 """
 
 from __future__ import annotations

@@ -1,8 +1,8 @@
-"""Fetches pages of the catalog, manifests and chunks, once for all readers, and checks them.
+"""Downloads and verifies catalog pages, manifests and chunks, sharing each download among all readers.
 
-In: a segment, the numbers of chunks. Out: their bytes: from the cache, or by one ranged request for several in a row.
-Bytes with a wrong checksum are fetched again, and refused if they stay wrong. The number of requests at a time is
-limited. A request goes on if its caller stops waiting.
+Chunks come from the cache, or from one ranged request per consecutive run. Bytes with a wrong checksum are downloaded
+again, and rejected if they are still wrong. Concurrency is limited, and a request continues even if its caller stops
+waiting.
 """
 
 from __future__ import annotations

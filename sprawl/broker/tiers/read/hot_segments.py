@@ -1,9 +1,8 @@
-"""Chooses the segments of the cloud tier that are kept whole on this node's disk.
+"""Chooses which tiered segments to keep entirely on the local disk. It has no I/O and no clock.
 
-In: reads, and the time. Out: segments to fetch and to release. Pure. A segment's heat is the number of bytes read
-divided by its size, halved every ten minutes. One consumer that reads a segment once makes its heat 1 at most;
-only a second one makes it hot. A hot segment is fetched if the budget has room, or in place of a much cooler one. It
-stays until it has cooled down, so that a segment is seldom fetched more than once.
+A segment's heat is the bytes read divided by its size, with a half-life of ten minutes. One consumer's single pass
+gives a heat of at most 1, so it takes a second one to make the segment hot. A hot segment is downloaded if the budget
+has room, or in place of a much cooler one. It stays until it has cooled down, so it is rarely downloaded twice.
 """
 
 from __future__ import annotations

@@ -1,8 +1,8 @@
-"""Reads one partition's records from the cloud tier, by offset and by time, for `sprawl.broker.partitions.unified_log`.
+"""Reads one partition's tiered records by offset and by timestamp, for `sprawl.broker.partitions.unified_log`.
 
-In: offsets and times. Out: whole batches of one segment at a time, with the aborted transactions that its manifest
-lists for them. A consumer that continues where a former read ended gets the next chunks fetched in advance. A read
-waits for the store for a limited time; its requests go on, so that a later read finds their results.
+It returns whole batches from one segment at a time, with the aborted transactions from the segment's manifest, and
+prefetches chunks for sequential consumers. A read waits for the store only for a limited time, but its requests
+continue, so that a later read finds their results.
 """
 
 from __future__ import annotations

@@ -1,15 +1,14 @@
-"""Tracks which segments the second region's bucket has, for the partitions that this node owns.
+"""Tracks which segments the second region has, for the partitions that this broker owns. It does no I/O.
 
-In: the catalogs, as the tier's records change them; segments that were found there, or copied. Out: the next segment to
-copy, the segments that the backup there may name, and how far it is behind. Pure. A node owns the partitions whose
-records are in the partitions of `__sprawl_tier` that it leads (`catalog/owned_partitions.py`). After it has taken one
-over, it must list the bucket first.
+It yields the next segment to copy, the segments that the second region's backup may reference, and the replication lag.
+A broker owns the partitions whose `__sprawl_tier` partitions it leads (`catalog/owned_partitions.py`), and must list
+the bucket after it takes one over.
 
-For each partition the backup names the segments up to the first that is missing there, so that a restore finds a log
-without holes that ends earlier. If a segment was replaced by another copy of the same records, the backup names the
-former one until the new one has arrived. Behind the former copy of a compacted segment, it names only former
-copies, because a new one may have lost the tombstones of those records.
-A page counts as one segment, which is there once all of its own are.
+For each partition, the backup references segments up to the first one that is missing there, so a restore gets a
+shorter log rather than one with holes. If a segment was replaced by another copy of the same records, the backup
+references the old one until the new one has arrived. After the old copy of a compacted segment, it references only old
+copies, because a new one may lack those records' tombstones. A page counts as one segment, which is present once all
+its segments are.
 """
 
 from __future__ import annotations

@@ -1,9 +1,8 @@
 """Copies segments to the second region's bucket as soon as they are in the first.
 
-In: the segments that `Mirror` names. Out: the same objects under the same names; first the batches, then the manifest,
-which has their checksum. An object that is there already is not sent again. A failed copy is tried again after a
-growing pause, and delays no other. A few parts of a segment bound the memory, a setting bounds the bandwidth. Either
-bucket may be slow or away for any time.
+Objects keep their keys, and those that already exist are skipped. The batches are copied first, followed by the
+manifest with their checksum. A failed copy is retried with backoff, and delays no other. Memory is bounded to a few
+parts of a segment, and bandwidth by a setting. Either bucket may be slow or unavailable for any length of time.
 """
 
 from __future__ import annotations

@@ -1,8 +1,8 @@
-"""Builds and runs the second region: a copy of the bucket from which the cluster can be restored at any time.
+"""Builds and runs the second region, a replica of the bucket from which the cluster can be restored at any time.
 
-In: settings, and the services of the first region. First copies segments, then writes the sections of the backup that
-name them; deletes objects late. Reports how far it is behind. Each node copies the segments of the partitions that it
-owns. Errors there are logged and tried again, and do not affect the first region.
+Each broker copies the segments of the partitions that it owns, then writes the backup sections that reference them, and
+delays deletions. It also reports the replication lag. Errors in the second region are logged and retried, and do not
+affect the first.
 """
 
 from __future__ import annotations

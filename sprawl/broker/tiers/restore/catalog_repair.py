@@ -1,7 +1,7 @@
-"""Brings the catalog of a survivor up to what the bucket has, for `recover-quorum`. Pure.
+"""Updates a survivor's catalog to match the bucket, for `recover-quorum`. It does no I/O.
 
-The lost nodes may have uploaded more segments, replaced or deleted known ones, and begun other journals. The survivor
-may also know more than the backup, which is written later.
+The lost brokers may have uploaded, replaced or deleted segments, and started other journals. The survivor may also be
+ahead of the backup, which is written later.
 """
 
 from __future__ import annotations

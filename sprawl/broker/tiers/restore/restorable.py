@@ -1,7 +1,7 @@
-"""Reads from a bucket what a restore of its cluster would have, and what it would lack.
+"""Reads from a bucket what a restore would recover and what it would lose, without writing anything.
 
-In: an object store. Out: a `Restorable`. `cluster restore` refuses if records are missing, and `tier verify` reports
-them while the cluster runs. Writes nothing.
+If records are missing, `cluster restore` rejects the restore, and `tier verify` reports them while the cluster is still
+running.
 """
 
 from __future__ import annotations

@@ -1,16 +1,15 @@
-"""Plans the restore of a cluster from its bucket: what it will have, and what it will lack.
+"""Plans a cluster's restore from its backup and a listing of its bucket, without I/O.
 
-In: a backup, and the list of objects. Out: a `RestorePlan` with the start and end of each log, and the missing offsets.
-Pure.
+The `RestorePlan` has each log's start and end offsets, and the missing ranges.
 
     log start            tier's end      committed when the backup was written
        |  restored          |  not uploaded yet: lost  |  written since: lost, how much is not known
        +--------------------+--------------------------+
 
-New records continue at the tier's end. A log without records in the tier is empty, and begins at its last known end, so
-that the offsets that groups have committed stay valid. The newest records of a diskless topic are in a journal, where
-its first leader finds them. All its records must be in the bucket, so each gap there is a `Loss` that is not expected.
-So is each gap in `_schemas`, which has a section of its own in the backup.
+New records continue at the tier's end. A log without tiered records is empty and starts at its last known end offset,
+so that committed offsets stay valid. A diskless topic's latest records are in a journal, where its first leader finds
+them. All its records must be in the bucket, so any gap is an unexpected `Loss`. The same applies to `_schemas`, which
+has its own backup section.
 """
 
 from __future__ import annotations

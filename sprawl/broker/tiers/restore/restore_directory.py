@@ -1,9 +1,8 @@
-"""Writes the data directory for the first node of a cluster that is restored from its bucket.
+"""Writes the data directory for the first broker of a restored cluster, without accessing the bucket.
 
-In: a `RestorePlan`, the states of producers and groups, and the node's id. Out: a directory from which the node starts
-as usual. It has the metadata as a snapshot, `__sprawl_tier` with the records of the bucket's segments, and
-`__consumer_offsets`. Each log is empty and begins where its part in the tier ends, like that of a replica that left its
-first segments to the tier. Sends no request to the bucket.
+From a `RestorePlan` and the producer and group states, it writes a metadata snapshot, `__sprawl_tier` with the bucket's
+segments, and `__consumer_offsets`. Each log is empty and starts where its tiered part ends, like that of a replica
+whose older segments are only in the tier. The broker then starts normally.
 """
 
 from __future__ import annotations

@@ -1,8 +1,8 @@
-"""Finds the last moment at which a restore has all backed-up topics complete, and the transactions that ended later.
+"""Finds the latest point in time at which all restored topics are complete, and the transactions that ended after it.
 
-Partitions are uploaded at different times, and offsets more often than records. Work that a group had committed by
-that moment has all its results in the restore. A transaction that had ended by then has all its records there. Any
-later one may have had records in the lost end of another partition: the bucket cannot tell.
+Partitions are uploaded at different times, and offsets more often than records. Any work that a group had committed by
+that point has all its results in the restore, and any transaction that had ended has all its records. A later
+transaction may have had records in another partition's lost tail, which the bucket cannot show.
 """
 
 from __future__ import annotations

@@ -1,21 +1,20 @@
-"""Uploads and trims a tiered partition, for its leader.
+"""Uploads and trims a tiered partition, on its leader.
 
-In: the partition, and its catalog. Out: records and objects. A failed round is tried again after a growing pause; only
-local retention waits for it. The steps of a round:
+A failed round is retried with backoff, and only local retention waits for it. Each round has these steps:
 
-1. Once in each leader epoch, claim the partition, so that no former leader can publish (`catalog/catalog.py`); and
-   again after a failure, so that all that this one wrote is known. If an unclean election made the log diverge from the
-   tier, cut the tier's part, if the topic allows such elections. Otherwise change nothing until an operator has
-   decided.
-2. If the log begins in the tier, move its start to the tier's start.
-3. Begin to delete segments that are past retention or below the log's start, and unfinished uploads. After the
-   grace time, a separate task moves their objects to the trash (`delete_objects`), so that no upload waits for that.
-4. Upload closed segments that are ripe (`is_ripe`) and below the last stable offset, because their transactions are
-   decided then. Several are uploaded at once and published in order (`ordered_uploads.py`); only one after a failure.
-   Upload the beginning of the active segment, too, before the backup gets too old (`backup/backup_age.py`). The segment
-   stays open, so the disk gets no small files.
-5. Move old segments to pages of the catalog, or open pages (`paging.py`).
-6. Upload damaged segments again (`segment_repair.py`), compact (`compacting.py`), and join small ones (`joining.py`).
+1. Claim the partition once per leader epoch, which fences former leaders (`catalog/catalog.py`), and again after a
+   failure, to learn the outcome of this leader's own writes. If an unclean election made the log diverge from the tier,
+   truncate the tiered part if the topic allows such elections, and otherwise wait for an operator.
+2. If the log starts in the tier, advance its start offset to the tier's.
+3. Start deleting unfinished uploads, and segments that are past retention or below the log start offset. After the
+   grace period, a separate task moves their objects to the trash (`delete_objects`), so that uploads never wait for
+   that.
+4. Upload closed segments that are due (`is_ripe`) and below the last stable offset, so that their transactions are
+   decided. They are uploaded in parallel and published in order (`ordered_uploads.py`), or one at a time after a
+   failure. Also upload the start of the active segment before the backup gets too old (`backup/backup_age.py`). That
+   segment stays open, to avoid small local files.
+5. Move old segments to catalog pages, or open pages (`paging.py`).
+6. Upload damaged segments again (`segment_repair.py`), compact (`compacting.py`), and merge small ones (`joining.py`).
 """
 
 from __future__ import annotations

@@ -1,6 +1,7 @@
-"""Learns up to which offset no replica's disk has a replaced record. Only tombstones before it may expire.
+"""Finds the offset below which no replica's disk has a superseded record. Only tombstones below it may expire.
 
-Once that holds for an offset, it holds for the rest of the leader's epoch: a new replica copies the leader's log.
+Once that is true for an offset, it stays true for the rest of the leader epoch, because a new replica copies the
+leader's log.
 """
 
 from __future__ import annotations

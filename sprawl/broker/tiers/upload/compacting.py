@@ -1,21 +1,20 @@
-"""Compacts the cloud tier: writes segments again without the records that newer ones have replaced.
+"""Compacts the cloud tier, by rewriting a led partition's segments without their superseded records.
 
-In: a compacted topic's partition that this node leads, and its segments in the tier. Out: new segments with the same
-offsets, each published in place of the former (`catalog/catalog.py`), and the offset up to which the tier is compacted.
-The rules are those of the disk (`storage/cleanup/compaction.py`). A node has one run at a time, and handles one segment
-in each step, so that uploads and deletions go on between:
+Each new segment has the same offsets, and replaces the old one in the catalog (`catalog/catalog.py`). The rules are the
+same as on disk (`storage/cleanup/compaction.py`). A broker has one run at a time, and handles one segment per step, so
+that uploads and deletions continue in between:
 
-    learn    from each segment that was never compacted: the newest offset of each key
-    rewrite  each segment from the first one on, if a record in it can go; small ones together
+    learn    find each key's latest offset in the segments that were never compacted
+    rewrite  rewrite each segment that has a removable record, oldest first, merging small ones
 
-A segment is replaced once its successor is complete in the bucket. A failure before that changes nothing.
+A segment is replaced only once its successor is complete in the bucket, so an earlier failure changes nothing.
 
-A tombstone may go only when no reader can find an older record of its key. But each replica compacts its disk in its
-own time: a consumer may read there a record that the tier has removed, and a damaged segment may be uploaded again from
-there. So `delete.retention.ms` begins for a tombstone with the first run after all disks have compacted or dropped it
-(`compacted_replicas.py`). That run learns the keys of these tombstones again, and so removes records that may have come
-back. The same holds for the markers of transactions, and the records of aborted ones. Only after that run does the
-tombstone's time begin on the disks.
+A tombstone may be removed only when no reader can find an older record of its key. Replicas compact their disks
+independently, however, so a consumer may still read a record there that the tier has removed, and a damaged segment may
+be uploaded again from there. A tombstone's `delete.retention.ms` therefore starts with the first run after all disks
+have compacted or dropped it (`compacted_replicas.py`). That run learns those tombstones' keys again, which removes any
+records that have reappeared. The same applies to transaction markers and aborted records. The tombstone's time on the
+disks starts only after that run.
 """
 
 from __future__ import annotations

@@ -1,10 +1,10 @@
-"""Joins small segments in the tier, because each segment costs requests when it is read, checked or deleted.
+"""Merges small tiered segments, because each segment costs requests to read, audit or delete.
 
-A diskless partition with little traffic closes 35,000 segments in a year. Joined, about 80 remain. The joined segment
-has the same batches, and replaces its sources with one record (`catalog/catalog.py`). A failure before that changes
-nothing.
+A diskless partition with little traffic closes 35,000 segments a year, of which about 80 remain after merging. The
+merged segment has the same batches, and replaces its sources with one record (`catalog/catalog.py`), so an earlier
+failure changes nothing.
 
-Retention deletes whole segments. So a joined segment has at most a fiftieth of the topic's retention.
+Retention deletes whole segments, so a merged segment spans at most 2% of the topic's retention.
 """
 
 from __future__ import annotations

@@ -1,11 +1,11 @@
 """Uploads consecutive segments in parallel, and publishes them in order.
 
-In: uploads, in the order of their offsets. Each sends its bytes, then waits for its turn, which comes when all before
-it have succeeded. If one fails, those behind it are cancelled and those before it go on, so that the published segments
-have no gap. Leaving the context waits for all, and raises the first failure in their order.
+Each upload sends its bytes, and then waits until all earlier ones have succeeded. If one fails, the later ones are
+cancelled and the earlier ones continue, so the published segments have no gap. Leaving the context waits for all
+uploads, and raises the first failure in offset order.
 
-Bytes that were uploaded behind a failure are not kept for the next round. By then the log may have been trimmed, cut,
-or given to another leader, and the cleanup of unfinished uploads would need an exception for them.
+Bytes uploaded after a failed segment are not reused in the next round. By then the log may have been trimmed, truncated
+or moved to another leader, and the cleanup of unfinished uploads would need a special case.
 """
 
 from __future__ import annotations

@@ -1,10 +1,10 @@
-"""Moves the old segments of a partition's catalog to pages (`catalog/pages.py`), and back before one of them changes.
+"""Moves a catalog's old segments to pages (`catalog/pages.py`), and back again before one of them changes.
 
     first segments      page  page  page      newest segments
     retention deletes   read on demand        uploads add them, and small ones are joined
 
-The leader puts a page, and then writes one record. So a crash leaves at most an object that no record names. Compacted
-topics have no pages, because each run of compaction reads all their segments.
+The leader writes the page and then one record, so a crash leaves at most an unreferenced object. Compacted topics have
+no pages, because every compaction run reads all their segments.
 """
 
 from __future__ import annotations

@@ -1,12 +1,11 @@
-"""Repairs a damaged segment in the bucket: uploads it again, in place of the damaged one (`catalog/catalog.py`).
+"""Repairs a damaged segment in the bucket, by uploading a replacement with the same offsets and writing an event.
 
-In: damaged segments of a partition that this node leads. Out: a new segment with the same offsets, and an event. The
-batches come piece by piece from any sound copy: this node's disk or its cache of the tier, or another replica. If only
-the manifest is damaged, they come from the segment's own object. Each batch is checked: its checksum, its offsets, and
-its leader epoch, which the tier's records have. The segment is read twice, first for its aborted transactions, because
-a disk may have records of them that compaction has removed from the tier.
+Batches are streamed from any intact copy: the local disk, the tier cache, or another replica. If only the manifest is
+damaged, they come from the segment's own object. Each batch's checksum, offsets and leader epoch are verified, the
+epoch against the catalog. The segment is read twice, first for its aborted transactions, because a disk may still have
+aborted records that compaction has removed from the tier.
 
-If no copy is sound, the records are refused. This is logged once, and the repair is tried again from time to time.
+If no copy is intact, reads of those records fail. That is logged once, and the repair is retried periodically.
 """
 
 from __future__ import annotations

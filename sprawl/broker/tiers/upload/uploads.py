@@ -1,10 +1,9 @@
 """Uploads a closed part of a log to the object store, and publishes it.
 
-In: the part's bytes, and the leader epoch. Out: two objects and two records, in this order: record "copy started",
-batches, manifest, record "copy finished". A failure leaves a segment that was started and never finished; the
-partition's leader deletes it after a grace time. Each batch is checked on its way, so that no damage is uploaded. A
-thread reads and checks the bytes, as many at a time as are sent in one part, so that they do not come in faster than
-they are sent.
+It writes, in this order, a "copy started" record, the batches, the manifest, and a "copy finished" record. A failure
+leaves an unfinished segment, which the partition's leader deletes after a grace period. Each batch is verified on the
+way, so that no corruption is uploaded. A thread reads and verifies one part at a time, so that reading never outpaces
+sending.
 """
 
 from __future__ import annotations
