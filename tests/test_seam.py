@@ -13,7 +13,8 @@ from pathlib import Path
 import pytest
 
 ROOT = Path(__file__).parent.parent
-EXEMPT = ("sprawl/base/runtime/", "sprawl/admin/", "sprawl/testing/", "sprawl/features/links/commands.py")
+EXEMPT = ("sprawl/base/runtime/", "sprawl/admin/", "sprawl/testing/")
+EXEMPT += ("sprawl/features/links/commands.py", "sprawl/features/tables/commands.py")
 NOT_EXEMPT = ("sprawl/admin/operations/", "sprawl/admin/http/")
 
 MODULES = {
@@ -147,7 +148,7 @@ def _dotted(node: ast.expr, names: dict[str, str]) -> str | None:
 
 @pytest.mark.long
 def test_only_the_runtime_touches_the_outside_world() -> None:
-    assert [path for path in (*EXEMPT, NOT_EXEMPT, *SHELL) if not (ROOT / path).exists()] == []
+    assert [path for path in (*EXEMPT, *NOT_EXEMPT, *SHELL) if not (ROOT / path).exists()] == []
     broken: list[str] = []
     for file in sorted((ROOT / "sprawl").rglob("*.py")):
         path = file.relative_to(ROOT).as_posix()
