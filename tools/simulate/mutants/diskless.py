@@ -65,8 +65,8 @@ MUTANTS: Final = (
     Mutant(
         "takeover-without-a-seal",
         "sprawl.broker.diskless.partitions:DisklessPartitions._seal",
-        "seal(self._store, journal)",
-        "__import__('sprawl.broker.diskless.tails', fromlist=['x'])._probable_end(self._store, journal, 0, 0)",
+        "end = await seal(self._store, journal)",
+        "return await __import__('sprawl.broker.diskless.tails', fromlist=['x'])._probable_end(self._store, journal, 0, 0)",
         kinds=(FaultKind.PAUSE,),
         world=_TAKEOVERS,
     ),
