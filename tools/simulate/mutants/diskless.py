@@ -66,7 +66,8 @@ MUTANTS: Final = (
         "takeover-without-a-seal",
         "sprawl.broker.diskless.partitions:DisklessPartitions._seal",
         "end = await seal(self._store, journal)",
-        "return await __import__('sprawl.broker.diskless.tails', fromlist=['x'])._probable_end(self._store, journal, 0, 0)",
+        "return await __import__('sprawl.broker.diskless.tails', fromlist=['x'])"
+        "._probable_end(self._store, journal, 0, 0)",
         kinds=(FaultKind.PAUSE,),
         world=_TAKEOVERS,
     ),
