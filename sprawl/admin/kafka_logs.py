@@ -31,8 +31,8 @@ from sprawl.cluster.metadata.image import INTERNAL_TOPICS, METADATA_TOPIC
 from sprawl.storage.files.damage_notes import RECORDS_LOST
 from sprawl.storage.files.segment import file_name
 from sprawl.storage.wal.generation import GENERATION_BYTES, GENERATION_PREFIX
-from sprawl.storage.wal.write_ahead_frames import LapContents, LapName, StoredEntry, read_laps
-from sprawl.storage.wal.write_ahead_replay import LAPS_DIRECTORY, RECEIPTS_DIRECTORY
+from sprawl.storage.wal.write_ahead_frames import StoredEntry, WalSegmentContents, WalSegmentName, read_wal_segments
+from sprawl.storage.wal.write_ahead_replay import RECEIPTS_DIRECTORY, WAL_DIRECTORY
 from sprawl_protocol.batches import (
     HEADER_SIZE,
     MAGIC,
@@ -131,13 +131,15 @@ def _records_elsewhere(path: Path) -> str | None:
 
 
 @lru_cache(maxsize=1)
-def _write_ahead_log(directory: Path) -> LapContents:
+def _write_ahead_log(directory: Path) -> WalSegmentContents:
     """Reads the files once for all partitions of a node. Raises `OSError`."""
-    return read_laps(_lap_files(directory / LAPS_DIRECTORY), None, _lap_files(directory / RECEIPTS_DIRECTORY))
+    return read_wal_segments(
+        _wal_segment_files(directory / WAL_DIRECTORY), None, _wal_segment_files(directory / RECEIPTS_DIRECTORY)
+    )
 
 
-def _lap_files(directory: Path) -> list[tuple[LapName, bytes]]:
-    return [(name, file.read_bytes()) for file in directory.glob("*") if (name := LapName.parse(file.name))]
+def _wal_segment_files(directory: Path) -> list[tuple[WalSegmentName, bytes]]:
+    return [(name, file.read_bytes()) for file in directory.glob("*") if (name := WalSegmentName.parse(file.name))]
 
 
 def _segment_has(path: Path, entry: StoredEntry) -> bool:

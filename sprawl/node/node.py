@@ -69,7 +69,7 @@ from sprawl.node.recovery_guard import RecoveryGuard, given_up_by
 from sprawl.node.services import UNAUTHENTICATED, Services, bootstrap_routes
 from sprawl.node.wiring.stamps_feature import refuse_running_original, stale_directory
 from sprawl.storage.files.directory_stamps import DirectoryStamps
-from sprawl.storage.log.write_ahead import LAP_BYTES
+from sprawl.storage.log.write_ahead import WAL_SEGMENT_BYTES
 from sprawl.storage.manager import LogManager, StorageSettings
 from sprawl_protocol.api import ApiKey
 from sprawl_protocol.framing import ReusedMemory
@@ -352,7 +352,7 @@ class BrokerNode:
             retention_check_ms=config.log_retention_check_interval_ms,
             producer_expiration_ms=config.producer_id_expiration_ms,
             tier_idle_ms=config.sprawl_tier_idle_ms,
-            lap_bytes=0 if config.sprawl_diskless_node else LAP_BYTES,
+            wal_segment_bytes=0 if config.sprawl_diskless_node else WAL_SEGMENT_BYTES,
         )
         logs = LogManager(
             runtime,

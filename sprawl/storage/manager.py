@@ -95,8 +95,8 @@ class StorageSettings:
     producer_expiration_ms: int
     tier_idle_ms: int = -1
     """Time after which an unread segment that is also in the cloud tier leaves the disk; -1: retention decides."""
-    lap_bytes: int = 0
-    """Size of a lap of the write-ahead log; 0: each log writes and syncs its own segments."""
+    wal_segment_bytes: int = 0
+    """Size of a WAL segment of the write-ahead log; 0: each log writes and syncs its own segments."""
 
 
 class LogManager:
@@ -120,7 +120,7 @@ class LogManager:
         self._power_failed = power_failed
         self.budget = MemoryBudget(settings.memory_bytes, frames)
         self._reserve = DiskReserve(runtime.files, directory)
-        self._write_ahead = WriteAheadLog(runtime, directory, settings.lap_bytes, self.budget)
+        self._write_ahead = WriteAheadLog(runtime, directory, settings.wal_segment_bytes, self.budget)
         self._keep_in_store = keep_in_store
         self._short_of_room = asyncio.Event()
         self._scarce = asyncio.Event()

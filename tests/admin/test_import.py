@@ -17,7 +17,7 @@ from sprawl.admin import cli, topic_import
 from sprawl.admin.operations.errors import CONFLICT, NOT_FOUND, REFUSED, ClusterRefusedError
 from sprawl.broker.groups.offsets import CommittedOffset
 from sprawl.broker.groups.records import OffsetRecord, encode
-from sprawl.storage.wal.write_ahead_frames import LapName, LoggedBatches, Synced, pack_frame
+from sprawl.storage.wal.write_ahead_frames import LoggedBatches, Synced, WalSegmentName, pack_frame
 from sprawl.testing import Cluster
 from sprawl_protocol.batches import CONTROL, TRANSACTIONAL, pack_batch
 from sprawl_protocol.compression import Codec
@@ -334,10 +334,10 @@ def test_log_of_a_crashed_node_is_not_imported_without_its_newest_records(cluste
     directory = kafka(tmp_path / "crashed-0", s0=batch(0, "a"))
     (tmp_path / "write-ahead").mkdir()
     entry = LoggedBatches(bytes(20) + bytes.fromhex("0123456789abcdef"), 0, len(batch(0, "a")), batch(1, "b"))
-    (tmp_path / "write-ahead" / str(LapName(1, b"saltsalt", 0))).write_bytes(
+    (tmp_path / "write-ahead" / str(WalSegmentName(1, b"saltsalt", 0))).write_bytes(
         pack_frame(b"saltsalt", Synced(0, 0), [entry])
     )
-    (tmp_path / "write-ahead" / str(LapName(2, b"pepperrr", 0))).touch()
+    (tmp_path / "write-ahead" / str(WalSegmentName(2, b"pepperrr", 0))).touch()
     (directory / "generation-0123456789abcdef").touch()
     result = ask(cluster, "--kafka-log-dir", str(directory), "--yes")
     assert result.exit_code == REFUSED

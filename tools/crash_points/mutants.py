@@ -40,13 +40,13 @@ CRASH_MUTANTS: Final = (
     CrashMutant(
         Mutant(
             "a replay believes a frame that was cut short",
-            "sprawl.storage.wal.write_ahead_frames:read_laps",
+            "sprawl.storage.wal.write_ahead_frames:read_wal_segments",
             "data[expected - SALT_BYTES : expected] == name.salt",
             "True",
             also=Mutant(
                 "",
                 "sprawl.storage.log.write_ahead:WriteAheadLog._cannot_write",
-                "lap.has_ended = True\n    self._lap_is_due.set()",
+                "wal_segment.has_ended = True\n    self._wal_segment_is_due.set()",
                 "pass",
             ),
         ),

@@ -14,7 +14,7 @@ from sprawl.storage.cleanup.cleaner import Cleaner, CleanerSettings, due
 from sprawl.storage.log.writing import LARGE_RUN
 from sprawl_protocol.errors import ApiError
 from tools.crash_points.model import LogModel, read_all
-from tools.crash_points.stage import LAP_BYTES, ORDERS, StorageStage
+from tools.crash_points.stage import ORDERS, WAL_SEGMENT_BYTES, StorageStage
 from tools.simulated_runtime.disk import SimulatedDisk
 
 _CLEANING: Final = CleanerSettings(enabled=True, backoff=0.0, memory_bytes=1 << 20, bytes_per_second=1e12)
@@ -121,14 +121,14 @@ async def _reset(stage: StorageStage, disk: SimulatedDisk) -> None:
     stage.model.restart_at(offset)
 
 
-async def _lap(stage: StorageStage, disk: SimulatedDisk) -> None:
+async def _wal_segment(stage: StorageStage, disk: SimulatedDisk) -> None:
     """Fills both files of the write-ahead log, so that the first one is overwritten."""
-    await stage.write(10, value_bytes=LAP_BYTES // 6)
+    await stage.write(10, value_bytes=WAL_SEGMENT_BYTES // 6)
 
 
 async def _wipe(stage: StorageStage, disk: SimulatedDisk) -> None:
-    """Lets a short lap follow a full one in the same file, whose older frames are then wiped."""
-    await _lap(stage, disk)
+    """Lets a short WAL segment follow a full one in the same file, whose older frames are then wiped."""
+    await _wal_segment(stage, disk)
     for _ in range(3):
         await stage.write(1)
         await asyncio.sleep(32)
@@ -208,7 +208,7 @@ OPERATIONS: Final = {
     "delete-records": FileOperation(_delete_records),
     "truncation": FileOperation(_truncate),
     "reset": FileOperation(_reset),
-    "lap": FileOperation(_lap),
+    "lap": FileOperation(_wal_segment),
     "checkpoint": FileOperation(_checkpoint),
     "stop": FileOperation(_stop),
     "delete": FileOperation(_delete),

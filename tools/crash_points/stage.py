@@ -24,7 +24,7 @@ from sprawl_protocol.transaction_markers import TransactionMarker, build_marker
 from tools.crash_points.model import LogModel, ModelBatch, read_all
 
 ROOT: Final = "/data"
-LAP_BYTES: Final = 6_000
+WAL_SEGMENT_BYTES: Final = 6_000
 ORDERS: Final = UUID(int=1)
 PAYMENTS: Final = UUID(int=2)
 _IDEMPOTENT_PRODUCER: Final = 7
@@ -35,7 +35,7 @@ _SETTINGS: Final = StorageSettings(
     disk_reserve_bytes=0,
     retention_check_ms=_NEVER_MS,
     producer_expiration_ms=_NEVER_MS,
-    lap_bytes=LAP_BYTES,
+    wal_segment_bytes=WAL_SEGMENT_BYTES,
 )
 DURABILITIES: Final = (Durability.FSYNC, Durability.DISK, Durability.MEMORY)
 

@@ -42,8 +42,8 @@ from sprawl.cluster.raft.raft import Role
 from sprawl.storage.files.index import log_id
 from sprawl.storage.log.log import Log
 from sprawl.storage.wal.generation import stored_generations
-from sprawl.storage.wal.write_ahead_frames import LapName, read_laps
-from sprawl.storage.wal.write_ahead_replay import LAPS_DIRECTORY
+from sprawl.storage.wal.write_ahead_frames import WalSegmentName, read_wal_segments
+from sprawl.storage.wal.write_ahead_replay import WAL_DIRECTORY
 from sprawl_protocol.errors import ApiError
 from sprawl_protocol.identifiers import uuid_of
 from sprawl_protocol.records import headers
@@ -504,11 +504,13 @@ class _Looks(NamedTuple):
 
 def _stable_with_entries(member: SimulatedMember, log: Log, stable: int) -> int:
     """Returns the bytes of the active segment that are synced there, or in the write-ahead log behind them."""
-    names, laps_path = member.machine.disk.names, f"{DIRECTORY}/{LAPS_DIRECTORY}"
+    names, laps_path = member.machine.disk.names, f"{DIRECTORY}/{WAL_DIRECTORY}"
     lap_files = names.entries(laps_path) if names.exists(laps_path) else ()
-    laps = [(LapName.parse(name), names.get(f"{laps_path}/{name}").synced_data()) for name in lap_files]
+    wal_segments = [(WalSegmentName.parse(name), names.get(f"{laps_path}/{name}").synced_data()) for name in lap_files]
     for generation in stored_generations(member.machine.runtime.files, log.directory):
-        for entry in read_laps(laps, None).entries.get(log_id(log.topic_id, log.partition) + generation, ()):
+        for entry in read_wal_segments(wal_segments, None).entries.get(
+            log_id(log.topic_id, log.partition) + generation, ()
+        ):
             if entry.segment == log.segments.active.base_offset and entry.position <= stable:
                 stable = max(stable, entry.position + entry.size)
     return stable

@@ -19,7 +19,7 @@ class LowLimits:
     last_epoch: int
     """A transactional producer gets a new id after this epoch."""
     snapshot_bytes: int
-    """Coordinators compact their logs once they have grown by this much. Laps of the write-ahead log are as large."""
+    """Coordinators compact their logs once they have grown by this much. WAL segments of the write-ahead log are as large."""
 
     @contextmanager
     def applied(self) -> Iterator[None]:
@@ -34,7 +34,7 @@ class LowLimits:
             patch.object(records, "LAST_EPOCH", self.last_epoch),
             patch.object(CoordinatorJournal, "__init__", begin_small),
             patch.multiple(copier, _FREE_SECONDS=3.0, _MOVED_AFTER_MS=2000),
-            patch.object(node, "LAP_BYTES", self.snapshot_bytes),
+            patch.object(node, "WAL_SEGMENT_BYTES", self.snapshot_bytes),
             patch.object(copy_plan, "_SPARSE", 2),
             patch.object(delay_index, "_BLOCK", 4),
         ):

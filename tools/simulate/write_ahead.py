@@ -29,8 +29,8 @@ from sprawl.storage.log import flusher, writing
 from sprawl.storage.log.log import Log, LogCallbacks
 from sprawl.storage.log.write_ahead import GUARD_FILE
 from sprawl.storage.manager import LogManager, StorageSettings
-from sprawl.storage.wal.write_ahead_frames import LapName
-from sprawl.storage.wal.write_ahead_replay import LAPS_DIRECTORY
+from sprawl.storage.wal.write_ahead_frames import WalSegmentName
+from sprawl.storage.wal.write_ahead_replay import WAL_DIRECTORY
 from sprawl_protocol.batches import empty_batch
 from sprawl_protocol.errors import ApiError
 from sprawl_protocol.records import Record, build_batch, headers, read_header, records_of
@@ -38,7 +38,7 @@ from tools.simulate.planting import Mutant, planted
 from tools.simulated_runtime import NodeDownError, SimulatedNode, Simulation
 
 _ROOT: Final = "/data"
-_LAPS: Final = f"{_ROOT}/{LAPS_DIRECTORY}"
+_LAPS: Final = f"{_ROOT}/{WAL_DIRECTORY}"
 _TOPIC_ID: Final = UUID(int=42)
 _PRODUCER: Final = 7
 _LIVES: Final = 14
@@ -52,7 +52,7 @@ _SETTINGS: Final = StorageSettings(
     disk_reserve_bytes=0,
     retention_check_ms=1 << 40,
     producer_expiration_ms=1 << 50,
-    lap_bytes=_LAP_BYTES,
+    wal_segment_bytes=_LAP_BYTES,
 )
 
 
@@ -338,9 +338,9 @@ class _LogWorld:
     def _damage_lap(self) -> None:
         names = self._node.disk.names
         name = self._rng.choice([name for name in names.entries(_LAPS) if names.get(f"{_LAPS}/{name}").data])
-        lap, data = LapName.parse(name), self._node.disk.names.get(f"{_LAPS}/{name}").data
-        assert lap is not None
-        if (size := data.rfind(lap.salt)) > 0:
+        wal_segment, data = WalSegmentName.parse(name), self._node.disk.names.get(f"{_LAPS}/{name}").data
+        assert wal_segment is not None
+        if (size := data.rfind(wal_segment.salt)) > 0:
             position = self._rng.randrange(max(size - 3000, 0), size)
             if self._rng.random() < 0.5:
                 self._node.disk.corrupt(f"{_LAPS}/{name}", position)
@@ -365,7 +365,7 @@ class _LogWorld:
         self._has_damage = False
         self._has_started = True
         (fault,) = rng.choices((None, self._fill_slowly, self._fill_at_once, self._fail_sync), self._fault_weights)
-        only_appends = rng.random() < 0.3  # so that laps fill up, and no change of a log syncs it
+        only_appends = rng.random() < 0.3  # so that WAL segments fill up, and no change of a log syncs it
         await asyncio.gather(*(user.work(steps // 2 if fault else steps, only_appends=only_appends) for user in users))
         if fault is not None and steps:
             await fault(users)
@@ -426,9 +426,12 @@ MUTANTS: Final = (
         " and self._sync.stable_offset >= self._direct_offset",
         "",
     ),
-    Mutant("W1: the write-ahead log is not synced", f"{_AHEAD}._sync", "lap.file.sync()", "asyncio.sleep(0)"),
+    Mutant("W1: the write-ahead log is not synced", f"{_AHEAD}._sync", "wal_segment.file.sync()", "asyncio.sleep(0)"),
     Mutant(
-        "W2: a lap is freed before its logs are synced", f"{_AHEAD}._next_lap", "await _sync_segments(ended, 1)", "pass"
+        "W2: a wal_segment is freed before its logs are synced",
+        f"{_AHEAD}._next_lap",
+        "await _sync_segments(ended, 1)",
+        "pass",
     ),
     Mutant(
         "W3: a truncated log keeps its generation",
@@ -444,7 +447,7 @@ MUTANTS: Final = (
     ),
     Mutant(
         "W5: damage passes for a torn end",
-        "sprawl.storage.wal.write_ahead_frames:read_laps",
+        "sprawl.storage.wal.write_ahead_frames:read_wal_segments",
         "expected = 0",
         "expected = proven = 0",
     ),
@@ -458,7 +461,7 @@ MUTANTS: Final = (
     Mutant(
         "W8: batches are logged until the disk is full",
         f"{_AHEAD}.is_open",
-        "<= 4 * self._lap_bytes",
+        "<= 4 * self._wal_segment_bytes",
         "< 0",
         world={"fault_weights": (0, 1, 0, 0)},
     ),

@@ -34,21 +34,28 @@ from sprawl.storage.log.flusher import LogFlusher
 from sprawl.storage.log.round import Round
 from sprawl.storage.log.tail import MemoryBudget
 from sprawl.storage.wal.generation import LogGeneration
-from sprawl.storage.wal.write_ahead_frames import SALT_BYTES, LapName, LoggedBatches, Synced, pack_frame, pack_receipt
-from sprawl.storage.wal.write_ahead_replay import LAPS_DIRECTORY, RECEIPTS_DIRECTORY, Replay, boot_of
+from sprawl.storage.wal.write_ahead_frames import (
+    SALT_BYTES,
+    LoggedBatches,
+    Synced,
+    WalSegmentName,
+    pack_frame,
+    pack_receipt,
+)
+from sprawl.storage.wal.write_ahead_replay import RECEIPTS_DIRECTORY, WAL_DIRECTORY, Replay, boot_of
 from sprawl_protocol.errors import ApiError
 
 log_ = logging.getLogger("sprawl.storage.write_ahead")
 
-LAP_BYTES: Final = 64 * 1024 * 1024
-"""Size at which the next lap begins. A start after a crash reads up to three times as much."""
+WAL_SEGMENT_BYTES: Final = 64 * 1024 * 1024
+"""Size at which the next WAL segment begins. A start after a crash reads up to three times as much."""
 GUARD_FILE: Final = "needs-sprawl-0.2-or-later.do-not" + DELETED
 """Exists while the write-ahead log does. Earlier releases take it for a deleted partition, fail to remove it as a
 directory, and so do not start without the newest records."""
 SYNCS_AT_STOP: Final = 64
 """Logs that a stopping node syncs side by side, so that one flush of the disk serves many."""
-_LAP_SECONDS: Final = 30.0
-"""Age at which the next lap begins, so that the files of a quiet node stay small."""
+_WAL_SEGMENT_SECONDS: Final = 30.0
+"""Age at which the next WAL segment begins, so that the files of a quiet node stay small."""
 _WRITE_SECONDS: Final = 1.0
 """Time between two writes of the batches that only the write-ahead log has."""
 _LOGS_OF_A_WRITE: Final = 128
@@ -57,27 +64,27 @@ _ROOM_SECONDS: Final = 0.05
 """Time for which free space counts once it was found. Asking for each frame took 3% of a lone record's time."""
 _LOGS_AT_ONCE: Final = 16
 """Segments that are written in one turn of the event loop: about a millisecond."""
-_LAPS_TO_OVERWRITE: Final = 4
-"""A record is gone when its own lap has ended, and the next lap in each file. An end may be under way already."""
+_WAL_SEGMENTS_TO_OVERWRITE: Final = 4
+"""A record is gone when its own WAL segment has ended, and the next WAL segment in each file. An end may be under way already."""
 _WIPE_BYTES: Final = 1024 * 1024
 """Zeros for one sync, so that the syncs of producers wait behind little."""
 
 
 @dataclass(slots=True)
-class _Lap:
-    name: LapName
+class _WalSegment:
+    name: WalSegmentName
     file: File
     receipts: File | None
-    """None once the lap is not needed any more."""
+    """None once the WAL segment is not needed any more."""
     stale_end: int = 0
-    """Behind this lap's frames, the file has other records up to this position, and then only zeros."""
+    """Behind this WAL segment's frames, the file has other records up to this position, and then only zeros."""
     synced_receipts: int = 0
     size: int = 0
-    """Bytes of this lap's frames. The file may be longer."""
+    """Bytes of this WAL segment's frames. The file may be longer."""
     logs: dict[LogFlusher, None] = field(default_factory=dict)
     """Logs that have entries in it."""
     has_ended: bool = False
-    """True if the lap takes no more frames."""
+    """True if the WAL segment takes no more frames."""
 
     def close_receipts(self) -> None:
         if self.receipts is not None:
@@ -97,26 +104,26 @@ class _FrameEntry:
 
 
 class WriteAheadLog:
-    def __init__(self, runtime: Runtime, directory: str, lap_bytes: int, budget: MemoryBudget) -> None:
-        """If `lap_bytes` is 0, the WAL only replays a previous process's files, and removes them when it is closed."""
+    def __init__(self, runtime: Runtime, directory: str, wal_segment_bytes: int, budget: MemoryBudget) -> None:
+        """If `wal_segment_bytes` is 0, the WAL only replays a previous process's files, and removes them when it is closed."""
         self._runtime = runtime
         self._files = runtime.files
         self._directory = directory
-        self._laps_directory = f"{directory}/{LAPS_DIRECTORY}"
+        self._wal_directory = f"{directory}/{WAL_DIRECTORY}"
         self._receipts_directory = f"{directory}/{RECEIPTS_DIRECTORY}"
-        self._lap_bytes = lap_bytes
+        self._wal_segment_bytes = wal_segment_bytes
         self._budget = budget
         self.round = Round()
         self.replay = Replay(runtime, directory)
         self._has_replayed = False
-        self._lap: _Lap | None = None
-        """The lap that takes frames; None until the files are made."""
-        self._other: _Lap | None = None
-        """The next lap, or the last one until its file is free."""
-        self._lap_number = 0
-        self._lap_is_due = asyncio.Event()
-        self._ended_laps = 0
-        self._lap_has_ended = asyncio.Event()
+        self._wal_segment: _WalSegment | None = None
+        """The WAL segment that takes frames; None until the files are made."""
+        self._other: _WalSegment | None = None
+        """The next WAL segment, or the last one until its file is free."""
+        self._wal_segment_number = 0
+        self._wal_segment_is_due = asyncio.Event()
+        self._ended_wal_segments = 0
+        self._wal_segment_has_ended = asyncio.Event()
         self._synced = Synced(0, 0)
         self._failed = False
         self._has_room_until = -inf
@@ -132,7 +139,7 @@ class WriteAheadLog:
         """Opens the WAL. Raises `OSError` if the previous process's files cannot be read."""
         await self.replay.run()
         self._has_replayed = True
-        if self._lap_bytes:
+        if self._wal_segment_bytes:
             self._task = restarting(self._run, "write-ahead log")
 
     def generation_of(
@@ -150,13 +157,18 @@ class WriteAheadLog:
 
         A WAL segment may grow to 1.5 times its size while the other one is not free yet.
         """
-        lap = self._lap
-        if lap is None or lap.has_ended or self._failed or 2 * lap.size >= 3 * self._lap_bytes:
+        wal_segment = self._wal_segment
+        if (
+            wal_segment is None
+            or wal_segment.has_ended
+            or self._failed
+            or 2 * wal_segment.size >= 3 * self._wal_segment_bytes
+        ):
             return False
         now = self._runtime.clock.monotonic()
         if now >= self._has_room_until:
             try:
-                if self._files.free_bytes(self._directory) <= 4 * self._lap_bytes:
+                if self._files.free_bytes(self._directory) <= 4 * self._wal_segment_bytes:
                     return False
             except OSError:
                 return False  # the logs report what their own writes find
@@ -192,56 +204,56 @@ class WriteAheadLog:
 
     def _log_entries(self, entries: list[_FrameEntry], *, needs_sync: bool) -> bool:
         """Writes a frame and starts its fsync. Returns False if it was not written."""
-        frame, lap = self._write_frame(entries), self._lap
-        if frame is None or lap is None:
+        frame, wal_segment = self._write_frame(entries), self._wal_segment
+        if frame is None or wal_segment is None:
             return False
         for entry in entries:
             entry.flusher.entry_written()
-            lap.logs[entry.flusher] = None
-        receipt = pack_receipt(frame, lap.size - len(frame), is_synced=needs_sync)
+            wal_segment.logs[entry.flusher] = None
+        receipt = pack_receipt(frame, wal_segment.size - len(frame), is_synced=needs_sync)
         if needs_sync:
-            self._sync(lap, receipt, entries)
+            self._sync(wal_segment, receipt, entries)
         else:
-            self._write_receipt(lap, receipt)
+            self._write_receipt(wal_segment, receipt)
         return True
 
     def _write_frame(self, entries: list[_FrameEntry]) -> bytes | None:
         """Writes a frame and returns it, or returns None if it was not written."""
-        lap = self._lap
-        if lap is None:
+        wal_segment = self._wal_segment
+        if wal_segment is None:
             return None
         if not self.is_open:
-            if lap.logs:
-                self._lap_is_due.set()  # so that the segments get their batches while there is room
+            if wal_segment.logs:
+                self._wal_segment_is_due.set()  # so that the segments get their batches while there is room
             return None
-        frame = pack_frame(lap.name.salt, self._synced, [entry.batches for entry in entries])
+        frame = pack_frame(wal_segment.name.salt, self._synced, [entry.batches for entry in entries])
         try:
-            lap.file.write_at(lap.size, frame)
+            wal_segment.file.write_at(wal_segment.size, frame)
         except OSError as error:
-            self._cannot_write(lap, _logs_of(entries), error)
+            self._cannot_write(wal_segment, _logs_of(entries), error)
             return None
-        lap.size += len(frame)
-        if lap.size >= self._lap_bytes:
-            self._lap_is_due.set()
+        wal_segment.size += len(frame)
+        if wal_segment.size >= self._wal_segment_bytes:
+            self._wal_segment_is_due.set()
         return frame
 
-    def _write_receipt(self, lap: _Lap, receipt: list[bytes]) -> None:
+    def _write_receipt(self, wal_segment: _WalSegment, receipt: list[bytes]) -> None:
         try:
-            if lap.receipts is not None:
-                lap.receipts.append(receipt)
+            if wal_segment.receipts is not None:
+                wal_segment.receipts.append(receipt)
         except OSError as error:
-            self._cannot_write(lap, list(lap.logs), error)
+            self._cannot_write(wal_segment, list(wal_segment.logs), error)
 
-    def _cannot_write(self, lap: _Lap, logs: list[LogFlusher], error: OSError) -> None:
+    def _cannot_write(self, wal_segment: _WalSegment, logs: list[LogFlusher], error: OSError) -> None:
         """Ends the WAL segment, because a power failure could splice a partial frame with the end of the next one."""
-        lap.has_ended = True
-        self._lap_is_due.set()
-        lap.stale_end = lap.file.size
+        wal_segment.has_ended = True
+        self._wal_segment_is_due.set()
+        wal_segment.stale_end = wal_segment.file.size
         if not is_full(error):
             self._fail(logs, f"cannot write to the write-ahead log: {error}")
 
-    def _sync(self, lap: _Lap, receipt: list[bytes], entries: list[_FrameEntry]) -> None:
-        synced = Synced(lap.name.number, lap.size)
+    def _sync(self, wal_segment: _WalSegment, receipt: list[bytes], entries: list[_FrameEntry]) -> None:
+        synced = Synced(wal_segment.name.number, wal_segment.size)
 
         def ended(sync: asyncio.Future[None]) -> None:
             if sync.cancelled():
@@ -253,12 +265,12 @@ class WriteAheadLog:
                 self._fail(_logs_of(entries), f"sync of the write-ahead log failed: {error}")
                 return
             self._synced = synced
-            self._write_receipt(lap, receipt)
+            self._write_receipt(wal_segment, receipt)
             with self.round:
                 for entry in entries:
                     entry.flusher.entry_synced(entry.batches.key, entry.end_offset)
 
-        started = lap.file.sync()
+        started = wal_segment.file.sync()
         self._syncing = started if isinstance(started, asyncio.Future) else asyncio.ensure_future(started)
         self._syncing.add_done_callback(ended)
 
@@ -267,26 +279,29 @@ class WriteAheadLog:
         for flusher in logs:
             flusher.log.fail(reason)
 
-    # -- laps -----------------------------------------------------------------------------------------------
+    # -- WAL segments -----------------------------------------------------------------------------------------------
 
     async def _run(self) -> None:
         clock = self._runtime.clock
-        lap_began = clock.monotonic()
+        wal_segment_began = clock.monotonic()
         problem = ""
         while True:
             try:
-                if self._lap is None:
+                if self._wal_segment is None:
                     await self._make_files()
                 else:
-                    await _write_segments(self._lap)
-                    if self._lap_is_due.is_set() or clock.monotonic() - lap_began >= _LAP_SECONDS:
-                        await self._next_lap()
-                        self._ended_laps += 1
-                        self._lap_has_ended.set()
-                        lap_began = clock.monotonic()
-                    await self._sync_receipts(self._lap)
+                    await _write_segments(self._wal_segment)
+                    if (
+                        self._wal_segment_is_due.is_set()
+                        or clock.monotonic() - wal_segment_began >= _WAL_SEGMENT_SECONDS
+                    ):
+                        await self._next_wal_segment()
+                        self._ended_wal_segments += 1
+                        self._wal_segment_has_ended.set()
+                        wal_segment_began = clock.monotonic()
+                    await self._sync_receipts(self._wal_segment)
                 problem = ""
-                await set_within(self._lap_is_due, _WRITE_SECONDS)
+                await set_within(self._wal_segment_is_due, _WRITE_SECONDS)
             except (ApiError, OSError) as error:
                 if not problem:
                     log_.error("the write-ahead log cannot begin a lap, so writes take longer; retrying: %s", error)
@@ -296,11 +311,11 @@ class WriteAheadLog:
 
     async def overwrite(self) -> None:
         """Returns once the files contain none of their current records. The caller sets the timeout."""
-        goal = self._ended_laps + _LAPS_TO_OVERWRITE
-        while self._lap_bytes and self._ended_laps < goal:
-            self._lap_has_ended.clear()
-            self._lap_is_due.set()
-            await self._lap_has_ended.wait()
+        goal = self._ended_wal_segments + _WAL_SEGMENTS_TO_OVERWRITE
+        while self._wal_segment_bytes and self._ended_wal_segments < goal:
+            self._wal_segment_has_ended.clear()
+            self._wal_segment_is_due.set()
+            await self._wal_segment_has_ended.wait()
 
     async def _make_files(self) -> None:
         """Replaces the previous process's files, once all their entries are replayed. Raises `OSError`."""
@@ -311,36 +326,36 @@ class WriteAheadLog:
         def make() -> None:
             self._remove_files()
             self._files.open(f"{self._directory}/{GUARD_FILE}", create=True).close()
-            draft = self._laps_directory + DELETED
+            draft = self._wal_directory + DELETED
             self._create(draft, names)
-            self._files.rename(draft, self._laps_directory)  # in one step, because a single file counts as damage
+            self._files.rename(draft, self._wal_directory)  # in one step, because a single file counts as damage
             self._files.sync_dir(self._directory)
             self._create(self._receipts_directory, names)
             self._files.sync_dir(self._directory)
 
         await self._disk.run(make)
-        self._lap, self._other = [self._open(name) for name in names]
+        self._wal_segment, self._other = [self._open(name) for name in names]
 
-    def _create(self, directory: str, names: list[LapName]) -> None:
+    def _create(self, directory: str, names: list[WalSegmentName]) -> None:
         self._files.make_dirs(directory)
         for name in names:
             self._files.open(f"{directory}/{name}", create=True).close()
         self._files.sync_dir(directory)
 
-    def _open(self, name: LapName, stale_end: int = 0) -> _Lap:
-        file = self._files.open(f"{self._laps_directory}/{name}")
-        return _Lap(name, file, self._files.open(f"{self._receipts_directory}/{name}"), stale_end)
+    def _open(self, name: WalSegmentName, stale_end: int = 0) -> _WalSegment:
+        file = self._files.open(f"{self._wal_directory}/{name}")
+        return _WalSegment(name, file, self._files.open(f"{self._receipts_directory}/{name}"), stale_end)
 
-    async def _next_lap(self) -> None:
+    async def _next_wal_segment(self) -> None:
         """Switches to the other file, and frees the current one. Raises `ApiError`, `OSError`."""
-        assert self._lap is not None and self._other is not None, "the files are made"
+        assert self._wal_segment is not None and self._other is not None, "the files are made"
         if not self._other.has_ended:
-            self._lap_is_due.clear()
-            has_records = self._lap.size or self._lap.stale_end or self._other.stale_end
-            if not has_records and not self._lap.has_ended:
+            self._wal_segment_is_due.clear()
+            has_records = self._wal_segment.size or self._wal_segment.stale_end or self._other.stale_end
+            if not has_records and not self._wal_segment.has_ended:
                 return
-            self._lap.has_ended = True
-            self._lap, self._other = self._other, self._lap
+            self._wal_segment.has_ended = True
+            self._wal_segment, self._other = self._other, self._wal_segment
         ended = self._other
         await _sync_segments(ended, 1)  # so that the syncs of producers find the disk nearly idle
         ended.close_receipts()
@@ -349,41 +364,43 @@ class WriteAheadLog:
         self._other = self._open(ended.name, stale_end=ended.size)
         ended.file.close()
 
-    async def _wipe(self, lap: _Lap) -> None:
+    async def _wipe(self, wal_segment: _WalSegment) -> None:
         """Zeroes the records that a freed WAL segment did not overwrite. Raises `OSError`.
 
         A steady load leaves almost nothing to wipe. Truncating the file instead would make later fsyncs change its
         metadata.
         """
-        end = min(lap.stale_end, lap.file.size)
-        for position in range(lap.size, end, _WIPE_BYTES):
-            await self._disk.run(lap.file.write_at, position, bytes(min(_WIPE_BYTES, end - position)))
-            await lap.file.sync()
+        end = min(wal_segment.stale_end, wal_segment.file.size)
+        for position in range(wal_segment.size, end, _WIPE_BYTES):
+            await self._disk.run(wal_segment.file.write_at, position, bytes(min(_WIPE_BYTES, end - position)))
+            await wal_segment.file.sync()
 
-    def _free(self, lap: _Lap, name: LapName) -> None:
+    def _free(self, wal_segment: _WalSegment, name: WalSegmentName) -> None:
         """Renames the file of a finished WAL segment.
 
         Receipts without their segment count as damage. Raises `OSError`.
         """
-        if self._files.exists(receipts := f"{self._receipts_directory}/{lap.name}"):
+        if self._files.exists(receipts := f"{self._receipts_directory}/{wal_segment.name}"):
             self._files.remove(receipts)
         self._files.sync_dir(self._receipts_directory)
-        self._files.rename(f"{self._laps_directory}/{lap.name}", f"{self._laps_directory}/{name}")
-        lap.name = name
-        self._files.sync_dir(self._laps_directory)
+        self._files.rename(f"{self._wal_directory}/{wal_segment.name}", f"{self._wal_directory}/{name}")
+        wal_segment.name = name
+        self._files.sync_dir(self._wal_directory)
         self._create(self._receipts_directory, [name])
 
-    async def _sync_receipts(self, lap: _Lap) -> None:
-        if lap.receipts is not None and lap.synced_receipts < lap.receipts.size:
-            lap.synced_receipts = lap.receipts.size
+    async def _sync_receipts(self, wal_segment: _WalSegment) -> None:
+        if wal_segment.receipts is not None and wal_segment.synced_receipts < wal_segment.receipts.size:
+            wal_segment.synced_receipts = wal_segment.receipts.size
             try:
-                await lap.receipts.sync()
+                await wal_segment.receipts.sync()
             except OSError as error:
-                self._fail(list(lap.logs), f"sync of the write-ahead log failed: {error}")
+                self._fail(list(wal_segment.logs), f"sync of the write-ahead log failed: {error}")
 
-    def _new_name(self) -> LapName:
-        self._lap_number += 1
-        return LapName(self._lap_number, self._runtime.token_bytes(SALT_BYTES), boot_of(self._runtime) or 0)
+    def _new_name(self) -> WalSegmentName:
+        self._wal_segment_number += 1
+        return WalSegmentName(
+            self._wal_segment_number, self._runtime.token_bytes(SALT_BYTES), boot_of(self._runtime) or 0
+        )
 
     def give_up_free_file(self) -> bool:
         """Releases the disk space of the next WAL segment. Returns False if there is none. Raises `OSError`."""
@@ -398,30 +415,30 @@ class WriteAheadLog:
         await self._disk.ended()
         if self._syncing is not None:
             await asyncio.wait({self._syncing})
-        laps = [lap for lap in (self._lap, self._other) if lap is not None]
-        self._lap = self._other = None
+        wal_segments = [wal_segment for wal_segment in (self._wal_segment, self._other) if wal_segment is not None]
+        self._wal_segment = self._other = None
         try:
-            for lap in laps:
-                await _sync_segments(lap, SYNCS_AT_STOP)
-                lap.close_receipts()
+            for wal_segment in wal_segments:
+                await _sync_segments(wal_segment, SYNCS_AT_STOP)
+                wal_segment.close_receipts()
             if self._has_replayed and self.replay.is_complete:
                 await self._disk.run(self._remove_files)
         except (ApiError, OSError) as error:
             log_.error("the write-ahead log keeps records for the next start, which needs this version: %s", error)
         finally:
-            for lap in laps:
-                lap.file.close()
-                lap.close_receipts()
+            for wal_segment in wal_segments:
+                wal_segment.file.close()
+                wal_segment.close_receipts()
 
     def _remove_files(self) -> None:
         """Raises `OSError`."""
-        files, doomed = self._files, self._laps_directory + DELETED
+        files, doomed = self._files, self._wal_directory + DELETED
         for directory in (self._receipts_directory, doomed):
             if files.exists(directory):
                 files.remove_tree(directory)
                 files.sync_dir(self._directory)
-        if files.exists(self._laps_directory):
-            files.rename(self._laps_directory, doomed)  # in one step, because a single file counts as damage
+        if files.exists(self._wal_directory):
+            files.rename(self._wal_directory, doomed)  # in one step, because a single file counts as damage
             files.sync_dir(self._directory)
             files.remove_tree(doomed)
         if files.exists(guard := f"{self._directory}/{GUARD_FILE}"):
@@ -433,15 +450,15 @@ def _logs_of(entries: list[_FrameEntry]) -> list[LogFlusher]:
     return [entry.flusher for entry in entries]
 
 
-async def _write_segments(lap: _Lap) -> None:
+async def _write_segments(wal_segment: _WalSegment) -> None:
     """Writes the logged batches of the logs that have waited longest. The end of a WAL segment writes all of them."""
-    waiting = [flusher for flusher in lap.logs if flusher.log.tail.logged_bytes]
+    waiting = [flusher for flusher in wal_segment.logs if flusher.log.tail.logged_bytes]
     async for flusher in in_turns(waiting[:_LOGS_OF_A_WRITE], _LOGS_AT_ONCE):
-        lap.logs[flusher] = lap.logs.pop(flusher)  # to the end of the line
+        wal_segment.logs[flusher] = wal_segment.logs.pop(flusher)  # to the end of the line
         flusher.write_logged()
 
 
-async def _sync_segments(lap: _Lap, at_once: int) -> None:
+async def _sync_segments(wal_segment: _WalSegment, at_once: int) -> None:
     """Raises `ApiError`."""
 
     async def sync(flusher: LogFlusher) -> None:
@@ -451,4 +468,4 @@ async def _sync_segments(lap: _Lap, at_once: int) -> None:
             if not flusher.log.closed:  # or else it was deleted
                 raise
 
-    await side_by_side(list(lap.logs), sync, at_once)
+    await side_by_side(list(wal_segment.logs), sync, at_once)

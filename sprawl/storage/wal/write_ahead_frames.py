@@ -62,17 +62,17 @@ class LoggedBatches:
         self.data = data
 
 
-class LapName(NamedTuple):
+class WalSegmentName(NamedTuple):
     number: int
     salt: bytes
     boot: int
-    """Checksum of the boot id of the machine that writes the lap."""
+    """Checksum of the boot id of the machine that writes the WAL segment."""
 
     def __str__(self) -> str:
         return f"{self.number:010d}-{self.salt.hex()}-{self.boot:08x}.wal"
 
     @classmethod
-    def parse(cls, name: str) -> LapName | None:
+    def parse(cls, name: str) -> WalSegmentName | None:
         match = _NAME.fullmatch(name)
         return None if match is None else cls(int(match[1]), bytes.fromhex(match[2]), int(match[3], 16))
 
@@ -80,14 +80,14 @@ class LapName(NamedTuple):
 class Synced(NamedTuple):
     """The first `size` bytes of a WAL segment are on stable storage."""
 
-    lap: int
+    wal_segment: int
     size: int
 
 
 def pack_frame(salt: bytes, synced: Synced, entries: list[LoggedBatches]) -> bytes:
     out = BytesWriter()
     write_u32_be(out, len(entries))
-    write_i64_be(out, synced.lap)
+    write_i64_be(out, synced.wal_segment)
     write_i64_be(out, synced.size)
     for entry in entries:
         assert len(entry.key) == _KEY_BYTES, "all rows have the same size"
@@ -128,7 +128,7 @@ class StoredEntry:
 
 
 @dataclass(slots=True)
-class LapContents:
+class WalSegmentContents:
     entries: dict[bytes, list[StoredEntry]] = field(default_factory=dict)
     """Entries by key, oldest first. Torn ones are left out."""
     unreadable: str | None = None
@@ -153,33 +153,35 @@ class _Table:
 
 
 @dataclass(slots=True)
-class _LapFrames:
+class _WalSegmentFrames:
     """The frames listed in a WAL segment's file or in its receipts."""
 
     tables: dict[int, _Table]
     """By the position of the frame."""
     proven: int
-    """Bytes that the lap's own files prove to have been whole."""
+    """Bytes that the WAL segment's own files prove to have been whole."""
 
 
-def read_laps(
-    laps: Sequence[tuple[LapName, bytes]], boot: int | None, receipts: Sequence[tuple[LapName, bytes]] = ()
-) -> LapContents:
+def read_wal_segments(
+    wal_segments: Sequence[tuple[WalSegmentName, bytes]],
+    boot: int | None,
+    receipts: Sequence[tuple[WalSegmentName, bytes]] = (),
+) -> WalSegmentContents:
     """Reads the files of all WAL segments. `boot` identifies the current boot, and is None if unknown."""
-    files, receipt_files = dict(laps), dict(receipts)
+    files, receipt_files = dict(wal_segments), dict(receipts)
     frames = {
         name: _frames(name, files.get(name, b""), receipt_files.get(name, b""), boot)
         for name in sorted(files | receipt_files)
     }
-    marks = [table.synced for lap in frames.values() for table in lap.tables.values()]
-    contents = LapContents(has_all_writes=all(name.boot == boot for name in frames))
+    marks = [table.synced for wal_segment in frames.values() for table in wal_segment.tables.values()]
+    contents = WalSegmentContents(has_all_writes=all(name.boot == boot for name in frames))
     if len(frames) == 1:
         contents.unreadable = f"the file beside {next(iter(frames))} is missing"
-    for name, lap in frames.items():
+    for name, wal_segment in frames.items():
         data = memoryview(files.get(name, b""))
-        proven = max([lap.proven, *(mark.size for mark in marks if mark.lap == name.number)])
+        proven = max([wal_segment.proven, *(mark.size for mark in marks if mark.wal_segment == name.number)])
         expected = 0
-        for start, table in sorted(lap.tables.items()):
+        for start, table in sorted(wal_segment.tables.items()):
             if expected < min(start, proven):
                 contents.unreadable = f"{name} is damaged at byte {expected}"
             expected = start + table.frame_size
@@ -197,10 +199,10 @@ def read_laps(
     return contents
 
 
-def _frames(name: LapName, data: bytes, receipts: bytes, boot: int | None) -> _LapFrames:
+def _frames(name: WalSegmentName, data: bytes, receipts: bytes, boot: int | None) -> _WalSegmentFrames:
     """Finds the frames whose header and rows are intact, either in the WAL segment or in a receipt."""
     is_same_boot = name.boot == boot
-    frames = _LapFrames({}, max(data.rfind(name.salt), 0) if is_same_boot else 0)
+    frames = _WalSegmentFrames({}, max(data.rfind(name.salt), 0) if is_same_boot else 0)
     start = data.find(name.salt)
     while start >= 0:
         table = _table_at(memoryview(data), start)
@@ -232,11 +234,13 @@ def _table_at(view: memoryview, start: int) -> _Table | None:
         return None
     counts_start = rows_start - _COUNTS.size
     (checksum,) = _CHECKSUM.unpack_from(view, start + SALT_BYTES)
-    count, synced_lap, synced_size = _COUNTS.unpack_from(view, counts_start)
+    count, synced_wal_segment, synced_size = _COUNTS.unpack_from(view, counts_start)
     rows_end = rows_start + count * _ROW_BYTES
     if rows_end > len(view) or crc32c(view[counts_start:rows_end]) != checksum:
         return None
-    return _Table(rows_end - start, Synced(synced_lap, synced_size), list(_ROW.iter_unpack(view[rows_start:rows_end])))
+    return _Table(
+        rows_end - start, Synced(synced_wal_segment, synced_size), list(_ROW.iter_unpack(view[rows_start:rows_end]))
+    )
 
 
 def _entries(view: memoryview, start: int, table: _Table) -> Iterator[tuple[bytes, StoredEntry]]:

@@ -24,14 +24,14 @@ from sprawl.storage.files.directories import DELETED, PartitionDirectory, partit
 from sprawl.storage.files.index import log_id
 from sprawl.storage.files.segment import base_offsets_in, file_name
 from sprawl.storage.wal.generation import GENERATION_BYTES, remove_generations, stored_generations
-from sprawl.storage.wal.write_ahead_frames import LapContents, LapName, StoredEntry, read_laps
+from sprawl.storage.wal.write_ahead_frames import StoredEntry, WalSegmentContents, WalSegmentName, read_wal_segments
 from sprawl_protocol.records import read_header
 
 log_ = logging.getLogger("sprawl.storage.write_ahead_replay")
 
-LAPS_DIRECTORY: Final = "write-ahead"
+WAL_DIRECTORY: Final = "write-ahead"
 RECEIPTS_DIRECTORY: Final = "write-ahead-receipts.do-not" + DELETED
-"""Release 0.2.0 removes a directory with this ending, as it must: it replaces the laps and writes no receipts."""
+"""Release 0.2.0 removes a directory with this ending, as it must: it replaces the WAL segments and writes no receipts."""
 _AT_ONCE: Final = 8
 """Logs that are replayed side by side, because a disk syncs several files as fast as one."""
 
@@ -46,7 +46,7 @@ class Replay:
         self._runtime = runtime
         self._files = runtime.files
         self._directory = directory
-        self._contents = LapContents()
+        self._contents = WalSegmentContents()
         self._left: dict[str, PartitionDirectory] = {}
         """Logs that are not replayed yet, by path."""
 
@@ -72,14 +72,16 @@ class Replay:
         log_.info("replaying the write-ahead log into %d partitions", len(self._left))
         await side_by_side(list(self._left), self._try_to_finish, _AT_ONCE)
 
-    def _read(self) -> LapContents:
-        return read_laps(self._read_files(LAPS_DIRECTORY), boot_of(self._runtime), self._read_files(RECEIPTS_DIRECTORY))
+    def _read(self) -> WalSegmentContents:
+        return read_wal_segments(
+            self._read_files(WAL_DIRECTORY), boot_of(self._runtime), self._read_files(RECEIPTS_DIRECTORY)
+        )
 
-    def _read_files(self, directory: str) -> list[tuple[LapName, bytes]]:
+    def _read_files(self, directory: str) -> list[tuple[WalSegmentName, bytes]]:
         path = f"{self._directory}/{directory}"
         names = self._files.list(path) if self._files.exists(path) else []
-        laps = [lap for name in names if (lap := LapName.parse(name)) is not None]
-        return [(lap, self._files.read_bytes(f"{path}/{lap}")) for lap in laps]
+        wal_segments = [wal_segment for name in names if (wal_segment := WalSegmentName.parse(name)) is not None]
+        return [(wal_segment, self._files.read_bytes(f"{path}/{wal_segment}")) for wal_segment in wal_segments]
 
     async def _try_to_finish(self, path: str) -> None:
         try:
@@ -108,7 +110,7 @@ class Replay:
         """Drops the entries of a log that has been replayed, or whose replica has left this broker."""
         self._left.pop(path, None)
         if not self._left:
-            self._contents = LapContents()
+            self._contents = WalSegmentContents()
 
     async def _write(self, path: str, entries: Sequence[StoredEntry]) -> str | None:
         """Writes a log's entries. Returns a description of any damage that the segments cannot make up for."""

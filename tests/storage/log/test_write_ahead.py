@@ -10,7 +10,7 @@ from sprawl.storage.log.write_ahead import GUARD_FILE
 from sprawl.storage.log.writing import LARGE_RUN
 from sprawl.storage.manager import LogManager
 from sprawl.storage.salvage import salvage_logs
-from sprawl.storage.wal.write_ahead_frames import LapName, LoggedBatches, Synced, pack_frame, read_laps
+from sprawl.storage.wal.write_ahead_frames import LoggedBatches, Synced, WalSegmentName, pack_frame, read_wal_segments
 from sprawl.storage.wal.write_ahead_replay import RECEIPTS_DIRECTORY
 from tests.storage.conftest import SETTINGS, TOPIC_ID, append, config, offsets, written
 from tools.simulated_runtime import Simulation
@@ -38,7 +38,7 @@ class Machine:
         return self.world.run(on_node())
 
     async def start(self, partitions=1, *, power_failed=False, **configs):
-        settings = replace(SETTINGS, lap_bytes=1 << 20)
+        settings = replace(SETTINGS, wal_segment_bytes=1 << 20)
         self.manager = LogManager(self.node.runtime, "/data", settings, power_failed=power_failed)
         await self.manager.start()
         topic = config(**{"sprawl_durability": "fsync", **configs})
@@ -329,7 +329,7 @@ def test_frame_that_a_quota_cut_short_is_never_replayed(machine, monkeypatch, po
         with monkeypatch.context() as quota:
             quota.setattr(SimulatedFile, "write_at", cut_short)
             quota.setattr(SimulatedFile, "append", refuse)
-            machine.manager._write_ahead._task.cancel()  # the crash comes before the next lap
+            machine.manager._write_ahead._task.cancel()  # the crash comes before the next WAL segment
             for log in logs:
                 append(log, size=200)
             await asyncio.sleep(0.1)
@@ -362,7 +362,7 @@ def test_next_lap_takes_frames_after_one_was_refused(machine, synced):
     assert [path.startswith(f"{LAPS}/0000000002") for path in synced] == [True]
 
 
-LAP, NEXT_LAP = LapName(3, b"saltsalt", 7), LapName(4, b"pepperrr", 7)
+LAP, NEXT_LAP = WalSegmentName(3, b"saltsalt", 7), WalSegmentName(4, b"pepperrr", 7)
 KEY = bytes(28)
 
 
@@ -371,7 +371,7 @@ def frame(position, synced=0, salt=LAP.salt):
 
 
 def positions(data, boot=None):
-    contents = read_laps([(LAP, data), (NEXT_LAP, b"")], boot)
+    contents = read_wal_segments([(LAP, data), (NEXT_LAP, b"")], boot)
     return [entry.position for entry in contents.entries.get(KEY, ())], contents.unreadable
 
 
@@ -392,7 +392,7 @@ def test_without_a_power_failure_only_the_last_write_can_be_torn():
 
 
 def test_missing_file_is_damage():
-    assert read_laps([(LAP, frame(0))], None).unreadable == f"the file beside {LAP} is missing"
+    assert read_wal_segments([(LAP, frame(0))], None).unreadable == f"the file beside {LAP} is missing"
 
 
 def test_lighter_load_leaves_no_record_of_a_busy_lap_and_the_files_keep_their_size(machine):

@@ -5,11 +5,11 @@ from __future__ import annotations
 from random import Random
 from typing import Final
 
-from sprawl.storage.wal.write_ahead_frames import LapName, LoggedBatches, Synced, pack_frame, read_laps
+from sprawl.storage.wal.write_ahead_frames import LoggedBatches, Synced, WalSegmentName, pack_frame, read_wal_segments
 from tools.fuzz.verdicts import FuzzTarget
 
-_LAP: Final = LapName(1, b"saltsalt", 0)
-_NEXT_LAP: Final = LapName(2, b"pepperrr", 0)
+_LAP: Final = WalSegmentName(1, b"saltsalt", 0)
+_NEXT_LAP: Final = WalSegmentName(2, b"pepperrr", 0)
 
 
 class DamagedLapError(Exception):
@@ -17,7 +17,7 @@ class DamagedLapError(Exception):
 
 
 def _read(data: bytes) -> None:
-    damage = read_laps([(_LAP, data), (_NEXT_LAP, b"")], _LAP.boot).unreadable
+    damage = read_wal_segments([(_LAP, data), (_NEXT_LAP, b"")], _LAP.boot).unreadable
     if damage is not None:
         raise DamagedLapError(damage)
 

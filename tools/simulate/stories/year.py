@@ -114,7 +114,7 @@ def _small_limits() -> Iterator[None]:
         patch.multiple(hot_segments, _WATCHED=2, _KNOWN=2),
         patch.object(MemoryBudget, "__init__", lambda budget, _, *frames: begin(budget, 20_000, *frames)),
         patch.object(rebalance_history, "KEPT", 2),
-        patch.object(node, "LAP_BYTES", 8000),  # or its files would grow with the largest frame so far
+        patch.object(node, "WAL_SEGMENT_BYTES", 8000),  # or its files would grow with the largest frame so far
         patch.object(reading, "_READERS", 2),
         patch.object(manager, "_MOST_DELETED", 8),
         patch.object(producer_traffic, "_MOST_CONNECTIONS", 4),

@@ -94,9 +94,9 @@ def test_each_acknowledged_schema_survives_two_restores(settings) -> None:
             await create(world, SCHEMAS_TOPIC, settings)
         await asyncio.sleep(5)
         ids = {}
-        for lap in range(2):
+        for wal_segment in range(2):
             for number in range(12):
-                ids[name] = await register(world, name := f"S{lap}x{number}")
+                ids[name] = await register(world, name := f"S{wal_segment}x{number}")
                 await asyncio.sleep(0.5 if number < 10 else 0)
             await lose_disk_and_restore(world)
             await asyncio.sleep(5)
