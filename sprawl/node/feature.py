@@ -106,12 +106,12 @@ class NodeParts:
 
         await self.quorum.until(has_topic)
 
-    async def ask_coordinator(self, node: int, request: Request, lane: str) -> Any:
+    async def ask_coordinator(self, node: int, request: Request, channel: str) -> Any:
         """Sends a request to any node, including this one. Raises `ApiError`, `ClientError`."""
         if node == self.identity.node_id:
             return await self.serve_here(request)
         return await self.peers.request(
-            node, request, expect=type(request).RESPONSE, timeout=_COORDINATOR_SECONDS, lane=lane
+            node, request, expect=type(request).RESPONSE, timeout=_COORDINATOR_SECONDS, channel=channel
         )
 
 

@@ -64,7 +64,7 @@ _FINDINGS: Final = 100
 _ASK_AGAIN: Final = 0.5
 _BIND_AGAIN: Final = 5.0
 """Seconds between two attempts to get the UDP port."""
-_LANE: Final = "are you there"
+_CHANNEL: Final = "are you there"
 _WELL: Final = frozenset({MemberChange.JOINED, MemberChange.CLEARED, MemberChange.CHANGED})
 
 Address = tuple[str, int]
@@ -331,7 +331,7 @@ class Membership:
     async def _ask(self, gossip: Gossip, node_id: int) -> None:
         try:
             await self._peers.request(
-                node_id, ApiVersionsRequest(), expect=ApiVersionsResponse, timeout=_ASK_TIMEOUT, lane=_LANE
+                node_id, ApiVersionsRequest(), expect=ApiVersionsResponse, timeout=_ASK_TIMEOUT, channel=_CHANNEL
             )
         except ClientError as problem:
             if self._doubts_life_of(gossip, node_id):

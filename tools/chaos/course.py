@@ -64,7 +64,7 @@ class ChaosPlan:
     padding: int = 100
     round_seconds: float = 60.0
     pause: float = 8.0
-    """Seconds between two faults of a lane, at most."""
+    """Seconds between two faults of a channel, at most."""
     liveness_seconds: float = 90.0
     disk_mb: int = 512
     settings: dict[str, str] = field(default_factory=dict)

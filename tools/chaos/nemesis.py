@@ -1,4 +1,4 @@
-"""Injects faults in three lanes: nodes and their disks, the network, and the object store, one fault at a time each.
+"""Injects faults in three channels: nodes and their disks, the network, and the object store, one fault at a time each.
 
 Faults that destroy data (a wiped disk, a flipped bit) wait until nothing else is wrong, all replicas are in sync,
 and no other node has an unrepaired bit, because another replica must still have the data. `rest` ends all faults and
@@ -28,7 +28,7 @@ from tools.chaos.timeline import FaultTimeline
 
 _WHOLE_SECONDS: Final = 60.0
 """Longest wait for a healthy cluster before a destructive fault."""
-_LANES: Final = {"process": OF_PROCESS, "network": OF_NETWORK, "store": OF_STORE}
+_CHANNELS: Final = {"process": OF_PROCESS, "network": OF_NETWORK, "store": OF_STORE}
 
 
 @dataclass
@@ -68,18 +68,20 @@ class ChaosNemesis:
         """Held while the network is harmed; and by damage, so that it is not."""
         self._threads: list[threading.Thread] = []
         numbers = [node.number for node in cluster.nodes]
-        self.lanes = []
-        for name, of_lane in _LANES.items():
+        self.channels = []
+        for name, of_lane in _CHANNELS.items():
             chosen = [kind for kind in kinds if kind in of_lane]
             if chosen:
                 rng = random.Random(f"{name} {seed}")
                 struck = [NOWHERE] if name == "store" else numbers
-                self.lanes.append(Lane(name, draw(rng, struck, chosen, pause=pause)))
+                self.channels.append(Lane(name, draw(rng, struck, chosen, pause=pause)))
 
     def act(self) -> None:
         """Begins to do harm."""
         self._resting.clear()
-        self._threads = [threading.Thread(target=self._walk, args=(lane,), name=lane.name) for lane in self.lanes]
+        self._threads = [
+            threading.Thread(target=self._walk, args=(channel,), name=channel.name) for channel in self.channels
+        ]
         for thread in self._threads:
             thread.start()
 
@@ -88,11 +90,11 @@ class ChaosNemesis:
         for thread in self._threads:
             thread.join()
 
-    def _walk(self, lane: Lane) -> None:
-        for fault in lane.faults:
+    def _walk(self, channel: Lane) -> None:
+        for fault in channel.faults:
             if self._resting.wait(fault.pause):
                 return
-            lane.now = " ".join([fault.kind.value, *(f"{name} {number}" for name, number in _at(fault).items())])
+            channel.now = " ".join([fault.kind.value, *(f"{name} {number}" for name, number in _at(fault).items())])
             try:
                 if fault.kind in OF_NETWORK:
                     with self._network:
@@ -107,7 +109,7 @@ class ChaosNemesis:
                 self._timeline.note("problem", node=fault.node, fault=fault.kind.value, error=str(error))
                 self._problem(f"{fault.kind.value}: {error}")
             finally:
-                lane.now = ""
+                channel.now = ""
 
     # -- the network ------------------------------------------------------------------------------------------
 

@@ -66,7 +66,7 @@ _BY_NAME: Final[Mapping[ApiKey, int]] = {
     ApiKey.OFFSET_FETCH: 9,
 }
 """The last versions that identify topics by name."""
-_LANES: Final = 16
+_CHANNELS: Final = 16
 """Connections per broker that forwarded requests share. Requests on one connection wait for each other, so fetches
 have as many again, and never delay a forwarded Produce."""
 _LONG_POLL_MS: Final = 1000
@@ -92,7 +92,7 @@ class ClusterClient:
         self._listener = listener
         self._me = services.identity.node_id
         self._forwarder = services.forwarder(any_node=True)
-        self._numbers = itertools.cycle(range(-_LANES, 0))
+        self._numbers = itertools.cycle(range(-_CHANNELS, 0))
         self._silent: frozenset[int] = frozenset()
         self._asked_at = -math.inf
         self._asking_all = asyncio.Lock()
@@ -199,7 +199,7 @@ class ClusterClient:
     async def _answers(self, node: int) -> bool:
         try:
             await self.services.peers.request(
-                node, ApiVersionsRequest(), expect=ApiVersionsResponse, timeout=_SILENT_SECONDS, lane="silence"
+                node, ApiVersionsRequest(), expect=ApiVersionsResponse, timeout=_SILENT_SECONDS, channel="silence"
             )
         except ClientError:
             return False
@@ -214,7 +214,7 @@ class ClusterClient:
 
     def _context(self, caller: Caller, key: ApiKey) -> RequestContext:
         version = _BY_NAME.get(key, REQUESTS[key].MAX_VERSION)
-        number = next(self._numbers) - (_LANES if key is ApiKey.FETCH else 0)
+        number = next(self._numbers) - (_CHANNELS if key is ApiKey.FETCH else 0)
         return RequestContext(
             version, HTTP_CLIENT_ID, caller.client_host, caller.principal, self._listener, number, sees_all_brokers=True
         )

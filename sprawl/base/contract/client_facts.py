@@ -85,4 +85,4 @@ class NodeClientFacts(Struct, frozen=True):
     is_overloaded: bool
 
 
-CLIENT_FACTS: Final = NodeCall[ClientFactsQuery, NodeClientFacts]("client-facts", lane="unread records")
+CLIENT_FACTS: Final = NodeCall[ClientFactsQuery, NodeClientFacts]("client-facts", channel="unread records")

@@ -77,8 +77,10 @@ class KeptLog(Struct, frozen=True):
         return self.last_epoch, self.end_offset
 
 
-_LANE: Final = "deleted-topics"
-LIST_DELETED: Final = NodeCall[NoQuery, KeptTopics]("deleted-topics", answered_by=CONTROLLER, lane=_LANE)
-UNDELETE_TOPIC: Final = NodeCall[UndeleteQuery, UndeletedTopic]("undelete-topic", answered_by=CONTROLLER, lane=_LANE)
-PURGE_TOPIC: Final = NodeCall[OneTopic, None]("purge-topic", answered_by=CONTROLLER, lane=_LANE)
-KEPT_LOGS: Final = NodeCall[KeptLogsQuery, list[KeptLog]]("kept-logs", seconds=6, lane="kept-logs")
+_CHANNEL: Final = "deleted-topics"
+LIST_DELETED: Final = NodeCall[NoQuery, KeptTopics]("deleted-topics", answered_by=CONTROLLER, channel=_CHANNEL)
+UNDELETE_TOPIC: Final = NodeCall[UndeleteQuery, UndeletedTopic](
+    "undelete-topic", answered_by=CONTROLLER, channel=_CHANNEL
+)
+PURGE_TOPIC: Final = NodeCall[OneTopic, None]("purge-topic", answered_by=CONTROLLER, channel=_CHANNEL)
+KEPT_LOGS: Final = NodeCall[KeptLogsQuery, list[KeptLog]]("kept-logs", seconds=6, channel="kept-logs")

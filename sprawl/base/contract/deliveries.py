@@ -116,5 +116,7 @@ class DueRecords(Struct):
 DELIVERIES: Final = NodeCall[OneGroup, list[PartitionDeliveries]]("deliveries", seconds=10)
 WAITING: Final = NodeCall[WaitingQuery, list[WaitingRecord]]("waiting", seconds=10)
 DUE: Final = NodeCall[DueQuery, list[DuePartition]]("due-records", seconds=9)
-WAITING_COUNT: Final = NodeCall[OneTopic, list[tuple[int, int | None]]]("waiting-count", seconds=5, lane="key promises")
+WAITING_COUNT: Final = NodeCall[OneTopic, list[tuple[int, int | None]]](
+    "waiting-count", seconds=5, channel="key promises"
+)
 """Returns each led partition of a delay topic with its waiting records; None while the leader counts them."""

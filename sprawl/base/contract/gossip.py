@@ -49,6 +49,6 @@ GOSSIP_STATES: Final = NodeCall[NoQuery, dict[int, str]]("gossip-states")
 """Returns the state of each member, by node id. Empty if the node does not gossip."""
 GOSSIP_FINDINGS: Final = NodeCall[NoQuery, list[GossipFinding]]("gossip-findings")
 PEER_ADDRESSES: Final = NodeCall[dict[int, tuple[str, int]], None](
-    "peer-addresses", seconds=2.0, lane="addresses", needs_metadata=False
+    "peer-addresses", seconds=2.0, channel="addresses", needs_metadata=False
 )
 """Tells a node the addresses that the sender uses for all nodes, and its own."""

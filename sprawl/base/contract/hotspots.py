@@ -197,4 +197,4 @@ class PartitionSample(Struct):
 
 
 HOTSPOTS: Final = NodeCall[NoQuery, ClusterHotspots]("hotspots", answered_by=CONTROLLER)
-HOT_SAMPLES: Final = NodeCall[SamplesQuery, list[PartitionSample | None]]("hot-samples", lane="hot-samples")
+HOT_SAMPLES: Final = NodeCall[SamplesQuery, list[PartitionSample | None]]("hot-samples", channel="hot-samples")

@@ -273,4 +273,4 @@ RECENT: Final = NodeCall[LinkQuery, LinkVerification | None](
     _VERIFY, variant=("order", "recent"), answered_by=CONTROLLER
 )
 REPORT_GAP: Final = NodeCall[GapReport, None](_VERIFY, variant=("order", "gap"), answered_by=CONTROLLER)
-NODE_FINDINGS: Final = NodeCall[NodeFindingsQuery, NodeFindings]("link-findings", seconds=15, lane="link-findings")
+NODE_FINDINGS: Final = NodeCall[NodeFindingsQuery, NodeFindings]("link-findings", seconds=15, channel="link-findings")

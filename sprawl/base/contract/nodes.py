@@ -54,25 +54,25 @@ class UnreachableBrokers(Struct):
     unreachable: list[int]
 
 
-HANDOVER: Final = NodeCall[HandedPartitions, None]("hand-over", seconds=HANDOVER_SECONDS, lane="hand-over")
+HANDOVER: Final = NodeCall[HandedPartitions, None]("hand-over", seconds=HANDOVER_SECONDS, channel="hand-over")
 """Tells a leader to hand over its partitions."""
 RESERVE_NODE_IDS: Final = NodeCall[WantedNodeIds, int]("reserve-node-ids")
 """Returns the first id for a joining machine."""
-PROBE: Final = NodeCall[PaddedProbe, PaddedProbe]("probe", seconds=2, lane="probe", needs_metadata=False)
+PROBE: Final = NodeCall[PaddedProbe, PaddedProbe]("probe", seconds=2, channel="probe", needs_metadata=False)
 UNREACHABLE_BROKERS: Final = NodeCall[UnreachableBrokers, None](
-    "unreachable", answered_by=CONTROLLER, seconds=0.5, lane="unreachable"
+    "unreachable", answered_by=CONTROLLER, seconds=0.5, channel="unreachable"
 )
-DEPART: Final = NodeCall[DepartingBroker, None]("depart", answered_by=CONTROLLER, seconds=3, lane="depart")
+DEPART: Final = NodeCall[DepartingBroker, None]("depart", answered_by=CONTROLLER, seconds=3, channel="depart")
 """Drains the host of a broker, and has its brokers unregistered after their stop."""
 GRANT_STOP: Final = NodeCall[DepartingBroker, StopAnswer](
-    "grant-stop", answered_by=CONTROLLER, seconds=3, lane="depart"
+    "grant-stop", answered_by=CONTROLLER, seconds=3, channel="depart"
 )
 """Reserves the next stop for the host of a broker, or tells a reason to wait."""
-LOADING: Final = NodeCall[NoQuery, str]("loading", seconds=1, lane="loading")
+LOADING: Final = NodeCall[NoQuery, str]("loading", seconds=1, channel="loading")
 """Names what clients need, and a node still loads after its start; empty if there is nothing."""
 RELAY: Final = NodeCall[NoQuery, None]("relay", needs_metadata=False)
 """Turns its connection into a relay."""
 RELAY_WITH_WINDOWS: Final = NodeCall[NoQuery, None]("relay-with-windows", needs_metadata=False)
 """The same, for a relay with flow control and receipts. Nodes of 0.4.0 lack it."""
-COMMIT_TABLE: Final = NodeCall[OneTopic, None]("tables", lane="tables")
+COMMIT_TABLE: Final = NodeCall[OneTopic, None]("tables", channel="tables")
 """Asks the node that writes a topic's table for a commit."""

@@ -121,11 +121,11 @@ class MetadataOffset(Struct, frozen=True):
 
 
 PAUSE_STATUS: Final = NodeCall[OneGroup, PauseStatus]("pause status")
-PAUSE_GROUP: Final = NodeCall[PauseQuery, PauseStatus]("pause group", lane="pauses")
-RESUME_GROUP: Final = NodeCall[ResumeQuery, PauseStatus]("resume group", lane="pauses")
-MOVE_PAUSED: Final = NodeCall[PausedMoveQuery, PauseStatus]("move paused group", lane="pauses")
+PAUSE_GROUP: Final = NodeCall[PauseQuery, PauseStatus]("pause group", channel="pauses")
+RESUME_GROUP: Final = NodeCall[ResumeQuery, PauseStatus]("resume group", channel="pauses")
+MOVE_PAUSED: Final = NodeCall[PausedMoveQuery, PauseStatus]("move paused group", channel="pauses")
 RELOAD_SHARES: Final = NodeCall[OneGroup, None]("reload share partitions")
 CHANGE_LATEST_LIMITS: Final = NodeCall[LatestLimitChanges, MetadataOffset](
-    "change latest limits", answered_by=CONTROLLER, seconds=5.0, lane="latest limits"
+    "change latest limits", answered_by=CONTROLLER, seconds=5.0, channel="latest limits"
 )
-AWAIT_METADATA: Final = NodeCall[MetadataOffset, None]("await metadata", lane="await metadata")
+AWAIT_METADATA: Final = NodeCall[MetadataOffset, None]("await metadata", channel="await metadata")

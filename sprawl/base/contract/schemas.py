@@ -56,5 +56,5 @@ class RestResponse(Struct):
     body: str
 
 
-ASK_REGISTRY: Final = NodeCall[RestRequest, RestResponse]("schemas", seconds=30, lane="schemas")
+ASK_REGISTRY: Final = NodeCall[RestRequest, RestResponse]("schemas", seconds=30, channel="schemas")
 """Asks the leader of `_schemas`. Comparing large schemas takes seconds."""

@@ -25,6 +25,6 @@ class SecretRotation(Struct):
     is_recent: Annotated[bool, "True if the cluster had several secrets within the last day."]
 
 
-NODE_SECRETS: Final = NodeCall[NoQuery, NodeSecrets]("node-secrets", lane="secrets", needs_metadata=False)
-SESSION_VOUCHERS: Final = NodeCall[NoQuery, list[str]]("session-vouchers", lane="secrets", needs_metadata=False)
+NODE_SECRETS: Final = NodeCall[NoQuery, NodeSecrets]("node-secrets", channel="secrets", needs_metadata=False)
+SESSION_VOUCHERS: Final = NodeCall[NoQuery, list[str]]("session-vouchers", channel="secrets", needs_metadata=False)
 """Proves the signing secret for each connection with the node that asks."""

@@ -131,8 +131,8 @@ class ProducersQuery(Struct):
     producers: list[int]
 
 
-UNREAD: Final = NodeCall[UnreadQuery, list[UnreadFacts | None]]("unread", seconds=4, lane="unread records")
+UNREAD: Final = NodeCall[UnreadQuery, list[UnreadFacts | None]]("unread", seconds=4, channel="unread records")
 """Returns facts for each question; None for a partition that the node does not lead."""
 OPEN_TRANSACTIONS: Final = NodeCall[ProducersQuery, list[OpenTransaction]](
-    "open-transactions", seconds=4, lane="unread records"
+    "open-transactions", seconds=4, channel="unread records"
 )

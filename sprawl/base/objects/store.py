@@ -93,7 +93,7 @@ class ObjectStore:
     def url(self) -> str:
         return self._backend.url
 
-    def lane(self, policy: Policy) -> ObjectStore:
+    def channel(self, policy: Policy) -> ObjectStore:
         """Returns a store with limits of its own, so that its requests wait for no others. Close only the first."""
         return ObjectStore(self._backend, self._runtime, policy, self.requests, self._observations)
 

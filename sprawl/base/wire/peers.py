@@ -55,7 +55,7 @@ _HANDSHAKE_VERSION: Final = 1
 _AUTHENTICATE_VERSION: Final = 2
 _LONGEST_REASON: Final = 300
 _CANCELLABLE: Final = "cancellable-"
-_IDLE_LANE_SECONDS: Final = 10.0
+_IDLE_CHANNEL_SECONDS: Final = 10.0
 
 
 class PeerRefusedError(NotConnectedError):
@@ -88,71 +88,73 @@ class PeerConnections:
         self._address_of = address_of
         self._encryption = encryption
         self._given_up = given_up
-        self._lanes: dict[tuple[int | Address, str], _Lane] = {}
-        self._lane_numbers = itertools.count()
-        self._idle_lanes: dict[str, asyncio.TimerHandle] = {}
-        """Cancellable lanes that await reuse, each with the timer that closes it."""
+        self._channels: dict[tuple[int | Address, str], _Channel] = {}
+        self._channel_numbers = itertools.count()
+        self._idle_channels: dict[str, asyncio.TimerHandle] = {}
+        """Cancellable channels that await reuse, each with the timer that closes it."""
         self._closed = False
         self.on_failure: Callable[[int], None] = lambda _: None
         """Called with each node that has not answered a request."""
 
-    async def request(self, node_id: int, message: Request, *, expect: type[R], timeout: float, lane: str = "") -> R:
+    async def request(self, node_id: int, message: Request, *, expect: type[R], timeout: float, channel: str = "") -> R:
         """Raises `ClientError`."""
         address = self._address_of(node_id)
         if address is None:
             raise NotConnectedError(f"the address of node {node_id} is unknown")
         try:
-            return await self._ask(self._lane(node_id, lane), address, message, expect, timeout)
+            return await self._ask(self._channel(node_id, channel), address, message, expect, timeout)
         except ClientError:
             self.on_failure(node_id)
             raise
 
     @contextmanager
-    def cancellable_lane(self) -> Iterator[str]:
+    def cancellable_channel(self) -> Iterator[str]:
         """Yields an exclusive channel for one long request, so that it blocks no other request.
 
         A cancellation resets the connection. The other broker then cancels the request, even if it runs version 0.6.
         """
-        if self._idle_lanes:
-            name, expiry = self._idle_lanes.popitem()
+        if self._idle_channels:
+            name, expiry = self._idle_channels.popitem()
             expiry.cancel()
         else:
-            name = f"{_CANCELLABLE}{next(self._lane_numbers)}"
+            name = f"{_CANCELLABLE}{next(self._channel_numbers)}"
         try:
             yield name
         except BaseException:
-            self.drop_lane(name)
+            self.drop_channel(name)
             raise
-        self._idle_lanes[name] = asyncio.get_running_loop().call_later(_IDLE_LANE_SECONDS, self._close_idle_lane, name)
+        self._idle_channels[name] = asyncio.get_running_loop().call_later(
+            _IDLE_CHANNEL_SECONDS, self._close_idle_channel, name
+        )
 
-    def _close_idle_lane(self, name: str) -> None:
-        del self._idle_lanes[name]
-        self.drop_lane(name)
+    def _close_idle_channel(self, name: str) -> None:
+        del self._idle_channels[name]
+        self.drop_channel(name)
 
-    async def client_of(self, node_id: int, lane: str) -> KafkaClient:
+    async def client_of(self, node_id: int, channel: str) -> KafkaClient:
         """Returns the connection of a channel that has a single user. Raises `ClientError`."""
         address = self._address_of(node_id)
         if address is None:
             raise NotConnectedError(f"the address of node {node_id} is unknown")
-        return (await self._lane(node_id, lane).connected(address)).client
+        return (await self._channel(node_id, channel).connected(address)).client
 
-    def prepare(self, node_id: int, message: Request, *, lane: str = "") -> None:
+    def prepare(self, node_id: int, message: Request, *, channel: str = "") -> None:
         """Encodes a channel's next `request` in advance, if it is connected. Raises `ClientError`."""
-        found = self._lanes.get((node_id, lane))
+        found = self._channels.get((node_id, channel))
         if found is not None:
             found.prepare(message)
 
     async def request_at(
-        self, host: str, port: int, message: Request, *, expect: type[R], timeout: float, lane: str = ""
+        self, host: str, port: int, message: Request, *, expect: type[R], timeout: float, channel: str = ""
     ) -> R:
         """Sends a request to an address whose broker ID is unknown. Raises `ClientError`."""
         address = host, port
-        return await self._ask(self._lane(address, lane), address, message, expect, timeout)
+        return await self._ask(self._channel(address, channel), address, message, expect, timeout)
 
     async def identity_at(self, host: str, port: int) -> PeerIdentity:
         """Returns the authenticated identity and cluster ID of the broker at an address. Raises `ClientError`."""
         address = host, port
-        return (await self._lane(address, "").connected(address)).session.peer
+        return (await self._channel(address, "").connected(address)).session.peer
 
     async def tls_to(self, host: str, port: int) -> ssl.SSLContext | None:
         """Returns the TLS context for an address, or None if its listener starts in plaintext."""
@@ -163,57 +165,57 @@ class PeerConnections:
 
     def drop(self, node_id: int, but: Container[str] = ()) -> None:
         """Closes the connections to a broker, except the channels in `but`. Their in-flight requests fail."""
-        for (to, name), lane in self._lanes.items():
+        for (to, name), channel in self._channels.items():
             if to == node_id and name not in but:
-                lane.cut()
+                channel.cut()
 
     def sessions(self) -> list[PeerSession]:
-        return [session for lane in self._lanes.values() if (session := lane.session)]
+        return [session for channel in self._channels.values() if (session := channel.session)]
 
     def end_revoked(self) -> None:
         """Closes the connections that authenticated with a revoked secret."""
-        for lane in self._lanes.values():
-            if lane.session is not None and lane.session.secret not in self._secrets.accepted:
-                lane.cut()
+        for channel in self._channels.values():
+            if channel.session is not None and channel.session.secret not in self._secrets.accepted:
+                channel.cut()
 
-    def drop_lane(self, name: str) -> None:
+    def drop_channel(self, name: str) -> None:
         """Closes a channel to all brokers and discards it, because its user is gone."""
-        for key in [key for key in self._lanes if key[1] == name]:
-            self._lanes.pop(key).cut()
+        for key in [key for key in self._channels if key[1] == name]:
+            self._channels.pop(key).cut()
 
     async def close(self) -> None:
         """Closes all connections. In-flight requests fail."""
         self._closed = True
-        while self._idle_lanes:
-            self._idle_lanes.popitem()[1].cancel()
-        await asyncio.gather(*(lane.close() for lane in self._lanes.values()))
-        self._lanes.clear()
+        while self._idle_channels:
+            self._idle_channels.popitem()[1].cancel()
+        await asyncio.gather(*(channel.close() for channel in self._channels.values()))
+        self._channels.clear()
 
-    def _lane(self, to: int | Address, name: str) -> _Lane:
+    def _channel(self, to: int | Address, name: str) -> _Channel:
         if self._closed:
             raise NotConnectedError("this node is stopping")
-        found = self._lanes.get((to, name))
+        found = self._channels.get((to, name))
         if found is None:
             node_id = to if isinstance(to, int) else None
-            found = _Lane(self._runtime.clock, lambda address: self._connect(address, node_id, name))
-            self._lanes[to, name] = found
+            found = _Channel(self._runtime.clock, lambda address: self._connect(address, node_id, name))
+            self._channels[to, name] = found
         return found
 
-    async def _ask(self, lane: _Lane, address: Address, message: Request, expect: type[R], timeout: float) -> R:
+    async def _ask(self, channel: _Channel, address: Address, message: Request, expect: type[R], timeout: float) -> R:
         clock = self._runtime.clock
         until = clock.monotonic() + timeout
-        connection = lane.ready(address)
+        connection = channel.ready(address)
         if connection is None:
             try:
                 async with asyncio.timeout(timeout):
-                    connection = await lane.connected(address)
+                    connection = await channel.connected(address)
             except TimeoutError:
                 raise NotConnectedError(f"{_name(address)}: no connection within {timeout:g} s") from None
         return await connection.client.request(message, timeout=max(until - clock.monotonic(), 0), expect=expect)
 
     # -- one connection -------------------------------------------------------------------------------------------
 
-    async def _connect(self, address: Address, node_id: int | None, lane: str) -> _PeerConnection:
+    async def _connect(self, address: Address, node_id: int | None, channel: str) -> _PeerConnection:
         """Raises `ClientError`."""
         tls = await self.tls_to(*address)
         client = KafkaClient(self._runtime, client_id=f"node-{self._me.node_id}", timeout=CONNECT_SECONDS, tls=tls)
@@ -239,7 +241,7 @@ class PeerConnections:
             if self._encryption is not None and not client.answered:
                 self._encryption.note_misunderstood(*address, with_tls=tls is not None)
             raise
-        if lane.startswith(_CANCELLABLE):
+        if channel.startswith(_CANCELLABLE):
             client.reset_on_close()
         return found[0]
 
@@ -282,7 +284,7 @@ class PeerConnections:
         return True
 
 
-class _Lane:
+class _Channel:
     """Holds one connection to one address at a time. A connection attempt continues if its callers stop waiting."""
 
     def __init__(self, clock: Clock, connect: Callable[[Address], Awaitable[_PeerConnection]]) -> None:

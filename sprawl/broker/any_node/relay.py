@@ -81,9 +81,9 @@ class _RelayedRequest:
 class NodeRelays:
     """One relay to each node that is asked."""
 
-    def __init__(self, peers: PeerConnections, forwarder: Forwarder, lane: str) -> None:
+    def __init__(self, peers: PeerConnections, forwarder: Forwarder, channel: str) -> None:
         self.peers = peers
-        self.lane = lane
+        self.channel = channel
         self.absent_until: dict[int, float] = {}
         self._forwarder = forwarder
         self._relays: dict[int, _Relay] = {}
@@ -186,7 +186,7 @@ class _Relay:
 
     async def run(self) -> None:
         """Raises `ClientError` if the relay cannot be opened."""
-        client = await self._relays.peers.client_of(self._node, self._relays.lane)
+        client = await self._relays.peers.client_of(self._node, self._relays.channel)
         try:
             await self._open(client)
             await client.receive_frames(self._receive)

@@ -164,7 +164,7 @@ class DisklessPartitions:
         self._former = former
         self._others = others
         self._partitions = partitions
-        self._tails = JournalTails(store.lane(JOURNAL_POLICY))  # so that new records do not wait for these reads
+        self._tails = JournalTails(store.channel(JOURNAL_POLICY))  # so that new records do not wait for these reads
         self._assigned: dict[TopicIdPartition, _Assigned] = {}
         self._tasks: set[asyncio.Task[Any]] = set()
         """Tasks that end by themselves."""

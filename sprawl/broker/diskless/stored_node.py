@@ -388,7 +388,7 @@ async def restored_node(
     except (BadUrl, StoreError) as problem:
         raise ConfigError(setting, url, str(problem)) from problem
     while True:
-        node = StoredNode(runtime, config.id, config.data_dir, store.lane(JOURNAL_POLICY), JournalLimits.of(config))
+        node = StoredNode(runtime, config.id, config.data_dir, store.channel(JOURNAL_POLICY), JournalLimits.of(config))
         try:
             await node.restore()
             return node, store

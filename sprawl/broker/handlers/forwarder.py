@@ -110,16 +110,16 @@ class Forwarder:
 
     async def ask_other(self, node: int, context: RequestContext, request: Request, timeout: float) -> Any:
         """Like `ask`, for a broker other than this one."""
-        return await self._forward(node, context, request, timeout, self._lane(context))
+        return await self._forward(node, context, request, timeout, self._channel(context))
 
     async def long_poll(self, node: int, context: RequestContext, request: Request, timeout: float) -> Any:
         """Like `ask_other`, but on a connection of its own. A cancellation also ends the request on `node`."""
-        with self._peers.cancellable_lane() as lane:
-            return await self._forward(node, context, request, timeout, lane)
+        with self._peers.cancellable_channel() as channel:
+            return await self._forward(node, context, request, timeout, channel)
 
-    async def _forward(self, node: int, context: RequestContext, request: Request, timeout: float, lane: str) -> Any:
+    async def _forward(self, node: int, context: RequestContext, request: Request, timeout: float, channel: str) -> Any:
         answer = await self._peers.request(
-            node, sealed(context, request), expect=EnvelopeResponse, timeout=timeout, lane=lane
+            node, sealed(context, request), expect=EnvelopeResponse, timeout=timeout, channel=channel
         )
         if answer.response_data is None and not answer.error_code:
             return None
@@ -143,16 +143,16 @@ class Forwarder:
             return refused(context, request, refusal)
         return opened(request, context.api_version, answer)
 
-    def _lane(self, context: RequestContext) -> str:
+    def _channel(self, context: RequestContext) -> str:
         """Returns a channel per client connection, so that its requests stay in order and never wait for other
         clients.
         """
-        lane = f"client-{context.connection_id}"
+        channel = f"client-{context.connection_id}"
         connection = context.connection
         if connection is not None and not connection.passes_on:
             connection.passes_on = True
-            context.when_closed(lambda: self._peers.drop_lane(lane))
-        return lane
+            context.when_closed(lambda: self._peers.drop_channel(channel))
+        return channel
 
 
 def sealed(context: RequestContext, request: Request) -> EnvelopeRequest:

@@ -42,10 +42,10 @@ class TopicDependencies:
     """Answers a request on this node."""
     clock: Clock
 
-    async def ask(self, node: int, request: Request, expect: type[R], timeout: float, lane: str) -> R:
+    async def ask(self, node: int, request: Request, expect: type[R], timeout: float, channel: str) -> R:
         """Sends a request to any node, including this one. Raises `ApiError`, `ClientError`."""
         if node != self.quorum.node_id:
-            return await self.peers.request(node, request, expect=expect, timeout=timeout, lane=lane)
+            return await self.peers.request(node, request, expect=expect, timeout=timeout, channel=channel)
         try:
             async with asyncio.timeout(timeout):
                 answer = await self.serve_here(request)
@@ -57,13 +57,13 @@ class TopicDependencies:
         return answer
 
 
-class NodeLane:
-    """Implements `ClusterRequests` with the connections between the nodes. Requests of one lane wait for each other."""
+class NodeChannel:
+    """Implements `ClusterRequests` with the connections between the nodes. Requests of one channel wait for each other."""
 
-    def __init__(self, dependencies: TopicDependencies, lane: str, seconds: float) -> None:
+    def __init__(self, dependencies: TopicDependencies, channel: str, seconds: float) -> None:
         """`seconds`: until a request fails that need not wait for records."""
         self._dependencies = dependencies
-        self._lane = lane
+        self._channel = channel
         self._seconds = seconds
 
     @property
@@ -80,7 +80,7 @@ class NodeLane:
         """`version` has no effect, because nodes know which versions the others have."""
         seconds = self._seconds + getattr(message, "max_wait_ms", 0) / 1000
         return await self._dependencies.ask(
-            self.node_id if broker is None else broker, message, answer, seconds, self._lane
+            self.node_id if broker is None else broker, message, answer, seconds, self._channel
         )
 
     async def leaders(self, topic: str) -> tuple[UUID | None, dict[int, Leader]]:
@@ -105,8 +105,8 @@ class CommonTopic:
         self._dependencies = dependencies
         self._configs = configs or {}
         self._codec = codec
-        self._topic = TopicClient(NodeLane(dependencies, name, _TIMEOUT), name)
-        self._waiting = TopicClient(NodeLane(dependencies, f"{name}, reading", _TIMEOUT), name)
+        self._topic = TopicClient(NodeChannel(dependencies, name, _TIMEOUT), name)
+        self._waiting = TopicClient(NodeChannel(dependencies, f"{name}, reading", _TIMEOUT), name)
         """Client for long reads, which must not delay writes."""
 
     @property

@@ -37,7 +37,7 @@ from sprawl_protocol.records import BatchHeader, check_crc, read_header
 
 log = logging.getLogger("sprawl.partitions.fetcher")
 
-LANE: Final = "replicas"
+CHANNEL: Final = "replicas"
 _TIMEOUT_MARGIN: Final = 2.0
 """Seconds beyond what a fetch may wait until a leader counts as not answering."""
 _LONGEST_GAP: Final = 2**31 - 1
@@ -114,7 +114,7 @@ class ReplicaFetcher:
             answer: FetchResponse | None
             try:
                 if undurable:
-                    self._peers.prepare(self._leader, request, lane=LANE)  # while the disk syncs
+                    self._peers.prepare(self._leader, request, channel=CHANNEL)  # while the disk syncs
                     if not await self._are_durable(undurable):
                         requests.forget()
                         continue
@@ -123,7 +123,7 @@ class ReplicaFetcher:
                     request,
                     expect=FetchResponse,
                     timeout=self._pace.max_wait_ms / 1000 + _TIMEOUT_MARGIN,
-                    lane=LANE,
+                    channel=CHANNEL,
                 )
             except ClientError as problem:
                 log.debug("leader %d of %d partitions does not answer, retrying: %s", self._leader, len(self), problem)

@@ -24,7 +24,7 @@ from sprawl_protocol.transaction_markers import read_marker
 
 log = logging.getLogger("sprawl.partitions.replica_reader")
 
-_LANE: Final = "mending"
+_CHANNEL: Final = "mending"
 _WAIT_MS: Final = 1000
 _TIMEOUT_MARGIN: Final = 5.0
 
@@ -74,7 +74,7 @@ class ReplicaReader:
             topics=[FetchTopic(topic_id=partition.topic_id, partitions=[wanted])],
         )
         timeout = _WAIT_MS / 1000 + _TIMEOUT_MARGIN
-        answer = await self._peers.request(node_id, request, expect=FetchResponse, timeout=timeout, lane=_LANE)
+        answer = await self._peers.request(node_id, request, expect=FetchResponse, timeout=timeout, channel=_CHANNEL)
         data = answer.responses[0].partitions[0] if answer.responses else None
         code = ErrorCode(answer.error_code if data is None else data.error_code or answer.error_code)
         if data is None or code is not ErrorCode.NONE:

@@ -19,7 +19,7 @@ from sprawl.base.config.share_groups import DEAD_LETTER_QUEUE
 from sprawl.base.config.topics import TopicConfig
 from sprawl.base.runtime.turns import InThread, without_thread
 from sprawl.base.wire.client import ClientError
-from sprawl.broker.internal_topics.common_topic import NodeLane, TopicDependencies
+from sprawl.broker.internal_topics.common_topic import NodeChannel, TopicDependencies
 from sprawl.broker.partitions.delayed_records import AFTER
 from sprawl.broker.partitions.partition import Partition
 from sprawl.broker.reading.batches import StoredBatches
@@ -63,7 +63,7 @@ class DeadLetterQueue:
         self._losses: deque[tuple[float, int]] = deque()
         """Time and number of records of each loss, up to `_RECENT_SECONDS` ago."""
         self._dependencies = dependencies
-        self._cluster = NodeLane(dependencies, "dead letters", _TIMEOUT)
+        self._cluster = NodeChannel(dependencies, "dead letters", _TIMEOUT)
         self._config = config
         self._in_thread = in_thread
         self._topic_config = topic_config

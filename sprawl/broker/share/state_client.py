@@ -53,7 +53,7 @@ _TOPICS: Final[Mapping[type[Request], type[Any]]] = {
 """The topics in each request."""
 
 AskCoordinator = Callable[[int, Any, str], Awaitable[Response]]
-"""Takes the node, the request and a lane. Requests in different lanes do not wait for each other.
+"""Takes the node, the request and a channel. Requests in different channels do not wait for each other.
 
 Raises `ClientError`, `ApiError`.
 """

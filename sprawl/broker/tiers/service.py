@@ -229,7 +229,7 @@ class TierService:
             self._runtime,
             logs,
             partitions,
-            self._store.lane(JOURNAL_POLICY),
+            self._store.channel(JOURNAL_POLICY),
             catalog,
             lambda: self._quorum.image,
             self.cold,

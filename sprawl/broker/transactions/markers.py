@@ -170,7 +170,7 @@ _EPOCHS_PER_OFFSET: Final = 1 << 24
 
 
 AskLeader = Callable[[int, WriteTxnMarkersRequest, str], Awaitable[WriteTxnMarkersResponse]]
-"""Takes the node, the request and a lane. Requests in different lanes do not wait for each other.
+"""Takes the node, the request and a channel. Requests in different channels do not wait for each other.
 
 Raises `ClientError`, `ApiError`.
 """
@@ -254,7 +254,7 @@ class MarkerSender:
             )
         asyncio.get_running_loop().call_later(pause / 1000, self._route, markers, partitions)
 
-    async def _send_batch(self, node_id: int, lane: str, items: list[LeaderMarkers]) -> None:
+    async def _send_batch(self, node_id: int, channel: str, items: list[LeaderMarkers]) -> None:
         batch = [item for item in items if not item[0].settled]
         if not batch:
             return
@@ -265,7 +265,7 @@ class MarkerSender:
             sender_epoch=self._sender_epochs.setdefault(node_id, image.offset * _EPOCHS_PER_OFFSET),
         )
         try:
-            response = await self._ask(node_id, request, lane)
+            response = await self._ask(node_id, request, channel)
         except (ClientError, ApiError) as problem:
             self._sender_epochs[node_id] += 1
             for markers, partitions in batch:

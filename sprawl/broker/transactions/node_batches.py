@@ -14,11 +14,11 @@ from sprawl.base.runtime.tasks import cancel_all
 
 ItemT = TypeVar("ItemT")
 
-_LANES: Final = 4
+_CHANNELS: Final = 4
 """Batches on their way to one node. One that waits for slow replicas must not delay all others."""
 
 SendBatch = Callable[[int, str, list[ItemT]], Awaitable[None]]
-"""Takes the node, the lane and the items. Answers to requests in one lane come in order. Must not raise."""
+"""Takes the node, the channel and the items. Answers to requests in one channel come in order. Must not raise."""
 
 
 class NodeBatches(Generic[ItemT]):
@@ -29,7 +29,7 @@ class NodeBatches(Generic[ItemT]):
         self._most = most
         self._queues: dict[int, list[ItemT]] = {}
         self._workers: dict[tuple[int, int], asyncio.Task[None]] = {}
-        """Worker tasks by node id and lane."""
+        """Worker tasks by node id and channel."""
 
     def put(self, node_id: int, item: ItemT) -> None:
         queue = self._queues.get(node_id)
@@ -37,19 +37,19 @@ class NodeBatches(Generic[ItemT]):
             queue.append(item)
             return
         self._queues[node_id] = [item]
-        lane = next((candidate for candidate in range(_LANES) if (node_id, candidate) not in self._workers), None)
-        if lane is not None:  # otherwise the first free lane continues with the queue
-            name = f"{self._name} for node {node_id} ({lane})"
-            self._workers[node_id, lane] = asyncio.create_task(self._serve(node_id, lane), name=name)
+        channel = next((candidate for candidate in range(_CHANNELS) if (node_id, candidate) not in self._workers), None)
+        if channel is not None:  # otherwise the first free channel continues with the queue
+            name = f"{self._name} for node {node_id} ({channel})"
+            self._workers[node_id, channel] = asyncio.create_task(self._serve(node_id, channel), name=name)
 
     async def stop(self) -> None:
         await cancel_all(self._workers.values())
 
-    async def _serve(self, node_id: int, lane: int) -> None:
+    async def _serve(self, node_id: int, channel: int) -> None:
         try:
             while queue := self._queues.pop(node_id, None):
                 if len(queue) > self._most:
                     self._queues[node_id] = queue[self._most :]
-                await self._send(node_id, f"{self._name}-{lane}", queue[: self._most])
+                await self._send(node_id, f"{self._name}-{channel}", queue[: self._most])
         finally:
-            del self._workers[node_id, lane]
+            del self._workers[node_id, channel]

@@ -32,7 +32,7 @@ Question = tuple[AddPartitionsToTxnTransaction, asyncio.Future[Mapping[tuple[str
 
 
 AskCoordinator = Callable[[int, AddPartitionsToTxnRequest, str], Awaitable[AddPartitionsToTxnResponse]]
-"""Takes the node, the request and a lane. Requests in different lanes do not wait for each other.
+"""Takes the node, the request and a channel. Requests in different channels do not wait for each other.
 
 Raises `ClientError`, `ApiError`.
 """
@@ -83,11 +83,11 @@ class CoordinatorClient:
         refused = await answer
         return {partition: refused[sent] for partition, sent in on_wire.items() if sent in refused}
 
-    async def _send_batch(self, node_id: int, lane: str, questions: list[Question]) -> None:
+    async def _send_batch(self, node_id: int, channel: str, questions: list[Question]) -> None:
         waiting = [question for question in questions if not question[1].done()]
         try:
             request = AddPartitionsToTxnRequest(transactions=[transaction for transaction, _ in waiting])
-            response = await self._ask(node_id, request, lane)
+            response = await self._ask(node_id, request, channel)
             if response.error_code:
                 raise ApiError(ErrorCode(response.error_code), f"node {node_id} refuses to verify transactions")
             if len(response.results_by_transaction) != len(waiting):

@@ -19,7 +19,7 @@ from sprawl.base.security.access import NODE, Principal, Requester
 from sprawl.base.wire.client import ClientError
 from sprawl.base.wire.peers import PeerConnections
 from sprawl.cluster.calls.envelopes import answer_envelope, call_envelope, call_json, opened_answer, refusal_envelope
-from sprawl.cluster.controller.controller_client import LANE, ControllerClient
+from sprawl.cluster.controller.controller_client import CHANNEL, ControllerClient
 from sprawl.cluster.raft.quorum import MetadataQuorum
 from sprawl_protocol.errors import ApiError, ErrorCode
 from sprawl_protocol.messages import EnvelopeResponse
@@ -94,7 +94,7 @@ class NodeCalls:
         """
         if nodes is None:
             nodes = sorted(broker.id for broker in self._quorum.image.brokers.values() if not broker.fenced)
-        asking = (self._ask(node, call, query, user, call.seconds or _SEVERAL_SECONDS, call.lane) for node in nodes)
+        asking = (self._ask(node, call, query, user, call.seconds or _SEVERAL_SECONDS, call.channel) for node in nodes)
         answers: NodeAnswers[A] = NodeAnswers({}, [])
         for node, outcome in zip(nodes, await asyncio.gather(*asking, return_exceptions=True), strict=True):
             is_unable = isinstance(outcome, ApiError) and outcome.code not in _DENIALS and node != self._quorum.node_id
@@ -107,31 +107,31 @@ class NodeCalls:
         return answers
 
     async def ask_node(
-        self, node: int, call: NodeCall[Q, A], query: Q, user: Requester | None = None, *, lane: str = ""
+        self, node: int, call: NodeCall[Q, A], query: Q, user: Requester | None = None, *, channel: str = ""
     ) -> A:
         """Asks one node, which may be this one. Raises `ApiError`, `ClientError`."""
-        return await self._ask(node, call, query, user, call.seconds or _NODE_SECONDS, lane or call.lane)
+        return await self._ask(node, call, query, user, call.seconds or _NODE_SECONDS, channel or call.channel)
 
     async def ask_controller(
-        self, call: NodeCall[Q, A], query: Q, user: Requester | None = None, *, lane: str = ""
+        self, call: NodeCall[Q, A], query: Q, user: Requester | None = None, *, channel: str = ""
     ) -> A:
         """Asks the active controller, after an election if necessary. Raises `ApiError`, `ClientError`."""
         user = user or self._this_node
-        with self._lane_for(call, lane or call.lane or LANE) as chosen_lane:
+        with self._channel_for(call, channel or call.channel or CHANNEL) as chosen_channel:
             envelope = await self._controller.ask(
                 call_envelope(call, query, user.principal, user.client_host),
                 expect=EnvelopeResponse,
                 timeout=call.seconds or _CONTROLLER_SECONDS,
-                lane=chosen_lane,
+                channel=chosen_channel,
                 search_timeout=_ELECTION_SECONDS,
             )
         return opened_answer(call, envelope)
 
-    def _lane_for(self, call: NodeCall[Q, A], shared_lane: str) -> AbstractContextManager[str]:
-        return self._peers.cancellable_lane() if call.cancellable else nullcontext(shared_lane)
+    def _channel_for(self, call: NodeCall[Q, A], shared_channel: str) -> AbstractContextManager[str]:
+        return self._peers.cancellable_channel() if call.cancellable else nullcontext(shared_channel)
 
     async def _ask(
-        self, node: int, call: NodeCall[Q, A], query: Q, user: Requester | None, seconds: float, lane: str
+        self, node: int, call: NodeCall[Q, A], query: Q, user: Requester | None, seconds: float, channel: str
     ) -> A:
         """Asks one node. This node gets JSON too, so that a single node behaves like a cluster."""
         user = user or self._this_node
@@ -139,8 +139,8 @@ class NodeCalls:
             envelope = await self.answer(user, call.name, call_json(call.query_json(query)))
         else:
             request = call_envelope(call, query, user.principal, user.client_host)
-            with self._lane_for(call, lane) as chosen_lane:
+            with self._channel_for(call, channel) as chosen_channel:
                 envelope = await self._peers.request(
-                    node, request, expect=EnvelopeResponse, timeout=seconds, lane=chosen_lane
+                    node, request, expect=EnvelopeResponse, timeout=seconds, channel=chosen_channel
                 )
         return opened_answer(call, envelope)

@@ -36,7 +36,7 @@ from sprawl_protocol.messages import (
 )
 
 R = TypeVar("R", bound=Response)
-LANE: Final = "controller"
+CHANNEL: Final = "controller"
 _LEAST_PAUSE: Final = 0.05
 _PAUSE_OF_SEARCH: Final = 1 / 8
 """Pause between attempts, as a part of the time that the search has taken. Elections last for seconds at times."""
@@ -62,7 +62,7 @@ class ControllerClient:
         *,
         expect: type[R],
         timeout: float,
-        lane: str = LANE,
+        channel: str = CHANNEL,
         search_timeout: float | None = None,
     ) -> R:
         """`search_timeout` limits the search for a controller, if it should be shorter than `timeout`.
@@ -75,7 +75,7 @@ class ControllerClient:
         while (passed := self._clock.monotonic() - began) < search_timeout:
             left = timeout - passed
             try:
-                answer = await self._once(message, expect, left, lane)
+                answer = await self._once(message, expect, left, channel)
                 if answer is not None and getattr(answer, "error_code", 0) not in _NOT_YET:
                     return answer
                 why = f"node {self._quorum.leader_id} is not the controller yet" if answer is not None else why
@@ -92,20 +92,20 @@ class ControllerClient:
 
     async def alter_partition(self, request: AlterPartitionRequest) -> AlterPartitionResponse:
         """Raises as `ask`."""
-        return await self.ask(request, expect=AlterPartitionResponse, timeout=_ISR_TIMEOUT, lane="isr")
+        return await self.ask(request, expect=AlterPartitionResponse, timeout=_ISR_TIMEOUT, channel="isr")
 
     async def assign_directories(self, request: AssignReplicasToDirsRequest) -> AssignReplicasToDirsResponse:
         """Raises as `ask`."""
         return await self.ask(request, expect=AssignReplicasToDirsResponse, timeout=_ISR_TIMEOUT)
 
-    async def _once(self, message: Request, expect: type[R], timeout: float, lane: str) -> R | None:
+    async def _once(self, message: Request, expect: type[R], timeout: float, channel: str) -> R | None:
         """Sends a request once. Returns None if no leader is known."""
         leader = self._quorum.leader_id
         if self._quorum.leading:
             return cast("R", await self._serve_here(message))
         if leader == NOBODY:
             return None
-        return await self._peers.request(leader, message, expect=expect, timeout=timeout, lane=lane)
+        return await self._peers.request(leader, message, expect=expect, timeout=timeout, channel=channel)
 
 
 class AnyController:

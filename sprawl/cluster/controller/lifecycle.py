@@ -42,7 +42,7 @@ from sprawl_protocol.messages import (
 
 log = logging.getLogger("sprawl.quorum.lifecycle")
 
-LANE: Final = "heartbeats"
+CHANNEL: Final = "heartbeats"
 _ANSWER_SECONDS: Final = 1.0
 """Seconds to wait for the answer to a heartbeat. A slower controller may have a successor."""
 _PAUSE: Final = 0.01
@@ -149,7 +149,10 @@ class BrokerLifecycle:
     async def _register_once(self) -> tuple[ErrorCode, str]:
         try:
             answer = await self._controller.ask(
-                _registration_request(self._registration), expect=BrokerRegistrationResponse, timeout=5.0, lane=LANE
+                _registration_request(self._registration),
+                expect=BrokerRegistrationResponse,
+                timeout=5.0,
+                channel=CHANNEL,
             )
         except ApiError as refusal:
             return refusal.code, refusal.message
@@ -189,7 +192,9 @@ class BrokerLifecycle:
         sent = self._clock.monotonic()
         timeout = min(max(_ANSWER_SECONDS, 2 * self._times.interval), self._times.session / 2)
         try:
-            answer = await self._controller.ask(request, expect=BrokerHeartbeatResponse, timeout=timeout, lane=LANE)
+            answer = await self._controller.ask(
+                request, expect=BrokerHeartbeatResponse, timeout=timeout, channel=CHANNEL
+            )
         except (ApiError, ClientError) as problem:
             log.debug("the controller did not answer a heartbeat, retrying: %s", problem)
             return True

@@ -43,7 +43,7 @@ from sprawl_protocol.messages import (
 log = logging.getLogger("sprawl.quorum.bootstrap")
 
 R = TypeVar("R", bound=Response)
-_LANE: Final = "formation"
+_CHANNEL: Final = "formation"
 _REQUEST_TIMEOUT: Final = 1.0
 _PAUSE: Final = 0.1
 _NO_EPOCH: Final = 0
@@ -91,7 +91,7 @@ class Bootstrap:
             max_bytes=1,
         )
         answer = await self._peers.request_at(
-            seed.host, seed.port, probe, expect=FetchResponse, timeout=_REQUEST_TIMEOUT, lane=_LANE
+            seed.host, seed.port, probe, expect=FetchResponse, timeout=_REQUEST_TIMEOUT, channel=_CHANNEL
         )
         return requests.fetched(answer).current_leader.leader_epoch > _NO_EPOCH
 
@@ -102,7 +102,7 @@ class Bootstrap:
             try:
                 answer = requests.vote_answer(
                     await self._peers.request_at(
-                        seed.host, seed.port, request, expect=VoteResponse, timeout=_REQUEST_TIMEOUT, lane=_LANE
+                        seed.host, seed.port, request, expect=VoteResponse, timeout=_REQUEST_TIMEOUT, channel=_CHANNEL
                     )
                 )
             except ClientError as problem:

@@ -36,7 +36,7 @@ log = logging.getLogger("sprawl.quorum.following")
 R = TypeVar("R", bound=Response)
 T = TypeVar("T")
 
-LANE: Final = "quorum"
+CHANNEL: Final = "quorum"
 _FETCH_BYTES: Final = 8 * 1024 * 1024
 _REQUEST_TIMEOUT: Final = 1.0
 """Seconds for an answer, beyond what the request itself may wait."""
@@ -110,11 +110,11 @@ class Follower:
             try:
                 if isinstance(guess, Address):
                     asked = self._peers.request_at(
-                        guess.host, guess.port, request, expect=FetchResponse, timeout=_REQUEST_TIMEOUT, lane=LANE
+                        guess.host, guess.port, request, expect=FetchResponse, timeout=_REQUEST_TIMEOUT, channel=CHANNEL
                     )
                 else:
                     asked = self._peers.request(
-                        guess, request, expect=FetchResponse, timeout=_REQUEST_TIMEOUT, lane=LANE
+                        guess, request, expect=FetchResponse, timeout=_REQUEST_TIMEOUT, channel=CHANNEL
                     )
                 answer = await self._unless_changed(asked)
                 if answer is not None:
@@ -147,7 +147,7 @@ class Follower:
                     request,
                     expect=FetchResponse,
                     timeout=wait + _REQUEST_TIMEOUT,
-                    lane=LANE,
+                    channel=CHANNEL,
                 )
             )
             if answer is None:
@@ -271,7 +271,7 @@ class Follower:
             request = requests.snapshot_request(replica.cluster_id, replica.me, epoch, wanted, len(data), _FETCH_BYTES)
             try:
                 answer = await self._peers.request(
-                    leader_id, request, expect=FetchSnapshotResponse, timeout=10 * _REQUEST_TIMEOUT, lane=LANE
+                    leader_id, request, expect=FetchSnapshotResponse, timeout=10 * _REQUEST_TIMEOUT, channel=CHANNEL
                 )
                 part = requests.snapshot_part(answer.topics[0].partitions if answer.topics else [])
             except (ClientError, ApiError) as problem:

@@ -19,7 +19,7 @@ from sprawl.base.client.topic_client import Leader, TopicClient, check
 from sprawl.base.config.delays import PROGRESS_GROUP
 from sprawl.base.runtime.turns import InThread
 from sprawl.base.wire.client import ClientError
-from sprawl.broker.internal_topics.common_topic import NodeLane, TopicDependencies
+from sprawl.broker.internal_topics.common_topic import NodeChannel, TopicDependencies
 from sprawl.cluster.metadata.image import TopicImage
 from sprawl.features.delays.copy_plan import CopyProgress
 from sprawl_protocol.errors import ApiError, ErrorCode, RecordsRefused
@@ -89,7 +89,7 @@ class CopyProducer:
     ) -> None:
         self._source = source
         self._partition = partition
-        self._cluster = NodeLane(dependencies, "delays", _SECONDS)
+        self._cluster = NodeChannel(dependencies, "delays", _SECONDS)
         self._clock = dependencies.clock
         self._transactions = transactions
         self._groups = groups

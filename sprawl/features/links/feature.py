@@ -31,7 +31,7 @@ from sprawl.base.reporting.metrics import Registry
 from sprawl.base.runtime.late_imports import import_in_thread
 from sprawl.base.security.access import CLUSTER, NODE, Operation, Principal, Requester, check_access
 from sprawl.base.wire.client import ClientError
-from sprawl.broker.internal_topics.common_topic import NodeLane
+from sprawl.broker.internal_topics.common_topic import NodeChannel
 from sprawl.broker.quotas.long_requests import WorkKind
 from sprawl.cluster.calls.node_calls import CallUser
 from sprawl.cluster.metadata.features import LINKS
@@ -56,7 +56,7 @@ if TYPE_CHECKING:
 
 log = logging.getLogger("sprawl.node.links_feature")
 
-_LANE: Final = "links"
+_CHANNEL: Final = "links"
 FIRST_LINK: Final = "source"
 """Name of the link that `sprawl.follow` creates."""
 _VERIFY_QUEUE_SECONDS: Final = 15.0
@@ -77,7 +77,7 @@ class LinksFeature(OptionalFeature):
         self._orders: LinkOrders | None = None
         self._changed = asyncio.Event()
         self._asking: set[tuple[int, int]] = set()
-        """Nodes and lanes with a question. Each has its own lane, because producers wait for some answers."""
+        """Nodes and channels with a question. Each has its own channel, because producers wait for some answers."""
         node.quorum.subscribe(lambda before, after: self._changed.set())
         node.quorum.on_leadership(lambda in_charge: self._changed.set())
         describe, alter, as_node = Operation.DESCRIBE, Operation.ALTER, Operation.CLUSTER_ACTION
@@ -140,7 +140,7 @@ class LinksFeature(OptionalFeature):
         from sprawl.features.links.verify.orders import VerifyOrders
         from sprawl.features.links.verify.verifier import LinkVerifier
 
-        nodes = NodeLane(self._metadata.topic_dependencies, _LANE, _ORDER_SECONDS)
+        nodes = NodeChannel(self._metadata.topic_dependencies, _CHANNEL, _ORDER_SECONDS)
         followers = FollowerServices(
             node.runtime.clock,
             self._raise_epochs,
@@ -171,7 +171,7 @@ class LinksFeature(OptionalFeature):
             lambda link, source: survey(self._metadata.controller.ground(), nodes, link, source),
         )
         metadata = self._metadata
-        readers = NodeLane(metadata.topic_dependencies, link_calls.VERIFY.name, _ORDER_SECONDS)
+        readers = NodeChannel(metadata.topic_dependencies, link_calls.VERIFY.name, _ORDER_SECONDS)
         broker = CallUser(Principal(NODE, str(node.identity.node_id)))
         in_thread = partial(node.long_requests.in_thread, broker)  # periodic verifications have no user
         verifier = self.verifier = LinkVerifier(
@@ -254,7 +254,7 @@ class LinksFeature(OptionalFeature):
                 node.runtime,
                 lambda: self.service,
                 self._secrets(),
-                NodeLane(self._metadata.topic_dependencies, _LANE, _ORDER_SECONDS),
+                NodeChannel(self._metadata.topic_dependencies, _CHANNEL, _ORDER_SECONDS),
                 self._ask_leader,
             )
         return self._orders
@@ -328,12 +328,12 @@ class LinksFeature(OptionalFeature):
         return ends
 
     async def _ask_leader(self, node: int, call: NodeCall[Q, A], query: Q) -> A:
-        lane = next(lane for lane in count() if (node, lane) not in self._asking)
-        self._asking.add((node, lane))
+        channel = next(channel for channel in count() if (node, channel) not in self._asking)
+        self._asking.add((node, channel))
         try:
-            return await self._metadata.calls.ask_node(node, call, query, lane=f"{call.name} {lane}")
+            return await self._metadata.calls.ask_node(node, call, query, channel=f"{call.name} {channel}")
         finally:
-            self._asking.remove((node, lane))
+            self._asking.remove((node, channel))
 
     async def _raise_epochs(self, least: Mapping[TopicIdPartition, int]) -> None:
         epochs = LeastEpochs([(topic_id, index, epoch) for (topic_id, index), epoch in least.items()])

@@ -56,7 +56,7 @@ from sprawl_protocol.records import read_header
 
 log = logging.getLogger("sprawl.links.fetcher")
 
-_LANE: Final = "fetch"
+_CHANNEL: Final = "fetch"
 _WAIT_MS: Final = 500
 _TIMEOUT: Final = 30.0
 _BACKOFF: Final = 0.5
@@ -177,7 +177,9 @@ class MirrorFetcher:
             self._left.clear()
             request = self._with_names(requests.request(-1))
             try:
-                answer = await self._source.ask(request, FetchResponse, self._broker, lane=_LANE, timeout=_TIMEOUT)
+                answer = await self._source.ask(
+                    request, FetchResponse, self._broker, channel=_CHANNEL, timeout=_TIMEOUT
+                )
             except ClientError as problem:
                 await self._fail_all(str(problem))
                 continue

@@ -165,4 +165,4 @@ class LinkRoutes(HttpRoutes):
         return with_progress(await self._order(call, link_calls.ALTER_LINK, order))
 
     async def _order(self, call: ApiCall, node_call: NodeCall[Q, A], order: Q) -> A:
-        return await self._cluster.calls.ask_controller(node_call, order, call.caller, lane=node_call.full_name)
+        return await self._cluster.calls.ask_controller(node_call, order, call.caller, channel=node_call.full_name)

@@ -51,7 +51,7 @@ T = TypeVar("T")
 ANY: Final = -1
 """Stands for any broker."""
 OPTIONAL: Final = "optional"
-"""Lane for requests that a managed service may answer by closing the connection."""
+"""Channel for requests that a managed service may answer by closing the connection."""
 _CONNECT_SECONDS: Final = 10.0
 _ANSWER_SECONDS: Final = 30.0
 _DESCRIBED_AT_ONCE: Final = 200
@@ -127,7 +127,7 @@ class SourceCluster:
         """Addresses of the brokers, from the latest metadata."""
         self._connections: dict[tuple[int, str], _SourceConnection] = {}
         self._turns: defaultdict[tuple[int, str], asyncio.Lock] = defaultdict(asyncio.Lock)
-        """Keep the requests of a lane in order while its connection is opened, or its login is renewed."""
+        """Keep the requests of a channel in order while its connection is opened, or its login is renewed."""
         self._for_client = settings.for_client()
         self._login = LinkLogin(self._for_client, runtime) if settings.has_login else None
         self._context: ssl.SSLContext | None = None
@@ -143,20 +143,20 @@ class SourceCluster:
         expect: type[R],
         broker: int = ANY,
         *,
-        lane: str = "",
+        channel: str = "",
         timeout: float = _ANSWER_SECONDS,
         version: int | None = None,
     ) -> R:
         """Uses `version` or an older one. Raises `ClientError`."""
-        client = await self._client(broker, lane)
+        client = await self._client(broker, channel)
         newest = client.version_for(type(request))
         version = newest if version is None else min(version, newest)
         return await client.request(request, version, expect=expect, timeout=timeout)
 
-    async def read(self, request: Request, read: Callable[[R], T], broker: int = ANY, *, lane: str = "") -> T:
+    async def read(self, request: Request, read: Callable[[R], T], broker: int = ANY, *, channel: str = "") -> T:
         """Returns what `read` makes of the answer. A thread parses the answer and calls `read`, because both take long
         for thousands of topics. Raises `ClientError`."""
-        return await self._parsed(request, *await self._unparsed(request, broker, lane), read)
+        return await self._parsed(request, *await self._unparsed(request, broker, channel), read)
 
     async def news(self, subject: str, request: Request, read: Callable[[R], T]) -> T | None:
         """Does the same, but returns None if the answer about this `subject` is as before. Raises `ClientError`."""
@@ -168,8 +168,8 @@ class SourceCluster:
         self._known_answers[subject] = digest
         return news
 
-    async def _unparsed(self, request: Request, broker: int, lane: str) -> tuple[bytes, int]:
-        client = await self._client(broker, lane)
+    async def _unparsed(self, request: Request, broker: int, channel: str) -> tuple[bytes, int]:
+        client = await self._client(broker, channel)
         version = client.version_for(type(request))
         return bytes(await client.request_bytes(request, version, _ANSWER_SECONDS)), version
 
@@ -244,9 +244,9 @@ class SourceCluster:
 
     # -- connections ------------------------------------------------------------------------------------------------
 
-    async def _client(self, broker: int, lane: str) -> KafkaClient:
+    async def _client(self, broker: int, channel: str) -> KafkaClient:
         """Raises `ClientError`."""
-        key = broker, lane
+        key = broker, channel
         async with self._turns[key]:
             connection = self._connections.get(key)
             if connection is not None and self._runtime.clock.monotonic() >= connection.renew_at:

@@ -203,12 +203,12 @@ async def read_record_states(
     if await source.version_of(ReadShareGroupStateRequest) < 0:
         raise ApiError(ErrorCode.UNSUPPORTED_VERSION, "the source does not tell the states of records")
     finding = FindCoordinatorRequest(key_type=CoordinatorKind.SHARE, coordinator_keys=[str(key)])
-    (coordinator,) = (await source.ask(finding, FindCoordinatorResponse, lane=OPTIONAL)).coordinators
+    (coordinator,) = (await source.ask(finding, FindCoordinatorResponse, channel=OPTIONAL)).coordinators
     check(coordinator.error_code, "the source does not tell its share coordinator")
     partition = ReadStatePartition(partition=key.partition, leader_epoch=leader_epoch)
     topic = ReadStateData(topic_id=key.topic_id, partitions=[partition])
     request = ReadShareGroupStateRequest(group_id=key.group_id, topics=[topic])
-    answer = await source.ask(request, ReadShareGroupStateResponse, coordinator.node_id, lane=OPTIONAL)
+    answer = await source.ask(request, ReadShareGroupStateResponse, coordinator.node_id, channel=OPTIONAL)
     states = [state for result in answer.results for state in result.partitions]
     check(states[0].error_code if states else ErrorCode.UNKNOWN_SERVER_ERROR, "the source does not tell the states")
     return batches_of(states[0].state_batches)

@@ -224,7 +224,7 @@ async def local_sizes(source: SourceCluster, brokers: list[int]) -> Mapping[str,
     largest: Counter[tuple[str, int]] = Counter()
     for broker in brokers:
         try:
-            answer = await source.read(DescribeLogDirsRequest(topics=None), _log_dirs, broker, lane=OPTIONAL)
+            answer = await source.read(DescribeLogDirsRequest(topics=None), _log_dirs, broker, channel=OPTIONAL)
         except ClientError:
             return None  # managed services do not offer this request
         if answer.error_code or not answer.results:

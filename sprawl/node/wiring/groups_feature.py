@@ -34,7 +34,7 @@ from sprawl.broker.handlers.offsets import OffsetHandlers
 from sprawl.broker.handlers.share_groups import ShareGroupHandlers
 from sprawl.broker.handlers.streams_groups import StreamsGroupHandlers
 from sprawl.broker.handlers.transactional_offsets import TransactionalOffsetHandlers
-from sprawl.broker.internal_topics.common_topic import NodeLane
+from sprawl.broker.internal_topics.common_topic import NodeChannel
 from sprawl.broker.internal_topics.keyed_log import KeyedLog
 from sprawl.broker.share.settings import ResetPoint
 from sprawl.node.feature import NodeFeature, NodeParts
@@ -82,7 +82,7 @@ class GroupsFeature(NodeFeature):
         )
         files, directory = runtime.files, node.logs.directory
         self.retention_waits = RetentionWaits(
-            NodeLane(metadata.topic_dependencies, "retention", _NODE_SECONDS),
+            NodeChannel(metadata.topic_dependencies, "retention", _NODE_SECONDS),
             self.service.topic.leader_of,
             records.partitions.find,
             lambda: 0.0 if node.logs.full else files.free_bytes(directory) / max(files.total_bytes(directory), 1),

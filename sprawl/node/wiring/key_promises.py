@@ -20,7 +20,7 @@ from sprawl.base.contract.deliveries import WAITING_COUNT
 from sprawl.base.contract.topics import OneTopic
 from sprawl.base.runtime.turns import InThread
 from sprawl.base.wire.client import ClientError
-from sprawl.broker.internal_topics.common_topic import NodeLane, TopicDependencies
+from sprawl.broker.internal_topics.common_topic import NodeChannel, TopicDependencies
 from sprawl.broker.reading.batches import StoredBatches
 from sprawl.broker.reading.left_out import LeftOut
 from sprawl.broker.share.partition_state import PartitionState
@@ -43,7 +43,7 @@ class KeyPromises:
     def __init__(
         self, dependencies: TopicDependencies, calls: NodeCalls, share_states: ShareStateClient, in_thread: InThread
     ) -> None:
-        self._cluster = NodeLane(dependencies, "key promises", _SECONDS)
+        self._cluster = NodeChannel(dependencies, "key promises", _SECONDS)
         self._calls = calls
         self._share_states = share_states
         self._in_thread = in_thread

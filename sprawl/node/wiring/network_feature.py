@@ -41,7 +41,7 @@ DOUBT_SECONDS: Final = 5.0
 _STEP_SECONDS: Final = 0.5
 _PADDING: Final = "." * 10_000
 """Fills more than one packet, also with jumbo frames."""
-_LANES_OF_CONTROL: Final = (following.LANE, lifecycle.LANE, HANDOVER.lane, UNREACHABLE_BROKERS.lane)
+_CONTROL_CHANNELS: Final = (following.CHANNEL, lifecycle.CHANNEL, HANDOVER.channel, UNREACHABLE_BROKERS.channel)
 
 
 class NetworkFeature(NodeFeature):
@@ -146,7 +146,7 @@ class NetworkFeature(NodeFeature):
 
     def _give_up_requests(self, broker: int) -> None:
         """Lets clients retry elsewhere before their timeouts. Keeps the connections that small packets still pass."""
-        self._node.peers.drop(broker, but=_LANES_OF_CONTROL)
+        self._node.peers.drop(broker, but=_CONTROL_CHANNELS)
 
     async def _answers(self, broker: int) -> bool:
         try:

@@ -88,7 +88,7 @@ class RightsFeature(NodeFeature):
         """Returns -1 for a stopped node, and None for a silent one. All releases tell the offset in ApiVersions."""
         try:
             answer = await self._node.peers.request(
-                node, _GREETING, expect=ApiVersionsResponse, timeout=_ANSWER_SECONDS, lane="rights"
+                node, _GREETING, expect=ApiVersionsResponse, timeout=_ANSWER_SECONDS, channel="rights"
             )
         except NotListeningError:
             return -1

@@ -46,7 +46,7 @@ _SILENT_SECONDS: Final = 3.0
 """Time for which a leader that did not answer is left out, so that it holds up no records of the others."""
 _MOST_BYTES: Final = 2 * LARGEST_RECORD
 """Leaders lock about as many decompressed bytes as were asked for. Those of earlier versions count stored bytes."""
-_LANES: Final = range(-116, -100)
+_CHANNELS: Final = range(-116, -100)
 """Numbers of the connections to each leader. No client connection has them."""
 
 
@@ -80,7 +80,7 @@ class QueueLeaders:
         self._budget = cluster.budget
         self._forwarder = cluster.services.forwarder(any_node=True)
         self._turns = itertools.count()
-        self._lanes = itertools.cycle(_LANES)
+        self._channels = itertools.cycle(_CHANNELS)
         self._silent_until: dict[int, float] = {}
         self._checked_epochs: dict[int, int] = {}
         """Registration of each broker whose version is known to take receipts."""
@@ -142,7 +142,7 @@ class QueueLeaders:
             caller.client_host,
             caller.principal,
             caller.listener,
-            next(self._lanes),
+            next(self._channels),
             passed_on=True,
         )
         try:
@@ -245,8 +245,8 @@ class QueueLeaders:
         """Raises `ApiError`, `ClientError`."""
         if node < 0:
             raise ApiError(ErrorCode.LEADER_NOT_AVAILABLE, "the partition has no leader")
-        lane = f"receipts{next(self._lanes)}"
-        return await self._services.metadata.calls.ask_node(node, call, query, caller, lane=lane)
+        channel = f"receipts{next(self._channels)}"
+        return await self._services.metadata.calls.ask_node(node, call, query, caller, channel=channel)
 
 
 def _fetch_request(

@@ -29,7 +29,7 @@ from sprawl.base.wire.peers import (
     REFUSED_COOL_DOWN,
     PeerConnections,
     PeerRefusedError,
-    _Lane,
+    _Channel,
 )
 from sprawl.broker.handlers.api import Callers, for_callers
 from sprawl.broker.handlers.api_versions import ApiVersionsHandlers
@@ -154,10 +154,10 @@ def play(story: Any) -> None:
 
 
 async def beat(
-    peers: PeerConnections, number: int = 1, *, slow: bool = False, lane: str = "", timeout: float = 30.0
+    peers: PeerConnections, number: int = 1, *, slow: bool = False, channel: str = "", timeout: float = 30.0
 ) -> int:
     request = HeartbeatRequest(group_id="slow" if slow else "", generation_id=number)
-    answer = await peers.request(2, request, expect=HeartbeatResponse, timeout=timeout, lane=lane)
+    answer = await peers.request(2, request, expect=HeartbeatResponse, timeout=timeout, channel=channel)
     return answer.throttle_time_ms
 
 
@@ -365,15 +365,15 @@ async def test_peer_requests_keep_order_while_connecting() -> None:
         return SimpleNamespace(client=SimpleNamespace(connected=True), address=address)
 
     async def ask(number: int) -> None:
-        if lane.ready(("two", PORT)) is None:
-            await lane.connected(("two", PORT))
+        if channel.ready(("two", PORT)) is None:
+            await channel.connected(("two", PORT))
         order.append(number)
         if number == 0:
             later.append(asyncio.create_task(ask(4)))
 
     order: list[int] = []
     later: list[asyncio.Task[None]] = []
-    lane = _Lane(RealRuntime().clock, connect)
+    channel = _Channel(RealRuntime().clock, connect)
     await asyncio.gather(*(ask(number) for number in range(4)))
     await asyncio.gather(*later)
     assert order == [0, 1, 2, 3, 4]
@@ -384,8 +384,8 @@ def test_pending_peer_request_does_not_block_other_lanes() -> None:
         server = await world.serve()
         server.let_go.clear()
         async with world.peers() as peers:
-            poll = asyncio.create_task(beat(peers, 1, slow=True, lane="fetch"))
-            behind = asyncio.create_task(beat(peers, 2, lane="fetch"))
+            poll = asyncio.create_task(beat(peers, 1, slow=True, channel="fetch"))
+            behind = asyncio.create_task(beat(peers, 2, channel="fetch"))
             await asyncio.sleep(1)
             assert await beat(peers, 3, timeout=5) == 3
             assert not poll.done()

@@ -67,7 +67,7 @@ class ShareStates:
     async def ensure_topic(self) -> None:
         self.leader = NODE
 
-    async def _ask(self, node_id: int, request: Any, lane: str) -> Response:
+    async def _ask(self, node_id: int, request: Any, channel: str) -> Response:
         assert node_id == NODE
         self.requests.append(request)
         if self.refuses:

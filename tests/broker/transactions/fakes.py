@@ -64,7 +64,7 @@ class FakeLeaders:
     """These nodes answer once their event is set."""
     requests: list[WriteTxnMarkersRequest] = field(default_factory=list)
 
-    async def __call__(self, node_id: int, request: WriteTxnMarkersRequest, lane: str) -> WriteTxnMarkersResponse:
+    async def __call__(self, node_id: int, request: WriteTxnMarkersRequest, channel: str) -> WriteTxnMarkersResponse:
         self.requests.append(request)
         await asyncio.sleep(0)
         if node_id in self.dead:

@@ -32,7 +32,9 @@ class Coordinators:
         self.error: ErrorCode | None = None
         self.away = False
 
-    async def __call__(self, node_id: int, request: AddPartitionsToTxnRequest, lane: str) -> AddPartitionsToTxnResponse:
+    async def __call__(
+        self, node_id: int, request: AddPartitionsToTxnRequest, channel: str
+    ) -> AddPartitionsToTxnResponse:
         self.requests.append((node_id, request))
         await asyncio.sleep(0.01)
         if self.away:

@@ -164,7 +164,7 @@ def test_a_slow_question_to_a_leader_holds_up_no_other_one() -> None:
             member.machine.pause()
         await moved.send(moved.at_copy, b"late")
         began, wanted = moved.runtime.clock.monotonic(), {"link_name": LINK, "topics": [TOPIC], "plan": True}
-        for (row,) in await asyncio.gather(*(order(moved.copy, "return", lane=each, **wanted) for each in "abc")):
+        for (row,) in await asyncio.gather(*(order(moved.copy, "return", channel=each, **wanted) for each in "abc")):
             assert "still missing" in row["problem"]
         assert moved.runtime.clock.monotonic() - began < 2 * HOLD_SECONDS
 

@@ -17,7 +17,7 @@ from sprawl.base.config.topics import WAIT_FREE_PART, WAIT_GROUPS
 from sprawl.base.runtime.turns import in_turns
 from sprawl.base.wire.client import ClientError
 from sprawl.broker.events.event_log import STOPS_WAITING
-from sprawl.broker.internal_topics.common_topic import NodeLane
+from sprawl.broker.internal_topics.common_topic import NodeChannel
 from sprawl.broker.partitions.partition import Partition
 from sprawl.cluster.metadata.image import MetadataImage
 from sprawl.cluster.metadata.own_settings import topic_settings, topics_that_set
@@ -42,7 +42,7 @@ def is_awaited(image: MetadataImage, topic: str, group: str) -> bool:
 class RetentionWaits:
     def __init__(
         self,
-        cluster: NodeLane,
+        cluster: NodeChannel,
         coordinator_of: Callable[[str], int | None],
         find: Callable[[str, int], Partition | None],
         free_part: Callable[[], float],

@@ -31,7 +31,7 @@ from sprawl.broker.groups.health.resting import OFFSETS_PER_LOOK, RestingGroups,
 from sprawl.broker.groups.offsets import GroupOffsets
 from sprawl.broker.groups.share.group import ShareGroup
 from sprawl.broker.groups.subscription import SUBSCRIBING
-from sprawl.broker.internal_topics.common_topic import NodeLane, TopicDependencies
+from sprawl.broker.internal_topics.common_topic import NodeChannel, TopicDependencies
 from sprawl.broker.partitions.partition import Partition
 from sprawl.cluster.metadata.image import TopicIdPartition
 from sprawl_protocol.errors import ApiError
@@ -126,7 +126,7 @@ class ConsumerLag:
         self._begins_at = begins_at
         self._shares = shares
         self._find = find
-        self._cluster = NodeLane(dependencies, "readers", _REQUEST_TIMEOUT_S)
+        self._cluster = NodeChannel(dependencies, "readers", _REQUEST_TIMEOUT_S)
         self._now = now
         self._latest: LagMeasurement | None = None
         self._finished = FinishedRecords()

@@ -20,7 +20,7 @@ from crc32c import crc32c
 from sprawl.base.client.topic_client import LATEST, TopicClient
 from sprawl.base.runtime.tasks import cancel_all
 from sprawl.base.wire.client import ClientError
-from sprawl.broker.internal_topics.common_topic import NodeLane, TopicDependencies
+from sprawl.broker.internal_topics.common_topic import NodeChannel, TopicDependencies
 from sprawl.broker.tiers.catalog.catalog import Catalog
 from sprawl.broker.tiers.catalog.catalogs import Catalogs
 from sprawl.broker.tiers.catalog.records import TierRecord
@@ -61,7 +61,7 @@ class TierTopic:
         its end. It would take all newer segments and journals for orphans, and delete them."""
         self._surely_leading = surely_leading
         self._dependencies = dependencies
-        self._writer = TopicClient(NodeLane(dependencies, "tier writing", _TIMEOUT), TIER_TOPIC)
+        self._writer = TopicClient(NodeChannel(dependencies, "tier writing", _TIMEOUT), TIER_TOPIC)
         """Has a connection of its own, because a write would wait for the answer to a fetch."""
         self._quorum = dependencies.quorum
         self._clock = dependencies.clock
@@ -169,7 +169,7 @@ class TierTopic:
     async def run(self) -> None:
         """Reads the topic. Ends with the node."""
         readers: dict[int, tuple[list[int], asyncio.Task[None]]] = {}
-        lanes: dict[int, str] = {}
+        channels: dict[int, str] = {}
         try:
             while True:
                 self._changed.clear()
@@ -182,8 +182,10 @@ class TierTopic:
                         if reader is not None:
                             # Its fetch may wait for seconds, without the new partitions. So does its connection.
                             reader.cancel()
-                        lane = lanes[leader] = _READING if lanes.get(leader) == _READING_AGAIN else _READING_AGAIN
-                        reader = asyncio.create_task(self._follow(leader, lane), name=f"tier topic {leader}")
+                        channel = channels[leader] = (
+                            _READING if channels.get(leader) == _READING_AGAIN else _READING_AGAIN
+                        )
+                        reader = asyncio.create_task(self._follow(leader, channel), name=f"tier topic {leader}")
                         reader.add_done_callback(self._reader_ended)
                         readers[leader] = led, reader
                 await self._changed.wait()
@@ -199,9 +201,9 @@ class TierTopic:
         topic = self._quorum.image.topics.get(TIER_TOPIC)
         return () if topic is None else topic.partitions
 
-    async def _follow(self, leader: int, lane: str) -> None:
+    async def _follow(self, leader: int, channel: str) -> None:
         """Reads from one node, as long as it leads a partition of the topic."""
-        client = TopicClient(NodeLane(self._dependencies, lane, _TIMEOUT), TIER_TOPIC)
+        client = TopicClient(NodeChannel(self._dependencies, channel, _TIMEOUT), TIER_TOPIC)
         while led := [partition.index for partition in self._partitions() if partition.leader == leader]:
             try:
                 await client.find()

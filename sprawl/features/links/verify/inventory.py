@@ -385,7 +385,7 @@ class SourceInventory:
         return findings
 
     async def _other_acls(self) -> list[LinkFinding]:
-        error, principals = await self._source.read(ALL_ACLS, _principals, lane=OPTIONAL)
+        error, principals = await self._source.read(ALL_ACLS, _principals, channel=OPTIONAL)
         check(0 if error == ErrorCode.SECURITY_DISABLED else error, "")
         others = sorted(principal for principal in principals if not self._source.settings.follows_acls(principal))
         findings = [_not_copied("ACLs", f"those of {some_names(others)}", "acls.include")] if others else []
@@ -395,13 +395,13 @@ class SourceInventory:
 
     async def _users(self) -> list[LinkFinding]:
         request = DescribeUserScramCredentialsRequest(users=[])  # Kafka does not answer null if it refuses the request
-        answer = await self._source.ask(request, DescribeUserScramCredentialsResponse, lane=OPTIONAL)
+        answer = await self._source.ask(request, DescribeUserScramCredentialsResponse, channel=OPTIONAL)
         check(answer.error_code, "")
         unknown = sorted({user.user for user in answer.results} - {name for name, _ in self._image.security.scram})
         return [_not_copied("users", f"the passwords of {some_names(unknown)}", "`user create`")] if unknown else []
 
     async def _quotas(self) -> list[LinkFinding]:
-        answer = await self._source.ask(DescribeClientQuotasRequest(), DescribeClientQuotasResponse, lane=OPTIONAL)
+        answer = await self._source.ask(DescribeClientQuotasRequest(), DescribeClientQuotasResponse, channel=OPTIONAL)
         check(answer.error_code, "")
         count = len(answer.entries or ())
         return [_not_copied("quotas", f"the source's quotas ({count})", "`quota alter`")] if count else []
@@ -416,7 +416,7 @@ class SourceInventory:
     async def _transactional_ids(self) -> dict[int, list[str]]:
         """Returns them by their coordinators."""
         return {
-            broker: await self._source.read(ListTransactionsRequest(), _ids_in, broker, lane=OPTIONAL)
+            broker: await self._source.read(ListTransactionsRequest(), _ids_in, broker, channel=OPTIONAL)
             for broker in await self._source.brokers()
         }
 
@@ -427,7 +427,7 @@ class SourceInventory:
         broker = min(broker.node_id for broker in answer.brokers)
         (request,) = settings_requests([str(broker)], BROKER_SETTINGS, ConfigKind.BROKER)
         try:
-            described = (await self._source.read(request, read_settings, broker, lane=_BROKERS)).get(str(broker))
+            described = (await self._source.read(request, read_settings, broker, channel=_BROKERS)).get(str(broker))
         except ClientError:
             described = None  # managed services may close the connection
         if not described or isinstance(described, ErrorCode):
@@ -448,7 +448,7 @@ class SourceInventory:
         try:
             for broker, ids in (await self._transactional_ids()).items():
                 request = DescribeTransactionsRequest(transactional_ids=ids)
-                timeouts += await self._source.read(request, _timeouts_in, broker, lane=OPTIONAL) if ids else []
+                timeouts += await self._source.read(request, _timeouts_in, broker, channel=OPTIONAL) if ids else []
         except (ApiError, ClientError):
             return None
         return max(timeouts)

@@ -43,22 +43,22 @@ _THROTTLED_SECONDS: Final = 60.0
 """Time for which the batches of a throttled producer wait, whatever the timeout of their request."""
 _CHECK_EVERY: Final = 0.1
 _IDLE_QUEUE_SECONDS: Final = 2.0
-_IDLE_LANE_SECONDS: Final = 60.0
+_IDLE_CHANNEL_SECONDS: Final = 60.0
 _FEW_IN_FLIGHT: Final = 5
-"""Requests of a lane in flight, from which on batches wait to share a request with those of other partitions."""
+"""Requests of a channel in flight, from which on batches wait to share a request with those of other partitions."""
 _MOST_IN_FLIGHT: Final = 96
 """The limit if a partition has several batches waiting, because a request takes only one batch of each partition."""
 _MOST_BYTES: Final = 8 * 1024 * 1024
 """Size of a request at which no further batch is added."""
 _SLOTS: Final = 8
-"""Lanes for one client id, which many producers share: librdkafka's default is `rdkafka`."""
-_MOST_LANES: Final = 256
+"""Channels for one client id, which many producers share: librdkafka's default is `rdkafka`."""
+_MOST_CHANNELS: Final = 256
 _SHARED: Final = Sender("", 0)
-"""Producers beyond `_MOST_LANES` share a lane with the link's own client id."""
+"""Producers beyond `_MOST_CHANNELS` share a channel with the link's own client id."""
 
 
 @dataclass(slots=True, eq=False)
-class _ProducerLane:
+class _ProducerChannel:
     producer: SourceProducer
     active_at: float
     """Time of the latest answer, or of the first request after a rest."""
@@ -88,10 +88,10 @@ class WriteForwarder:
         self._held: list[MirrorWrites] = []
         self._waiting: dict[_Stream, None] = {}
         """Streams with batches to send."""
-        self._lanes: dict[tuple[int, Sender], _ProducerLane] = {}
+        self._channels: dict[tuple[int, Sender], _ProducerChannel] = {}
         """By broker of the source, and sender."""
-        self._latest_lanes: dict[ForwardQueue[ForwardedBatch], _ProducerLane] = {}
-        """The lane that each queue used last. Its batches in flight are all on this lane."""
+        self._latest_channels: dict[ForwardQueue[ForwardedBatch], _ProducerChannel] = {}
+        """The channel that each queue used last. Its batches in flight are all on this channel."""
         self._due = asyncio.Event()
         self._answered = asyncio.Event()
         """Set with the next answers to producers."""
@@ -165,10 +165,10 @@ class WriteForwarder:
                     if self._clock.monotonic() >= next_check:
                         next_check = self._clock.monotonic() + _CHECK_EVERY
                         self._check_mirrors()
-                        self._check_lanes()
-                    for lane, streams in self._ready_streams().items():
-                        self._fill(lane, streams, tasks)
-                    await set_within(self._due, _CHECK_EVERY if self._mirrors or self._lanes else None)
+                        self._check_channels()
+                    for channel, streams in self._ready_streams().items():
+                        self._fill(channel, streams, tasks)
+                    await set_within(self._due, _CHECK_EVERY if self._mirrors or self._channels else None)
         finally:
             self._refuse_all()
 
@@ -181,10 +181,10 @@ class WriteForwarder:
         self._mirrors.clear()
 
     def _refuse_all(self) -> None:
-        for lane in self._lanes.values():
-            lane.producer.close()
-        self._lanes.clear()
-        self._latest_lanes.clear()
+        for channel in self._channels.values():
+            channel.producer.close()
+        self._channels.clear()
+        self._latest_channels.clear()
         for writes in list(self._mirrors.values()):
             writes.refuse_all("the link stops: retry")
         self._note_answers()
@@ -195,9 +195,9 @@ class WriteForwarder:
         self._held = [writes for writes in self._held if writes.held_in is not None]
         return any(more)
 
-    def _ready_streams(self) -> Mapping[_ProducerLane, list[_Stream]]:
-        """Returns the streams whose next batch may go, by lane."""
-        ready = defaultdict[_ProducerLane, list[_Stream]](list)
+    def _ready_streams(self) -> Mapping[_ProducerChannel, list[_Stream]]:
+        """Returns the streams whose next batch may go, by channel."""
+        ready = defaultdict[_ProducerChannel, list[_Stream]](list)
         for stream in list(self._waiting):
             writes, sender, queue = stream
             if not queue.waiting:
@@ -208,37 +208,37 @@ class WriteForwarder:
                 broker = self._follower.broker_of(writes.key)
                 if broker is None:
                     continue
-                lane = self._lane(broker, sender)
-                if not queue.in_flight or self._latest_lanes[queue] is lane:
-                    self._latest_lanes[queue] = lane
-                    ready[lane].append(stream)
+                channel = self._channel(broker, sender)
+                if not queue.in_flight or self._latest_channels[queue] is channel:
+                    self._latest_channels[queue] = channel
+                    ready[channel].append(stream)
         return ready
 
-    def _lane(self, broker: int, sender: Sender) -> _ProducerLane:
-        if (broker, sender) not in self._lanes and len(self._lanes) >= _MOST_LANES:
+    def _channel(self, broker: int, sender: Sender) -> _ProducerChannel:
+        if (broker, sender) not in self._channels and len(self._channels) >= _MOST_CHANNELS:
             sender = _SHARED
-        lane = self._lanes.get((broker, sender))
-        if lane is None:
+        channel = self._channels.get((broker, sender))
+        if channel is None:
             producer = SourceProducer(self._source, broker, sender.client_id, self._clock)
-            lane = self._lanes[broker, sender] = _ProducerLane(producer, self._clock.monotonic())
-        return lane
+            channel = self._channels[broker, sender] = _ProducerChannel(producer, self._clock.monotonic())
+        return channel
 
-    def _fill(self, lane: _ProducerLane, streams: Sequence[_Stream], tasks: asyncio.TaskGroup) -> None:
-        """Sends as many requests as the lane takes now."""
-        if lane.is_opening:
+    def _fill(self, channel: _ProducerChannel, streams: Sequence[_Stream], tasks: asyncio.TaskGroup) -> None:
+        """Sends as many requests as the channel takes now."""
+        if channel.is_opening:
             return
-        if lane.producer.is_throttled or not lane.producer.is_open:
-            if not lane.in_flight:
-                lane.is_opening = True
-                tasks.create_task(self._open(lane, streams), name="connect to pass writes on")
+        if channel.producer.is_throttled or not channel.producer.is_open:
+            if not channel.in_flight:
+                channel.is_opening = True
+                tasks.create_task(self._open(channel, streams), name="connect to pass writes on")
             return
-        if not lane.in_flight:
-            lane.active_at = self._clock.monotonic()
-        while streams and lane.in_flight < _MOST_IN_FLIGHT:
-            if lane.in_flight >= _FEW_IN_FLIGHT and all(len(stream.queue.waiting) == 1 for stream in streams):
+        if not channel.in_flight:
+            channel.active_at = self._clock.monotonic()
+        while streams and channel.in_flight < _MOST_IN_FLIGHT:
+            if channel.in_flight >= _FEW_IN_FLIGHT and all(len(stream.queue.waiting) == 1 for stream in streams):
                 return
-            lane.in_flight += 1
-            tasks.create_task(self._send(lane, self._next_request(streams)), name="pass writes on")
+            channel.in_flight += 1
+            tasks.create_task(self._send(channel, self._next_request(streams)), name="pass writes on")
             streams = [stream for stream in streams if stream.may_send()]
 
     def _next_request(self, streams: Sequence[_Stream]) -> dict[MirrorWrites, tuple[_Stream, ForwardedBatch]]:
@@ -254,22 +254,24 @@ class WriteForwarder:
                 self._waiting[stream] = self._waiting.pop(stream)  # behind the streams that had no room
         return chosen
 
-    async def _open(self, lane: _ProducerLane, streams: Sequence[_Stream]) -> None:
+    async def _open(self, channel: _ProducerChannel, streams: Sequence[_Stream]) -> None:
         try:
-            await lane.producer.open()
+            await channel.producer.open()
         except ClientError as problem:
             for stream in streams:
                 stream.queue.problem = str(problem)
                 self._follower.locate_again(stream.writes.key)
             await sleep(_CHECK_EVERY)
         finally:
-            lane.is_opening = False
+            channel.is_opening = False
             self._due.set()
 
-    async def _send(self, lane: _ProducerLane, chosen: Mapping[MirrorWrites, tuple[_Stream, ForwardedBatch]]) -> None:
+    async def _send(
+        self, channel: _ProducerChannel, chosen: Mapping[MirrorWrites, tuple[_Stream, ForwardedBatch]]
+    ) -> None:
         batches = {writes.place: batch.records for writes, (_, batch) in chosen.items()}
         try:
-            answers = await lane.producer.produce(batches, _ACK_MS)
+            answers = await channel.producer.produce(batches, _ACK_MS)
         except ClientError as problem:
             for writes, (stream, batch) in chosen.items():
                 self._follower.locate_again(writes.key)
@@ -278,8 +280,8 @@ class WriteForwarder:
             for writes, (stream, batch) in chosen.items():
                 self._take(stream, batch, answers[writes.place])
         self._waiting |= {stream: None for stream, _ in chosen.values() if stream.queue.waiting}
-        lane.in_flight -= 1
-        lane.active_at = self._clock.monotonic()
+        channel.in_flight -= 1
+        channel.active_at = self._clock.monotonic()
         if self._waiting:
             self._due.set()
         self._note_answers()
@@ -317,35 +319,35 @@ class WriteForwarder:
             writes.answer_confirmed()
             for sender, queue in list(writes.queues.items()):
                 if not queue.is_empty:
-                    self._allow_for_lane(queue, now)
+                    self._allow_for_channel(queue, now)
                     writes.refuse(queue.expire(now))
                 elif now > queue.progress_at + _IDLE_QUEUE_SECONDS:
                     del writes.queues[sender]
-                    self._latest_lanes.pop(queue, None)
+                    self._latest_channels.pop(queue, None)
             if writes.is_idle:
                 del self._mirrors[partition]
         self._note_answers()
 
-    def _allow_for_lane(self, queue: ForwardQueue[ForwardedBatch], now: float) -> None:
-        """Lets batches wait for a busy or throttled lane, as they would in a connection to the source itself."""
-        lane = self._latest_lanes.get(queue)
-        if lane is None or queue.problem:
+    def _allow_for_channel(self, queue: ForwardQueue[ForwardedBatch], now: float) -> None:
+        """Lets batches wait for a busy or throttled channel, as they would in a connection to the source itself."""
+        channel = self._latest_channels.get(queue)
+        if channel is None or queue.problem:
             return
-        if lane.in_flight or lane.producer.is_throttled:
+        if channel.in_flight or channel.producer.is_throttled:
             queue.progress_at = now
-        if lane.producer.is_throttled:
+        if channel.producer.is_throttled:
             for batch in queue.batches():
                 if batch.answer.by_replicas:
                     batch.answer.by_replicas = False  # after a timeout, the producer would write it twice
                     batch.deadline = max(batch.deadline, now + _THROTTLED_SECONDS)
 
-    def _check_lanes(self) -> None:
+    def _check_channels(self) -> None:
         """Closes connections that are silent or idle."""
         now = self._clock.monotonic()
-        for key, lane in list(self._lanes.items()):
-            quiet_seconds = now - max(lane.active_at, lane.producer.throttled_until)
-            if lane.in_flight and quiet_seconds > _SILENT_SECONDS:
-                lane.producer.close()
-            elif not lane.in_flight and not lane.is_opening and quiet_seconds > _IDLE_LANE_SECONDS:
-                lane.producer.close()
-                del self._lanes[key]
+        for key, channel in list(self._channels.items()):
+            quiet_seconds = now - max(channel.active_at, channel.producer.throttled_until)
+            if channel.in_flight and quiet_seconds > _SILENT_SECONDS:
+                channel.producer.close()
+            elif not channel.in_flight and not channel.is_opening and quiet_seconds > _IDLE_CHANNEL_SECONDS:
+                channel.producer.close()
+                del self._channels[key]

@@ -9,7 +9,7 @@ from uuid import UUID
 from sprawl.base.client.topic_client import Leader
 from sprawl.base.config.tables import TABLE_MODE
 from sprawl.broker.coordinators.topic import CoordinatorTopic
-from sprawl.broker.internal_topics.common_topic import NodeLane, TopicDependencies
+from sprawl.broker.internal_topics.common_topic import NodeChannel, TopicDependencies
 from sprawl.broker.partitions.manager import PartitionManager
 from sprawl.broker.partitions.partition import READ_COMMITTED
 from sprawl.cluster.metadata.image import MetadataImage, TopicImage
@@ -21,20 +21,20 @@ if TYPE_CHECKING:
 
 GROUP: Final = "sprawl-table-"
 """Beginning of the names of the groups that show how far tables are."""
-_LANE: Final = "tables"
+_CHANNEL: Final = "tables"
 _SECONDS: Final = 30.0
 """Until a request to another node fails."""
 _BYTES_IN_FILE: Final = 32 * 1024 * 1024
 """Takes two turns of the event loop, and half a second of the process that converts the records of all tables."""
 
 
-class NodeRequests(NodeLane):
+class NodeRequests(NodeChannel):
     """The cluster as a table writer needs it, by the connections between nodes."""
 
     def __init__(
         self, dependencies: TopicDependencies, groups: CoordinatorTopic[Any], partitions: PartitionManager
     ) -> None:
-        super().__init__(dependencies, _LANE, _SECONDS)
+        super().__init__(dependencies, _CHANNEL, _SECONDS)
         self._partitions = partitions
         self._groups = groups
 
