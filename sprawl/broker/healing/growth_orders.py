@@ -10,7 +10,7 @@ from sprawl.base.runtime.turns import in_turns
 from sprawl.base.security.access import CLUSTER, Authorizer, Operation, Requester, check_access
 from sprawl.broker.events.event_log import Audit
 from sprawl.cluster.controller.controller import Controller
-from sprawl.cluster.controller.topic_changes import Ground
+from sprawl.cluster.controller.topic_changes import DecisionContext
 from sprawl.cluster.controller.wanted_replicas import NOTES_AT_ONCE, Shortage, WantedReplicas, fewest_replicas
 from sprawl.cluster.metadata.image import MetadataImage, TopicImage
 from sprawl.cluster.metadata.own_settings import topic_settings
@@ -27,7 +27,7 @@ class GrowthOrders:
     async def grow(self, requester: Requester, order: GrowthOrder) -> list[GrowingTopic]:
         """Returns the topics that have fewer replicas than ordered. Raises `ApiError`."""
         check_access(self._authorizer, requester, Operation.ALTER, CLUSTER)
-        image = self._controller.ground().image
+        image = self._controller.context().image
         growing: list[GrowingTopic] = []
         notes: list[WantedReplicas] = []
         async for name in in_turns(sorted(set(order.topics) or image.topics)):
@@ -53,5 +53,5 @@ def _why_left_out(image: MetadataImage, topic: TopicImage) -> str:
     return "is diskless, and needs only one replica" if topic_settings(image, topic.name).is_diskless else ""
 
 
-def _records(notes: Sequence[WantedReplicas], _: Ground) -> list[MetadataRecord]:
+def _records(notes: Sequence[WantedReplicas], _: DecisionContext) -> list[MetadataRecord]:
     return [wanted.note() for wanted in notes]

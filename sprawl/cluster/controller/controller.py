@@ -39,7 +39,7 @@ from sprawl.cluster.controller.isr_changes import IsrChange, alter_partition
 from sprawl.cluster.controller.leadership import RulesOf
 from sprawl.cluster.controller.security_changes import QuotaChange, ScramChange, alter_quotas
 from sprawl.cluster.controller.slow_disks import step_aside, stepped_aside
-from sprawl.cluster.controller.topic_changes import Ground, NewPartitions, Placement, WantedTopic
+from sprawl.cluster.controller.topic_changes import DecisionContext, NewPartitions, Placement, WantedTopic
 from sprawl.cluster.controller.voter_changes import VoterChanges
 from sprawl.cluster.metadata.capabilities import Capability, require
 from sprawl.cluster.metadata.deleted_topics import note_deletion
@@ -104,7 +104,7 @@ class Controller:
 
         def decide(image: MetadataImage, request: WantedTopic) -> list[MetadataRecord]:
             topic_id = new_uuid(self._runtime.token_bytes, image.topics_by_id)
-            records = topic_changes.create_topic(self.ground(), request, topic_id)
+            records = topic_changes.create_topic(self.context(), request, topic_id)
             charge(_new_partitions(records))
             return records
 
@@ -114,7 +114,7 @@ class Controller:
         self, requests: Sequence[NewPartitions], *, validate_only: bool = False, charge: Charge = lambda _: None
     ) -> list[TopicImage | ApiError]:
         def decide(image: MetadataImage, request: NewPartitions) -> list[MetadataRecord]:
-            records = topic_changes.create_partitions(self.ground(), request)
+            records = topic_changes.create_partitions(self.context(), request)
             charge(_new_partitions(records))
             return records
 
@@ -124,7 +124,7 @@ class Controller:
         """Returns each deleted topic as it was, or the error."""
 
         def decide(image: MetadataImage, topic_id: UUID) -> list[MetadataRecord]:
-            records = topic_changes.delete_topic(self.ground(), topic_id)
+            records = topic_changes.delete_topic(self.context(), topic_id)
             topic = image.topics_by_id[topic_id]
             if self._settings.broker(image).sprawl_deleted_topic_retention_ms and not topic.internal:
                 records += note_deletion(image, topic, self._runtime.clock.agreed_ms())
@@ -201,7 +201,7 @@ class Controller:
         return await self._each(requests, decide, lambda _, __, request: request[0], validate_only)
 
     def _inherited(self, target: ConfigTarget) -> BrokerConfig:
-        return self._settings.static if target.kind is ConfigKind.BROKER else self.ground().broker
+        return self._settings.static if target.kind is ConfigKind.BROKER else self.context().broker
 
     def _with_leaders(self, image: MetadataImage, changes: list[MetadataRecord]) -> list[MetadataRecord]:
         """Adds changes of leaders that follow from changed settings, so that both take effect together."""
@@ -311,15 +311,15 @@ class Controller:
 
     # Changes of the metadata
 
-    def commit(self, decide: Callable[[Ground], list[MetadataRecord]]) -> asyncio.Future[MetadataImage]:
+    def commit(self, decide: Callable[[DecisionContext], list[MetadataRecord]]) -> asyncio.Future[MetadataImage]:
         """Decides on the newest image. Await the result until the records are committed. Raises `ApiError`."""
         self._quorum.check_in_charge()
-        return self._quorum.propose(decide(self.ground()))
+        return self._quorum.propose(decide(self.context()))
 
-    def ground(self) -> Ground:
+    def context(self) -> DecisionContext:
         """Returns the facts on which the controller decides now."""
         image = self._quorum.proposed
-        return Ground(image, self._settings.broker(image), self._placement)
+        return DecisionContext(image, self._settings.broker(image), self._placement)
 
     async def _each(
         self,

@@ -71,7 +71,7 @@ class NewPartitions:
 
 
 @dataclass(frozen=True, slots=True)
-class Ground:
+class DecisionContext:
     """Facts that decisions on topics use."""
 
     image: MetadataImage
@@ -83,44 +83,46 @@ class Ground:
 
 
 def create_topic(
-    ground: Ground, request: WantedTopic, topic_id: UUID, by: Actor = Actor.CLIENT
+    context: DecisionContext, request: WantedTopic, topic_id: UUID, by: Actor = Actor.CLIENT
 ) -> list[MetadataRecord]:
     """Raises `ApiError`."""
-    image = ground.image
+    image = context.image
     if request.name in image.topics:
         raise ApiError(ErrorCode.TOPIC_ALREADY_EXISTS, f"Topic '{request.name}' already exists.")
     check_new_topic_name(request.name, image.lookalikes)
-    new = _with_settings(ground, request, by)
+    new = _with_settings(context, request, by)
     if request.partitions == DEFAULT and not request.assignments and (partner := delays.partner_of(new)):
         request = replace(request, partitions=len(partner.partitions))
-    is_unnamed = request.replication_factor == DEFAULT and not request.assignments and not ground.broker.names_replicas
+    is_unnamed = request.replication_factor == DEFAULT and not request.assignments and not context.broker.names_replicas
     follows_machines = is_unnamed and not new.own.is_diskless
     if follows_machines:
-        request = replace(request, replication_factor=default_replicas(image, ground.broker))
-    homes = _assigned(ground, request) if request.assignments else _placed(ground, request, topic_id)
-    _check_limits(ground, len(homes))
+        request = replace(request, replication_factor=default_replicas(image, context.broker))
+    homes = _assigned(context, request) if request.assignments else _placed(context, request, topic_id)
+    _check_limits(context, len(homes))
     topic = TopicImage(request.name, topic_id, (), request.name in INTERNAL_TOPICS)
     records: list[MetadataRecord] = [TopicRecord(name=topic.name, topic_id=topic.id)]
     records += admit(None, replace(new, partitions=len(homes), replicas=len(homes[0])), by).records
-    records += _partition_records(ground, topic, new.config, 0, homes)
+    records += _partition_records(context, topic, new.config, 0, homes)
     if follows_machines and request.replication_factor < WANTED_REPLICAS and not topic.is_own:
         records.append(WantedReplicas(topic_id, WANTED_REPLICAS, Shortage.MACHINES).note())
     return records
 
 
-def create_partitions(ground: Ground, request: NewPartitions, by: Actor = Actor.CLIENT) -> list[MetadataRecord]:
+def create_partitions(
+    context: DecisionContext, request: NewPartitions, by: Actor = Actor.CLIENT
+) -> list[MetadataRecord]:
     """The delay topics of the topic get as many partitions. Raises `ApiError`."""
-    records = _more_partitions(ground, request, by)
-    for delay_topic in delays.delay_topics_of(ground.image, request.topic):
+    records = _more_partitions(context, request, by)
+    for delay_topic in delays.delay_topics_of(context.image, request.topic):
         if len(delay_topic.partitions) < request.count:
-            grown = replace(ground, image=apply(ground.image, records, offset=ground.image.offset))
+            grown = replace(context, image=apply(context.image, records, offset=context.image.offset))
             records += _more_partitions(grown, NewPartitions(delay_topic.name, request.count), by)
     return records
 
 
-def _more_partitions(ground: Ground, request: NewPartitions, by: Actor) -> list[MetadataRecord]:
+def _more_partitions(context: DecisionContext, request: NewPartitions, by: Actor) -> list[MetadataRecord]:
     """Raises `ApiError`."""
-    topic = ground.image.topics.get(request.topic)
+    topic = context.image.topics.get(request.topic)
     if topic is None:
         raise ApiError(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, f"There is no topic '{request.topic}'.")
     present = len(topic.partitions)
@@ -138,13 +140,13 @@ def _more_partitions(ground: Ground, request: NewPartitions, by: Actor) -> list[
             f"'{topic.name}' cannot get more partitions, because their number determines where its records are.",
         )
     additional = request.count - present
-    _check_limits(ground, additional)
-    before = ground.topic(topic.name)
+    _check_limits(context, additional)
+    before = context.topic(topic.name)
     admit(before, replace(before, partitions=request.count), by)
     replication_factor = before.replicas
     if request.assignments is None:
-        homes = ground.placement.propose(
-            topic.id, range(present, request.count), replication_factor, list(ground.image.brokers.values())
+        homes = context.placement.propose(
+            topic.id, range(present, request.count), replication_factor, list(context.image.brokers.values())
         )
     else:
         if len(request.assignments) != additional:
@@ -156,24 +158,24 @@ def _more_partitions(ground: Ground, request: NewPartitions, by: Actor) -> list[
             )
         homes = [tuple(brokers) for brokers in request.assignments]
         for brokers in homes:
-            _check_assignment(ground.image, brokers, replication_factor)
-    return _partition_records(ground, topic, before.config, present, homes)
+            _check_assignment(context.image, brokers, replication_factor)
+    return _partition_records(context, topic, before.config, present, homes)
 
 
-def delete_topic(ground: Ground, topic_id: UUID) -> list[MetadataRecord]:
+def delete_topic(context: DecisionContext, topic_id: UUID) -> list[MetadataRecord]:
     """Raises `ApiError`."""
-    image = ground.image
+    image = context.image
     topic = image.topics_by_id.get(topic_id)
     if topic is None:
         raise ApiError(ErrorCode.UNKNOWN_TOPIC_ID, f"There is no topic with the id {topic_id}.")
-    admit(ground.topic(topic.name), None, Actor.CLIENT)
+    admit(context.topic(topic.name), None, Actor.CLIENT)
     records: list[MetadataRecord] = [RemoveTopicRecord(topic_id=topic_id)]
     if topic.name == SCHEMAS_TOPIC:
         records.append(floor_record(above_lost_schemas(schema_id_floor(image))))
     return records
 
 
-def _with_settings(ground: Ground, request: WantedTopic, by: Actor) -> JudgedTopic:
+def _with_settings(context: DecisionContext, request: WantedTopic, by: Actor) -> JudgedTopic:
     """Returns the new topic, still without partitions. Raises `ApiError`."""
     missing = sorted(name for name, value in request.configs.items() if value is None)
     if missing:
@@ -181,14 +183,14 @@ def _with_settings(ground: Ground, request: WantedTopic, by: Actor) -> JudgedTop
     # A client may send a copy of the settings of a promoted topic. Its history does not concern the new topic.
     ignored = HISTORY if by is Actor.CLIENT else ()
     configs = {name: value for name, value in request.configs.items() if value is not None and name not in ignored}
-    empty = JudgedTopic.new(ground.image, ground.broker, request.name, 0, 0, OwnTopicSettings.parse({}))
-    configs = without_repeated_defaults(ground.broker, empty.own, configs)
+    empty = JudgedTopic.new(context.image, context.broker, request.name, 0, 0, OwnTopicSettings.parse({}))
+    configs = without_repeated_defaults(context.broker, empty.own, configs)
     new = empty.changed(configs)
     initial = {**tiered.initial_settings(new), **delays.initial_settings(new), **diskless.initial_settings(new)}
     return empty.changed(initial | configs) if initial else new
 
 
-def _placed(ground: Ground, request: WantedTopic, topic_id: UUID) -> list[tuple[int, ...]]:
+def _placed(context: DecisionContext, request: WantedTopic, topic_id: UUID) -> list[tuple[int, ...]]:
     if request.replication_factor == 0 or request.replication_factor < DEFAULT:
         raise ApiError(
             ErrorCode.INVALID_REPLICATION_FACTOR,
@@ -199,9 +201,9 @@ def _placed(ground: Ground, request: WantedTopic, topic_id: UUID) -> list[tuple[
             ErrorCode.INVALID_PARTITIONS,
             f"The number of partitions must be at least 1, or -1 for the default; it is {request.partitions}.",
         )
-    count = ground.broker.num_partitions if request.partitions == DEFAULT else request.partitions
+    count = context.broker.num_partitions if request.partitions == DEFAULT else request.partitions
     replication_factor = (
-        ground.broker.default_replication_factor
+        context.broker.default_replication_factor
         if request.replication_factor == DEFAULT
         else request.replication_factor
     )
@@ -210,11 +212,11 @@ def _placed(ground: Ground, request: WantedTopic, topic_id: UUID) -> list[tuple[
             ErrorCode.INVALID_REPLICATION_FACTOR,
             f"default.replication.factor is {replication_factor} on the controller: name a replication factor.",
         )
-    _check_limits(ground, count)
-    return ground.placement.propose(topic_id, range(count), replication_factor, list(ground.image.brokers.values()))
+    _check_limits(context, count)
+    return context.placement.propose(topic_id, range(count), replication_factor, list(context.image.brokers.values()))
 
 
-def _assigned(ground: Ground, request: WantedTopic) -> list[tuple[int, ...]]:
+def _assigned(context: DecisionContext, request: WantedTopic) -> list[tuple[int, ...]]:
     if request.replication_factor != DEFAULT or request.partitions != DEFAULT:
         raise ApiError(
             ErrorCode.INVALID_REQUEST,
@@ -225,7 +227,7 @@ def _assigned(ground: Ground, request: WantedTopic) -> list[tuple[int, ...]]:
         if index in homes:
             raise ApiError(ErrorCode.INVALID_REPLICA_ASSIGNMENT, f"Partition {index} is assigned twice.")
         first = next(iter(homes.values()), None)
-        _check_assignment(ground.image, brokers, None if first is None else len(first))
+        _check_assignment(context.image, brokers, None if first is None else len(first))
         homes[index] = tuple(brokers)
     if sorted(homes) != list(range(len(homes))):
         raise ApiError(
@@ -255,13 +257,13 @@ def _check_assignment(image: MetadataImage, brokers: Sequence[int], replication_
         raise ApiError(ErrorCode.INVALID_REPLICA_ASSIGNMENT, problem)
 
 
-def _check_limits(ground: Ground, added: int) -> None:
+def _check_limits(context: DecisionContext, added: int) -> None:
     if added > _PARTITIONS_PER_REQUEST:
         raise ApiError(
             ErrorCode.POLICY_VIOLATION,
             f"{added} partitions exceed the limit of one request: add at most {_PARTITIONS_PER_REQUEST} at a time.",
         )
-    left = _PARTITIONS_MOST - ground.image.partition_count
+    left = _PARTITIONS_MOST - context.image.partition_count
     if added > left:
         raise ApiError(
             ErrorCode.POLICY_VIOLATION,
@@ -270,12 +272,12 @@ def _check_limits(ground: Ground, added: int) -> None:
 
 
 def _partition_records(
-    ground: Ground, topic: TopicImage, config: TopicConfig, first: int, homes: Sequence[tuple[int, ...]]
+    context: DecisionContext, topic: TopicImage, config: TopicConfig, first: int, homes: Sequence[tuple[int, ...]]
 ) -> list[MetadataRecord]:
     """Lets replicas on inactive brokers lead later, if too few others are in sync to commit records before."""
-    brokers = ground.image.brokers
-    slow = frozenset() if config.diskless_enable else stepped_aside(ground.image)
-    min_isr = copies_needed(ground.image, topic.name, config.min_insync_replicas)
+    brokers = context.image.brokers
+    slow = frozenset() if config.diskless_enable else stepped_aside(context.image)
+    min_isr = copies_needed(context.image, topic.name, config.min_insync_replicas)
     records: list[MetadataRecord] = []
     for index, replicas in enumerate(homes, first):
         isr = tuple(broker for broker in replicas if brokers[broker].active)
@@ -294,7 +296,7 @@ def _partition_records(
             replicas=replicas,
             isr=isr,
             eligible_leader_replicas=() if can_commit else tuple(each for each in replicas if each not in isr),
-            directories=tuple(ground.image.only_directory(broker) for broker in replicas),
+            directories=tuple(context.image.only_directory(broker) for broker in replicas),
         )
         records.append(partition_record(topic, partition))
     return records

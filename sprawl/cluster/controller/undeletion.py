@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from sprawl.base.contract.deleted_topics import KeptLog
-from sprawl.cluster.controller.topic_changes import Ground, check_new_topic_name, delete_topic
+from sprawl.cluster.controller.topic_changes import DecisionContext, check_new_topic_name, delete_topic
 from sprawl.cluster.controller.topic_rules.gate import TopicAdmission, admit
 from sprawl.cluster.controller.topic_rules.outcome import Actor, JudgedTopic
 from sprawl.cluster.metadata.capabilities import Capability, require, supports
@@ -42,9 +42,9 @@ class Undeletion:
     """True if a topic that has the name is deleted in exchange."""
 
 
-def topic_to_replace(ground: Ground, deleted: DeletedTopic, wanted: Undeletion) -> TopicImage | None:
+def topic_to_replace(context: DecisionContext, deleted: DeletedTopic, wanted: Undeletion) -> TopicImage | None:
     """Returns the topic that has the name now, and is deleted in exchange. Raises `ApiError` if it must stay."""
-    image, broker = ground.image, ground.broker
+    image, broker = context.image, context.broker
     newcomer = image.topics.get(wanted.name)
     if newcomer is None:
         return None
@@ -135,32 +135,32 @@ def _longest_logs(index: int, partition: DeletedPartition, holdings: Holdings) -
     return {node: log for node, log in logs.items() if log.end == newest}
 
 
-def admit_again(ground: Ground, deleted: DeletedTopic, name: str) -> TopicAdmission:
+def admit_again(context: DecisionContext, deleted: DeletedTopic, name: str) -> TopicAdmission:
     """Returns the settings with which a topic comes back, and what the operator must know about them."""
     replicas = len(next(deleted.partitions()).replicas)
-    topic = JudgedTopic.new(ground.image, ground.broker, name, deleted.partition_count, replicas, deleted.settings)
-    if name != deleted.name or topic.own.linked.link not in ground.image.configured(ConfigKind.LINK):
+    topic = JudgedTopic.new(context.image, context.broker, name, deleted.partition_count, replicas, deleted.settings)
+    if name != deleted.name or topic.own.linked.link not in context.image.configured(ConfigKind.LINK):
         topic = topic.changed(dict.fromkeys(LINKS_OWN))
     return admit(None, topic, Actor.UNDELETE)
 
 
 def undelete(
-    ground: Ground, deleted: DeletedTopic, wanted: Undeletion, holdings: Holdings, now_ms: int
+    context: DecisionContext, deleted: DeletedTopic, wanted: Undeletion, holdings: Holdings, now_ms: int
 ) -> list[MetadataRecord]:
     """Raises `ApiError`."""
-    image, name = ground.image, wanted.name
+    image, name = context.image, wanted.name
     check_may_return(image, deleted, name)
-    newcomer = topic_to_replace(ground, deleted, wanted)
+    newcomer = topic_to_replace(context, deleted, wanted)
     if missing := missing_partitions(image, deleted, holdings):
         raise ApiError(ErrorCode.REPLICA_NOT_AVAILABLE, f"Topic '{deleted.name}' cannot be undeleted now: {missing}.")
     topic = TopicImage(name, deleted.id, (), internal=False)
     records: list[MetadataRecord] = []
     known_epoch = -1  # clients ignore leaders with lower epochs than they know for the name
     if newcomer is not None:
-        records += delete_topic(ground, newcomer.id) + note_deletion(image, newcomer, now_ms)
+        records += delete_topic(context, newcomer.id) + note_deletion(image, newcomer, now_ms)
         known_epoch = max(partition.leader_epoch for partition in newcomer.partitions)
     records.append(TopicRecord(name=name, topic_id=topic.id))
-    records += admit_again(ground, deleted, name).records
+    records += admit_again(context, deleted, name).records
     hosts = _diskless_hosts(image)
     for index, former in enumerate(deleted.partitions()):
         if deleted.settings.is_diskless:

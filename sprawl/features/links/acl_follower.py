@@ -70,7 +70,7 @@ class AclFollower:
         settings = self._source.settings
         assert wanted is not None, "the first answer is news"
         while self._done is not (before := self._image().security.acls):
-            await self._controller.commit(lambda ground: follow_acls(ground.image, self._link, settings, wanted))
+            await self._controller.commit(lambda context: follow_acls(context.image, self._link, settings, wanted))
             self._done = before
 
 

@@ -13,7 +13,13 @@ from uuid import UUID
 from sprawl.base.config.definitions import canonical
 from sprawl.base.config.delays import target_of
 from sprawl.base.config.topics import TOPIC_DEFINITIONS, TopicConfig
-from sprawl.cluster.controller.topic_changes import Ground, NewPartitions, WantedTopic, create_partitions, create_topic
+from sprawl.cluster.controller.topic_changes import (
+    DecisionContext,
+    NewPartitions,
+    WantedTopic,
+    create_partitions,
+    create_topic,
+)
 from sprawl.cluster.controller.topic_rules.gate import TopicAdmission, admit
 from sprawl.cluster.controller.topic_rules.outcome import Actor
 from sprawl.cluster.metadata.capabilities import Capability, require
@@ -101,18 +107,18 @@ def create_link(image: MetadataImage, name: str, settings: Mapping[str, str]) ->
 
 
 def promote_topic(
-    ground: Ground, topic: str, ends: Sequence[int], retention: Mapping[str, str], *, lost: bool = False
+    context: DecisionContext, topic: str, ends: Sequence[int], retention: Mapping[str, str], *, lost: bool = False
 ) -> TopicAdmission:
     """Makes a mirror an ordinary topic. Producers may write from the next leader epoch of its partitions on.
 
     `ends`: the end of each partition. `retention`: the source's settings, which the topic gets unless it has its own.
     `lost`: a failover. Raises `ApiError` if the topic has changed meanwhile, or a promotion would break a rule."""
-    image = ground.image
+    image = context.image
     mirror = linked_topic(image, topic)
     state = MirrorState.FAILED_OVER if lost else MirrorState.PROMOTED
     if not mirror.may_become(state) or len(image.topics[topic].partitions) != len(ends):
         raise _changed_meanwhile(topic)
-    before = ground.topic(topic)
+    before = context.topic(topic)
     follows = before.own.follows_retention
     taken = (
         retention if follows else {name: "-1" for name in RETENTION if name not in before.own}
@@ -137,11 +143,11 @@ def _has_promoted(image: MetadataImage, link: str) -> bool:
     return any(topic.link == link and topic.state is MirrorState.PROMOTED for topic in topics)
 
 
-def return_topic(ground: Ground, topic: str, link: str, source_epochs: Sequence[int]) -> list[MetadataRecord]:
+def return_topic(context: DecisionContext, topic: str, link: str, source_epochs: Sequence[int]) -> list[MetadataRecord]:
     """Makes a promoted topic a mirror of its former source again, which has all of its records.
 
     `source_epochs`: the leader epochs there. Raises `ApiError` if the topic has changed meanwhile."""
-    image = ground.image
+    image = context.image
     promoted = linked_topic(image, topic)
     present = image.topics[topic]
     if (promoted.state, promoted.link) != (MirrorState.PROMOTED, link) or len(present.partitions) != len(source_epochs):
@@ -151,7 +157,7 @@ def return_topic(ground: Ground, topic: str, link: str, source_epochs: Sequence[
         for partition, there in zip(present.partitions, source_epochs, strict=True)
     ]
     changes = {**LinkedTopic(MirrorState.FOLLOWING, link).settings(), EPOCHS: EpochShift.written(shifts)}
-    before = ground.topic(topic)
+    before = context.topic(topic)
     taken = taken_retention(image, link, present.id)
     if before.changed(taken).own.values == before.own.values:  # no operator has changed it since the promotion
         changes |= dict.fromkeys(taken)
@@ -181,14 +187,14 @@ def alter_link(image: MetadataImage, name: str, changes: Mapping[str, str | None
     return setting_records(ConfigKind.LINK, name, changes_between(present, wanted))
 
 
-def refresh_topics(ground: Ground, checked: MetadataImage, topics: Sequence[str]) -> list[MetadataRecord]:
+def refresh_topics(context: DecisionContext, checked: MetadataImage, topics: Sequence[str]) -> list[MetadataRecord]:
     """Deletes topics. The next look at the source creates them anew. Raises `ApiError` if they are not as `checked`."""
-    image = ground.image
+    image = context.image
     for topic in topics:
         links = {topic_settings(version, topic).values.get(LINK) for version in (image, checked)}
         if checked.topics[topic].id not in image.topics_by_id or len(links) > 1:
             raise _changed_meanwhile(topic)
-        admit(ground.topic(topic), None, Actor.LINK)
+        admit(context.topic(topic), None, Actor.LINK)
     return [RemoveTopicRecord(topic_id=image.topics[topic].id) for topic in topics]
 
 
@@ -225,14 +231,14 @@ def why_not_followed(image: MetadataImage, link: str, topic: SourceTopic) -> str
     return ""
 
 
-def follow_topic(ground: Ground, link: str, topic: SourceTopic, now_ms: int = 0) -> list[MetadataRecord]:
+def follow_topic(context: DecisionContext, link: str, topic: SourceTopic, now_ms: int = 0) -> list[MetadataRecord]:
     """Creates the mirror of a topic, or brings it in line with the source. Raises `ApiError`."""
-    image = ground.image
+    image = context.image
     if problem := why_not_followed(image, link, topic):
         raise ApiError(ErrorCode.TOPIC_ALREADY_EXISTS, problem)
     present = image.topics.get(topic.name)
     if present is None:
-        return _create_mirror(ground, link, topic, now_ms)
+        return _create_mirror(context, link, topic, now_ms)
     if present.id != topic.id:
         return stop_mirror(image, topic.name, MirrorState.RECREATED)
     mirror = linked_topic(image, topic.name)
@@ -240,10 +246,10 @@ def follow_topic(ground: Ground, link: str, topic: SourceTopic, now_ms: int = 0)
         return []
     records = _store(image, topic.name, LinkedTopic(MirrorState.FOLLOWING, link, stale=mirror.stale))
     if len(topic.epochs) > len(present.partitions):
-        added = create_partitions(ground, NewPartitions(topic.name, len(topic.epochs)), Actor.LINK)
+        added = create_partitions(context, NewPartitions(topic.name, len(topic.epochs)), Actor.LINK)
         records += _with_epochs(added, topic)
     if topic.settings is not None:
-        before = ground.topic(topic.name)
+        before = context.topic(topic.name)
         after = before.changed(dict.fromkeys(FOLLOWED) | _settings_to_follow(topic))
         try:
             records += admit(before, after, Actor.LINK).records
@@ -253,14 +259,14 @@ def follow_topic(ground: Ground, link: str, topic: SourceTopic, now_ms: int = 0)
     return records
 
 
-def _create_mirror(ground: Ground, link: str, topic: SourceTopic, now_ms: int) -> list[MetadataRecord]:
+def _create_mirror(context: DecisionContext, link: str, topic: SourceTopic, now_ms: int) -> list[MetadataRecord]:
     settings: dict[str, str | None] = {**_settings_to_follow(topic), LINK: link}
     if now_ms and TopicConfig.of(_settings_to_follow(topic)).compacts:
         settings[BEGUN] = str(now_ms)
     wanted = WantedTopic(topic.name, partitions=len(topic.epochs), configs=settings)
-    records = _with_epochs(create_topic(ground, wanted, topic.id, Actor.LINK), topic)
-    if ground.broker.log_diskless_enable:  # no other mirror begins in the cloud tier
-        _raise_above_former(records, ground.image.offset)
+    records = _with_epochs(create_topic(context, wanted, topic.id, Actor.LINK), topic)
+    if context.broker.log_diskless_enable:  # no other mirror begins in the cloud tier
+        _raise_above_former(records, context.image.offset)
     return records
 
 

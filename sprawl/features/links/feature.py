@@ -168,7 +168,7 @@ class LinksFeature(OptionalFeature):
             followers,
             groups,
             self._secrets(),
-            lambda link, source: survey(self._metadata.controller.ground(), nodes, link, source),
+            lambda link, source: survey(self._metadata.controller.context(), nodes, link, source),
         )
         metadata = self._metadata
         readers = NodeChannel(metadata.topic_dependencies, link_calls.VERIFY.name, _ORDER_SECONDS)

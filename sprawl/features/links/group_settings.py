@@ -18,7 +18,7 @@ from sprawl.base.runtime.turns import in_turns
 from sprawl.cluster.controller.config_changes import ConfigChange, ConfigOperation, ConfigTarget, alter
 from sprawl.cluster.controller.config_descriptions import ConfigSource
 from sprawl.cluster.controller.controller import Controller
-from sprawl.cluster.controller.topic_changes import Ground
+from sprawl.cluster.controller.topic_changes import DecisionContext
 from sprawl.cluster.metadata.image import ConfigKind
 from sprawl.cluster.metadata.own_settings import group_settings
 from sprawl.cluster.metadata.records import MetadataRecord
@@ -39,13 +39,13 @@ _LISTS_GROUPS: Final = 1
 """First version of ListConfigResources that lists groups, also those that have settings and do not exist yet."""
 
 
-async def read_group_settings(source: SourceCluster, ground: Ground) -> dict[str, dict[str, str] | ErrorCode]:
+async def read_group_settings(source: SourceCluster, context: DecisionContext) -> dict[str, dict[str, str] | ErrorCode]:
     """Returns the values that each group needs here, or the source's error. Raises `ApiError`, `ClientError`."""
     if await source.version_of(ConsumerGroupHeartbeatRequest) < 0:
         return {}  # groups have had settings only since that request
     kinds = {name: group.kind for name, group in (await list_groups(source)).items()}
     names = {name for name, kind in kinds.items() if kind in (SHARE, STREAMS)}
-    names |= kinds.keys() & set(ground.image.configured(ConfigKind.GROUP))
+    names |= kinds.keys() & set(context.image.configured(ConfigKind.GROUP))
     listed = None
     if await source.version_of(ListConfigResourcesRequest) >= _LISTS_GROUPS:
         request = ListConfigResourcesRequest(resource_types=[ConfigKind.GROUP])
@@ -58,7 +58,7 @@ async def read_group_settings(source: SourceCluster, ground: Ground) -> dict[str
     for describing in settings_requests(sorted(filter(source.settings.follows_group, names)), None, ConfigKind.GROUP):
         for name, settings in (await source.read(describing, read_settings)).items():
             groups[name] = (
-                settings if isinstance(settings, ErrorCode) else _needed(settings, kinds.get(name), ground.broker)
+                settings if isinstance(settings, ErrorCode) else _needed(settings, kinds.get(name), context.broker)
             )
     return groups
 
@@ -82,10 +82,10 @@ def _meaning(name: str, value: str) -> object:
 
 
 def follow_group_settings(
-    ground: Ground, group: str, needed: Mapping[str, str], before: Mapping[str, str] | None
+    context: DecisionContext, group: str, needed: Mapping[str, str], before: Mapping[str, str] | None
 ) -> list[MetadataRecord]:
     """`before`: the needed values at the last look. Leaves out values that this cluster refuses."""
-    present = group_settings(ground.image, group).values
+    present = group_settings(context.image, group).values
     changes = [
         ConfigChange(name, ConfigOperation.SET, value)
         for name, value in needed.items()
@@ -96,7 +96,7 @@ def follow_group_settings(
         for name, value in (before or {}).items()
         if name not in needed and text_of(present.get(name)) == value
     ]
-    change = partial(alter, ground.image, ground.broker, ConfigTarget(ConfigKind.GROUP, group))
+    change = partial(alter, context.image, context.broker, ConfigTarget(ConfigKind.GROUP, group))
     try:
         return change(changes) if changes else []
     except ApiError:
@@ -124,7 +124,7 @@ class GroupSettingsFollower:
 
     async def look(self) -> None:
         """Raises `ApiError`, `ClientError`."""
-        groups = await read_group_settings(self._source, self._controller.ground())
+        groups = await read_group_settings(self._source, self._controller.context())
         async for group in in_turns(list(groups), 16):
             needed = groups[group]
             if not isinstance(needed, ErrorCode):

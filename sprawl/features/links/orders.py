@@ -131,16 +131,16 @@ class LinkOrders:
         changes.create_link(self._quorum.proposed, name, settings)
         await self._checked(name, settings, {})
         async with self._source(name, settings) as source:
-            return await survey(self._controller.ground(), self._nodes, name, source)
+            return await survey(self._controller.context(), self._nodes, name, source)
 
     async def create(self, order: NewLinkOrder) -> KnownLink:
         name = order.link_name
         settings = with_start_time(in_usual_case(order.settings), self._runtime.clock.wall_ms())
         await self._checked(name, settings, {})
         await self._controller.commit(
-            lambda ground: (
-                changes.create_link(ground.image, name, self._secrets.seal(settings))
-                + facts.forget_facts(ground.image, name)
+            lambda context: (
+                changes.create_link(context.image, name, self._secrets.seal(settings))
+                + facts.forget_facts(context.image, name)
             )
         )
         return self._describe_now(name)
@@ -149,10 +149,10 @@ class LinkOrders:
         name = order.link_name
         description = self._describe_now(name)
         await self._controller.commit(
-            lambda ground: (
-                changes.delete_link(ground.image, name)
-                + mark_differing(ground.image, name)
-                + facts.forget_facts(ground.image, name)
+            lambda context: (
+                changes.delete_link(context.image, name)
+                + mark_differing(context.image, name)
+                + facts.forget_facts(context.image, name)
             )
         )
         return description
@@ -170,9 +170,9 @@ class LinkOrders:
         sealed = dict.fromkeys(wanted) | self._secrets.seal(values)
         if not order.plan:
             await self._controller.commit(
-                lambda ground: (
-                    changes.alter_link(ground.image, name, sealed)
-                    + (facts.forget_source(ground.image, name) if "bootstrap.servers" in wanted else [])
+                lambda context: (
+                    changes.alter_link(context.image, name, sealed)
+                    + (facts.forget_source(context.image, name) if "bootstrap.servers" in wanted else [])
                 )
             )
         return self._describe_now(name)
@@ -196,10 +196,10 @@ class LinkOrders:
         if not order.plan:
             refuse_any({row.topic: row.problem for row in rows}, "deleted")
             await self._controller.commit(
-                lambda ground: (
-                    changes.refresh_topics(ground, image, topics)
-                    + facts.forget_gaps(ground.image, name, topics)
-                    + forget_results(ground.image, name, topics)
+                lambda context: (
+                    changes.refresh_topics(context, image, topics)
+                    + facts.forget_gaps(context.image, name, topics)
+                    + forget_results(context.image, name, topics)
                 )
             )
         return rows
@@ -209,13 +209,13 @@ class LinkOrders:
             return await self.homes.promote(order, source)
 
     async def mark_stale(self, report: MirrorProblem) -> None:
-        await self._controller.commit(lambda ground: changes.mark_stale(ground.image, report.topic, report.reason))
+        await self._controller.commit(lambda context: changes.mark_stale(context.image, report.topic, report.reason))
 
     async def stop_mirror(self, report: MirrorProblem) -> None:
         await self._controller.commit(
-            lambda ground: changes.stop_mirror(ground.image, report.topic, MirrorState.DIVERGED, report.reason)
+            lambda context: changes.stop_mirror(context.image, report.topic, MirrorState.DIVERGED, report.reason)
         )
 
     async def raise_epochs(self, order: LeastEpochs) -> None:
         least = {(topic_id, index): epoch for topic_id, index, epoch in order.epochs}
-        await self._controller.commit(lambda ground: changes.raise_epochs(ground.image, least))
+        await self._controller.commit(lambda context: changes.raise_epochs(context.image, least))

@@ -19,7 +19,7 @@ from sprawl.base.runtime.durations import duration_text
 from sprawl.base.runtime.turns import in_turns
 from sprawl.base.security.access import Operation
 from sprawl.base.wire.client import ClientError
-from sprawl.cluster.controller.topic_changes import Ground
+from sprawl.cluster.controller.topic_changes import DecisionContext
 from sprawl.cluster.controller.wanted_replicas import default_replicas
 from sprawl.cluster.metadata.image import MetadataImage
 from sprawl.cluster.metadata.link_settings import FORWARD, LinkSettings
@@ -58,11 +58,11 @@ _WITHOUT_IDS: Final = (
 Survey = Callable[[str, SourceCluster], Awaitable[LinkPlan]]
 
 
-async def survey(ground: Ground, nodes: BrokerRequests, link: str, source: SourceCluster) -> LinkPlan:
+async def survey(context: DecisionContext, nodes: BrokerRequests, link: str, source: SourceCluster) -> LinkPlan:
     """Returns the plan of a link. Its `problem` is the reason why nothing may be copied.
 
     Raises `ApiError`, `ClientError`."""
-    image = ground.image
+    image = context.image
     settings = source.settings
     answer = await all_topics(source)
     check_source(answer, image.cluster_id)
@@ -83,7 +83,7 @@ async def survey(ground: Ground, nodes: BrokerRequests, link: str, source: Sourc
     followed = [row for row in topics if not row.problem]
     new = [row for row in followed if row.topic not in image.topics]
     needed = None if sizes is None else sum(row.bytes or 0 for row in new)
-    room = None if ground.broker.log_diskless_enable else await _room(ground, nodes)
+    room = None if context.broker.log_diskless_enable else await _room(context, nodes)
     has_ids = await source.version_of(MetadataRequest) >= _WITH_IDS and not (
         matching and all(topic.topic_id == NO_ID for topic in matching)
     )
@@ -243,17 +243,17 @@ def _log_dirs(answer: DescribeLogDirsResponse) -> DescribeLogDirsResponse:
     return answer
 
 
-async def _room(ground: Ground, nodes: BrokerRequests) -> int | None:
+async def _room(context: DecisionContext, nodes: BrokerRequests) -> int | None:
     """Returns the bytes of records that fit if replicas spread evenly; None if no node tells. Raises `ApiError`."""
     free = []
-    active = [broker.id for broker in ground.image.brokers.values() if not broker.fenced]
+    active = [broker.id for broker in context.image.brokers.values() if not broker.fenced]
     for node in active:
         try:
             answer = await nodes.ask(DescribeLogDirsRequest(topics=[]), DescribeLogDirsResponse, node)
         except ClientError as problem:
             raise ApiError(ErrorCode.BROKER_NOT_AVAILABLE, f"node {node} does not tell its space: {problem}") from None
         free += [directory.usable_bytes for directory in answer.results if directory.usable_bytes >= 0]
-    replicas = min(max(default_replicas(ground.image, ground.broker), 1), len(active))
+    replicas = min(max(default_replicas(context.image, context.broker), 1), len(active))
     return min(free) * len(active) // replicas if free else None
 
 

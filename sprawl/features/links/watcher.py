@@ -15,7 +15,7 @@ from sprawl.base.config.broker import BrokerConfig
 from sprawl.base.config.topics import TopicConfig
 from sprawl.base.runtime import Clock
 from sprawl.cluster.controller.controller import Controller
-from sprawl.cluster.controller.topic_changes import Ground
+from sprawl.cluster.controller.topic_changes import DecisionContext
 from sprawl.cluster.metadata.image import ConfigKind, MetadataImage, TopicImage
 from sprawl.cluster.metadata.link_settings import is_followed
 from sprawl.cluster.metadata.notes import all_notes
@@ -122,7 +122,7 @@ class LinkWatcher:
         brokers = tuple(sorted((broker.host, broker.port) for broker in answer.brokers))
         identity = SourceIdentity(self._source.settings.bootstrap_servers, self.source_id, brokers)
         if answer.cluster_id and identity != source_identity(self._image(), self._name):
-            await self._controller.commit(lambda ground: remember_source(ground.image, self._name, identity))
+            await self._controller.commit(lambda context: remember_source(context.image, self._name, identity))
 
     async def _follow_all(self, seen: _SourceTopics) -> None:
         """Raises `ApiError`."""
@@ -133,7 +133,7 @@ class LinkWatcher:
         self.left_out = left_out
         settings = self._source.settings
         before = self._relevant()
-        await self._controller.commit(lambda ground: leave_topics(ground.image, self._name, settings, seen.names))
+        await self._controller.commit(lambda context: leave_topics(context.image, self._name, settings, seen.names))
         if self._is_done(before):
             self._done = before
 
@@ -167,12 +167,12 @@ class LinkWatcher:
         await asyncio.gather(*under_way)  # takes the errors of all, which asyncio would log otherwise
         return refused
 
-    def _decide(self, ground: Ground, topic: SourceTopic) -> list[MetadataRecord]:
+    def _decide(self, context: DecisionContext, topic: SourceTopic) -> list[MetadataRecord]:
         """Creates no mirror without the source's settings, because a compacted topic would lose its old keys."""
-        image = ground.image
+        image = context.image
         settings = self._settings.get(topic.name)
         if settings is not None and not isinstance(settings, ErrorCode):
-            topic = replace(topic, settings=settings_to_copy(settings, self._inherited(ground.broker)))
+            topic = replace(topic, settings=settings_to_copy(settings, self._inherited(context.broker)))
         elif topic.name not in image.topics:
             reason = why_not_followed(image, self._name, topic) or why_unknown(settings)
             raise ApiError(ErrorCode.POLICY_VIOLATION, reason)
@@ -180,7 +180,7 @@ class LinkWatcher:
         now = topic, image.topics.get(topic.name), topic_settings(image, topic.name)
         if before is not None and before[0] == topic and before[1] is now[1] and before[2] is now[2]:
             return []
-        records = follow_topic(ground, self._name, topic, self._clock.wall_ms())
+        records = follow_topic(context, self._name, topic, self._clock.wall_ms())
         if not records:
             self._settled[topic.name] = now
         return records

@@ -40,7 +40,7 @@ from sprawl.base.wire.client import ClientError
 from sprawl.broker.events.event_log import Audit
 from sprawl.cluster.calls.node_calls import NodeCalls
 from sprawl.cluster.controller.controller import Controller
-from sprawl.cluster.controller.topic_changes import Ground
+from sprawl.cluster.controller.topic_changes import DecisionContext
 from sprawl.cluster.controller.undeletion import (
     Holdings,
     Undeletion,
@@ -114,7 +114,7 @@ class DeletedTopicOrders:
         return KeptTopics(rows, sorted(image.brokers.keys() - logs.keys()))
 
     def _row(self, image: MetadataImage, deleted: DeletedTopic, holdings: Holdings) -> KeptTopic:
-        kept_until = deleted.deleted_ms + self._controller.ground().broker.sprawl_deleted_topic_retention_ms
+        kept_until = deleted.deleted_ms + self._controller.context().broker.sprawl_deleted_topic_retention_ms
         tiered = range(deleted.partition_count) if deleted.settings.is_tiered else ()
         return KeptTopic(
             name=deleted.name,
@@ -138,13 +138,13 @@ class DeletedTopicOrders:
         wanted = Undeletion(name, bool(query.replace))
         image = self._quorum.image
         check_may_return(image, deleted, name)
-        replaced = self._to_replace(requester, self._controller.ground(), deleted, wanted)
+        replaced = self._to_replace(requester, self._controller.context(), deleted, wanted)
         losses = self._protection_losses(requester, deleted.name, name)
         if losses and not query.drop_protection:
             raise ApiError(ErrorCode.POLICY_VIOLATION, explain_losses(deleted.name, name, losses))
         if query.plan:
             holdings = _holdings(await self._ask_nodes(image, deleted.id), deleted.id)
-            undelete(self._controller.ground(), deleted, wanted, holdings, self._runtime.clock.agreed_ms())
+            undelete(self._controller.context(), deleted, wanted, holdings, self._runtime.clock.agreed_ms())
         else:
             replaced = await self._bring_back(requester, deleted.id, wanted)
             log.info("topic %s: undeleted as %s", deleted.name, name)
@@ -153,7 +153,7 @@ class DeletedTopicOrders:
             self._audit.done(
                 requester, "topics-undeleted", [name if name == deleted.name else f"{deleted.name} as {name}"]
             )
-        warnings = _warnings(replaced) + admit_again(self._controller.ground(), deleted, name).report
+        warnings = _warnings(replaced) + admit_again(self._controller.context(), deleted, name).report
         warnings += [loss.description for loss in losses]
         replaced_id = UNSET if replaced is None else replaced.id
         return UndeletedTopic(name, deleted.id, deleted.partition_count, deleted.deleted_ms, warnings, replaced_id)
@@ -167,7 +167,7 @@ class DeletedTopicOrders:
             return
         self._check_may_delete(requester, deleted.name)
         check_access(self._authorizer, requester, Operation.WRITE, topic(name))
-        masks = map(MaskedField.parse, self._controller.ground().broker.sprawl_masked_fields)
+        masks = map(MaskedField.parse, self._controller.context().broker.sprawl_masked_fields)
         sees_unmasked = self._authorizer.authorize(requester, Operation.ALTER, topic(name), quiet=True)
         if any(mask.is_in(deleted.name) and (sees_unmasked or not mask.is_in(name)) for mask in masks):
             check_access(self._authorizer, requester, Operation.ALTER, topic(deleted.name))  # the name lifts the mask
@@ -180,10 +180,10 @@ class DeletedTopicOrders:
 
         if old == new:
             return []
-        ground = self._controller.ground()
-        acls = list(ground.image.security.acls.values()) if ground.broker.has_authorizer else []
+        context = self._controller.context()
+        acls = list(context.image.security.acls.values()) if context.broker.has_authorizer else []
         protection = NameProtection(
-            ground.broker.sprawl_masked_fields, acls, ground.broker.allow_everyone_if_no_acl_found
+            context.broker.sprawl_masked_fields, acls, context.broker.allow_everyone_if_no_acl_found
         )
         mask_losses, acl_losses = protection.mask_losses(old, new), protection.acl_losses(old, new)
         if not may(Operation.DESCRIBE_CONFIGS):
@@ -197,10 +197,10 @@ class DeletedTopicOrders:
             check_access(self._authorizer, requester, Operation.DELETE, topic(name))
 
     def _to_replace(
-        self, requester: Requester, ground: Ground, deleted: DeletedTopic, wanted: Undeletion
+        self, requester: Requester, context: DecisionContext, deleted: DeletedTopic, wanted: Undeletion
     ) -> TopicImage | None:
         """Raises `ApiError`."""
-        newcomer = topic_to_replace(ground, deleted, wanted)
+        newcomer = topic_to_replace(context, deleted, wanted)
         if newcomer is not None:
             self._check_may_delete(requester, newcomer.name)
         return newcomer
@@ -214,14 +214,14 @@ class DeletedTopicOrders:
             marked = await self._controller.commit(partial(_mark, topic_id, attempt))
             holdings = _holdings(await self._ask_nodes(marked, topic_id), topic_id)
 
-            def decide(ground: Ground) -> list[MetadataRecord]:
+            def decide(context: DecisionContext) -> list[MetadataRecord]:
                 nonlocal replaced
-                deleted = find_deleted(ground.image, topic_id)
+                deleted = find_deleted(context.image, topic_id)
                 if deleted is None or deleted.returning != attempt:
                     raise _changed_meanwhile()
-                unchanged = {node: logs for node, logs in holdings.items() if _is_same_run(marked, ground.image, node)}
-                replaced = self._to_replace(requester, ground, deleted, wanted)  # a producer may just have created it
-                return undelete(ground, deleted, wanted, unchanged, self._runtime.clock.agreed_ms())
+                unchanged = {node: logs for node, logs in holdings.items() if _is_same_run(marked, context.image, node)}
+                replaced = self._to_replace(requester, context, deleted, wanted)  # a producer may just have created it
+                return undelete(context, deleted, wanted, unchanged, self._runtime.clock.agreed_ms())
 
             await self._controller.commit(decide)
             return replaced
@@ -291,8 +291,10 @@ class DeletedTopicOrders:
         """Purges topics whose time is over, and removes the marks of failed attempts. Raises `ApiError`."""
         image = self._quorum.proposed
         if (older := brokers_without(image, Capability.UNDELETE)) and give_up_all(image, older[0]):
-            await self._controller.commit(lambda ground: give_up_all(ground.image, older[0]))
-        oldest_ms = self._runtime.clock.expiry_ms() - self._controller.ground().broker.sprawl_deleted_topic_retention_ms
+            await self._controller.commit(lambda context: give_up_all(context.image, older[0]))
+        oldest_ms = (
+            self._runtime.clock.expiry_ms() - self._controller.context().broker.sprawl_deleted_topic_retention_ms
+        )
         if all_notes(image) is self._idle_notes and oldest_ms < self._earliest_ms:
             return
         all_deleted = [deleted async for deleted in in_turns(deleted_topics(image))]
@@ -312,14 +314,14 @@ def _holdings(logs: Mapping[int, Mapping[UUID, Sequence[KeptLog]]], topic_id: UU
     return {node: {kept.partition: kept for kept in by_topic.get(topic_id, ())} for node, by_topic in logs.items()}
 
 
-def _mark(topic_id: UUID, attempt: str | None, ground: Ground) -> list[MetadataRecord]:
-    if find_deleted(ground.image, topic_id) is None:
+def _mark(topic_id: UUID, attempt: str | None, context: DecisionContext) -> list[MetadataRecord]:
+    if find_deleted(context.image, topic_id) is None:
         raise _changed_meanwhile()
     return mark_returning(topic_id, attempt)
 
 
-def _purge(topic_id: UUID, ground: Ground) -> list[MetadataRecord]:
-    deleted = find_deleted(ground.image, topic_id)
+def _purge(topic_id: UUID, context: DecisionContext) -> list[MetadataRecord]:
+    deleted = find_deleted(context.image, topic_id)
     if deleted is None:
         raise _changed_meanwhile()
     return end_note(deleted)

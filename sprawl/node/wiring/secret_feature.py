@@ -96,7 +96,7 @@ class SecretFeature(NodeFeature):
         node, secrets = self._node, self._secrets
         if node.quorum.in_charge:
             try:
-                await self._metadata.controller.commit(lambda ground: self._records(ground.image))
+                await self._metadata.controller.commit(lambda context: self._records(context.image))
             except ApiError as problem:
                 log.info("cluster secret: the metadata is not updated yet, retrying: %s", problem)
         nodes = sorted(node.image().brokers.keys() - {node.identity.node_id})

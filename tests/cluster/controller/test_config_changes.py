@@ -15,7 +15,7 @@ from sprawl.cluster.controller.config_descriptions import (
     describe_client_metrics,
     describe_group,
 )
-from sprawl.cluster.controller.topic_changes import Ground, WantedTopic, create_topic
+from sprawl.cluster.controller.topic_changes import DecisionContext, WantedTopic, create_topic
 from sprawl.cluster.metadata.features import REGISTERED
 from sprawl.cluster.metadata.image import BrokerImage, ConfigKind, MetadataImage
 from sprawl.cluster.metadata.records import ConfigRecord
@@ -57,7 +57,7 @@ def test_no_topic_gets_a_setting_at_which_a_broker_of_the_first_version_would_st
         image = replace(placed(at([1, 2], 1, [1, 2])), brokers=brokers)
         if creates:
             wanted = WantedTopic("new", configs={name: "86400000"})
-            return bool(create_topic(Ground(image, BrokerConfig(), Spread()), wanted, UUID(int=8)))
+            return bool(create_topic(DecisionContext(image, BrokerConfig(), Spread()), wanted, UUID(int=8)))
         change = ConfigChange(name, ConfigOperation.SET, "86400000")
         return bool(alter(image, BrokerConfig(), ConfigTarget(ConfigKind.TOPIC, "t"), [change]))
 
@@ -71,7 +71,9 @@ def with_topic(own: dict[str, str]) -> MetadataImage:
     image = placed(at([1, 2], 1, [1, 2]))
     brokers = {number: replace(broker, features=REGISTERED) for number, broker in image.brokers.items()}
     image = replace(image, brokers=brokers)
-    image = then(image, create_topic(Ground(image, BrokerConfig(), Spread()), WantedTopic("target", 1), UUID(int=9)))
+    image = then(
+        image, create_topic(DecisionContext(image, BrokerConfig(), Spread()), WantedTopic("target", 1), UUID(int=9))
+    )
     settings = [ConfigRecord(resource_type=ConfigKind.TOPIC, resource_name="t", name=n, value=own[n]) for n in own]
     return then(image, settings)
 
@@ -92,7 +94,7 @@ def test_a_topic_takes_the_settings_that_describe_it(own: dict[str, str]) -> Non
     assert special(changed, "t") == special(image, "t")
     if "sprawl.link" not in own:
         wanted = WantedTopic("copy", configs=described)
-        copied = then(image, create_topic(Ground(image, BrokerConfig(), Spread()), wanted, UUID(int=8)))
+        copied = then(image, create_topic(DecisionContext(image, BrokerConfig(), Spread()), wanted, UUID(int=8)))
         assert special(copied, "copy") == ({"sprawl.deliver.to": "target"} if own is DELAY_TOPIC else {})
 
 

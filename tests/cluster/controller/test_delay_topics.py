@@ -11,7 +11,7 @@ import pytest
 from sprawl.base.config.broker import BrokerConfig
 from sprawl.cluster.controller.config_changes import ConfigChange, ConfigOperation, ConfigTarget, alter, replace_all
 from sprawl.cluster.controller.topic_changes import (
-    Ground,
+    DecisionContext,
     NewPartitions,
     WantedTopic,
     create_partitions,
@@ -41,15 +41,15 @@ class Topics:
         self.image = MetadataImage("c", brokers={1: broker})
 
     @property
-    def ground(self) -> Ground:
-        return Ground(self.image, BrokerConfig(), OnBroker1())
+    def context(self) -> DecisionContext:
+        return DecisionContext(self.image, BrokerConfig(), OnBroker1())
 
     def take(self, records: Sequence[MetadataRecord]) -> None:
         self.image = apply(self.image, records, offset=self.image.offset + len(records))
 
     def create(self, name: str, configs: Mapping[str, str] | None = None, partitions: int = -1) -> None:
         wanted = WantedTopic(name, partitions, configs=configs or {})
-        self.take(create_topic(self.ground, wanted, UUID(int=100 + self.image.offset)))
+        self.take(create_topic(self.context, wanted, UUID(int=100 + self.image.offset)))
 
     def alter(self, name: str, key: str, value: str | None) -> None:
         change = ConfigChange(key, ConfigOperation.DELETE if value is None else ConfigOperation.SET, value)
@@ -66,10 +66,10 @@ def topics() -> Topics:
 
 def test_partitions_follow_the_target(topics: Topics) -> None:
     assert len(topics.image.topics["orders.later"].partitions) == 3
-    topics.take(create_partitions(topics.ground, NewPartitions("orders", 5)))
+    topics.take(create_partitions(topics.context, NewPartitions("orders", 5)))
     assert [len(each.partitions) for each in topics.image.topics.values()] == [5, 5]
     with pytest.raises(ApiError, match="add them to orders"):
-        create_partitions(topics.ground, NewPartitions("orders.later", 6))
+        create_partitions(topics.context, NewPartitions("orders.later", 6))
     with pytest.raises(ApiError, match="orders has 5, not 2"):
         topics.create("more", LATER, partitions=2)
 
@@ -102,7 +102,7 @@ def test_refused_delay_topics(topics: Topics, name: str, configs: dict[str, str]
 def test_a_target_comes_back_with_its_partitions_and_not_as_a_delay_topic(topics: Topics) -> None:
     orders = topics.image.topics["orders"]
     topics.create("invoices", partitions=3)
-    topics.take(delete_topic(topics.ground, orders.id))
+    topics.take(delete_topic(topics.context, orders.id))
     with pytest.raises(ApiError, match=r"orders\.later delivers to it"):
         topics.create("orders", {"sprawl.deliver.to": "invoices"})
     with pytest.raises(ApiError, match=r"orders\.later has 3, not 4"):

@@ -11,7 +11,13 @@ from sprawl.base.config.broker import BrokerConfig
 from sprawl.cluster.controller import brokers
 from sprawl.cluster.controller.elections import Election, ElectionType, elect, elections, return_leaders
 from sprawl.cluster.controller.leadership import LeadershipRules, broker_gone, disk_lost, rules_changed
-from sprawl.cluster.controller.topic_changes import Ground, NewPartitions, WantedTopic, create_partitions, create_topic
+from sprawl.cluster.controller.topic_changes import (
+    DecisionContext,
+    NewPartitions,
+    WantedTopic,
+    create_partitions,
+    create_topic,
+)
 from sprawl.cluster.metadata.image import PartitionImage, TopicImage
 from sprawl_protocol.errors import ApiError, ErrorCode
 from tests.cluster.controller.placed import at, first, placed, rules, then
@@ -111,11 +117,11 @@ def test_a_new_partition_outlives_its_only_disk_in_sync_if_nothing_was_committed
         return rules(min_isr)
 
     image = placed(fenced=[1])
-    ground = Ground(image, BrokerConfig.of({}), Spread())
+    context = DecisionContext(image, BrokerConfig.of({}), Spread())
     wanted = WantedTopic("new", assignments=[(0, [1, 2])], configs={"min.insync.replicas": str(min_isr)})
-    image = then(image, create_topic(ground, wanted, UUID(int=8)))
-    ground = replace(ground, image=image)
-    image = then(image, create_partitions(ground, NewPartitions("new", 2, [[1, 2]])))
+    image = then(image, create_topic(context, wanted, UUID(int=8)))
+    context = replace(context, image=image)
+    image = then(image, create_partitions(context, NewPartitions("new", 2, [[1, 2]])))
     for each in image.topics["new"].partitions:
         assert (each.leader, each.isr, each.eligible_leader_replicas) == (2, (2,), eligible)
     image = then(image, brokers.unfence(image, 1, image.brokers[1].epoch, rules_of))

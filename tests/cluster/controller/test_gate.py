@@ -12,7 +12,7 @@ from sprawl.base.config.topics import TOPIC_DEFINITIONS
 from sprawl.base.contract.deleted_topics import KeptLog
 from sprawl.cluster.controller.config_changes import ConfigChange, ConfigOperation, ConfigTarget, alter, replace_all
 from sprawl.cluster.controller.topic_changes import (
-    Ground,
+    DecisionContext,
     NewPartitions,
     WantedTopic,
     create_partitions,
@@ -84,8 +84,8 @@ class Topics:
         self.take(links.create_link(self.image, "old", {"bootstrap.servers": "kafka:9092"}))
 
     @property
-    def ground(self):
-        return Ground(self.image, self._settings.broker(self.image), Spread())
+    def context(self):
+        return DecisionContext(self.image, self._settings.broker(self.image), Spread())
 
     def take(self, records):
         self.image = then(self.image, records)
@@ -94,20 +94,20 @@ class Topics:
         return {name: self._spell(name, text) for name, text in settings.items()}
 
     def violations(self):
-        return {(name, broken.key) for name in self.image.topics for broken in violations(self.ground.topic(name))}
+        return {(name, broken.key) for name in self.image.topics for broken in violations(self.context.topic(name))}
 
     def create(self, name, settings):
         self.take(
-            create_topic(self.ground, WantedTopic(name, configs=self.spelled(settings)), UUID(int=self.image.offset))
+            create_topic(self.context, WantedTopic(name, configs=self.spelled(settings)), UUID(int=self.image.offset))
         )
 
     def alter(self, name, settings):
         changes = [ConfigChange(key, ConfigOperation.SET, text) for key, text in self.spelled(settings).items()]
-        self.take(alter(self.image, self.ground.broker, ConfigTarget(ConfigKind.TOPIC, name), changes))
+        self.take(alter(self.image, self.context.broker, ConfigTarget(ConfigKind.TOPIC, name), changes))
 
     def reset(self, name, settings):
         self.take(
-            replace_all(self.image, self.ground.broker, ConfigTarget(ConfigKind.TOPIC, name), self.spelled(settings))
+            replace_all(self.image, self.context.broker, ConfigTarget(ConfigKind.TOPIC, name), self.spelled(settings))
         )
 
     def default(self, key, text):
@@ -115,28 +115,30 @@ class Topics:
         self.take(alter(self.image, STATIC, ConfigTarget(ConfigKind.BROKER, ""), [change]))
 
     def grow(self, name):
-        self.take(create_partitions(self.ground, NewPartitions(name, len(self.zeros(name)) + 1)))
+        self.take(create_partitions(self.context, NewPartitions(name, len(self.zeros(name)) + 1)))
 
     def delete(self, name):
         topic = self.image.topics[name]
-        self.take(delete_topic(self.ground, topic.id) + ([] if topic.internal else note_deletion(self.image, topic, 0)))
+        self.take(
+            delete_topic(self.context, topic.id) + ([] if topic.internal else note_deletion(self.image, topic, 0))
+        )
 
     def undelete(self, topic_id, name):
         deleted = find_deleted(self.image, topic_id)
-        report = admit_again(self.ground, deleted, name).report
+        report = admit_again(self.context, deleted, name).report
         logs = {index: KeptLog(topic_id, index, 0, 0, 0) for index in range(deleted.partition_count)}
-        self.take(undelete(self.ground, deleted, Undeletion(name), {1: logs}, 0))
+        self.take(undelete(self.context, deleted, Undeletion(name), {1: logs}, 0))
         return report
 
     def follow(self, name, settings):
         topic_id = self.image.topics[name].id if name in self.image.topics else UUID(int=self.image.offset)
         self.take(
-            links.follow_topic(self.ground, "old", links.SourceTopic(name, topic_id, (0,), self.spelled(settings)))
+            links.follow_topic(self.context, "old", links.SourceTopic(name, topic_id, (0,), self.spelled(settings)))
         )
 
     def promote(self, name, retention_ms, lost=False):
         retention = self.spelled({"retention.ms": retention_ms})
-        admission = links.promote_topic(self.ground, name, self.zeros(name), retention, lost=lost)
+        admission = links.promote_topic(self.context, name, self.zeros(name), retention, lost=lost)
         self.take(admission.records)
         return admission.report
 
@@ -144,7 +146,7 @@ class Topics:
         return self.promote(name, retention_ms, lost=True)
 
     def go_back(self, name):
-        self.take(links.return_topic(self.ground, name, "old", self.zeros(name)))
+        self.take(links.return_topic(self.context, name, "old", self.zeros(name)))
 
     def restore(self):
         admission = admit_restored(self.image, self.image.configs.get(ConfigKind.TOPIC, {}))
@@ -223,7 +225,7 @@ def test_promotion_refuses_what_a_failover_adjusts():
     topics.alter("orders", LONG_ON_DISK)
     assert topics.attempt("promote", "orders", str(DAY))[0] is ErrorCode.INVALID_CONFIG
     assert topics.fail_over("orders", str(DAY))
-    assert topics.ground.topic("orders").config.local_retention_ms == -2
+    assert topics.context.topic("orders").config.local_retention_ms == -2
 
 
 def test_mirror_grows_although_a_setting_of_its_source_is_refused():
@@ -231,10 +233,10 @@ def test_mirror_grows_although_a_setting_of_its_source_is_refused():
     topics.follow("orders", {"cleanup.policy": "compact"})
     topics.alter("orders", {"sprawl.table.erase.lag.ms": "60000"})
     source = links.SourceTopic("orders", topics.image.topics["orders"].id, (0, 0), {})
-    topics.take(links.follow_topic(topics.ground, "old", source))
-    assert topics.ground.topic("orders").partitions == 2
+    topics.take(links.follow_topic(topics.context, "old", source))
+    assert topics.context.topic("orders").partitions == 2
     with pytest.raises(ApiError, match="needs cleanup.policy=compact"):
-        links.follow_topic(topics.ground, "old", source)
+        links.follow_topic(topics.context, "old", source)
 
 
 def test_spelling_of_an_older_release_is_understood_and_rewritten():

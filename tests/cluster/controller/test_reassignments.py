@@ -12,7 +12,7 @@ from sprawl.cluster.controller import brokers
 from sprawl.cluster.controller.elections import Reassignment, reassign, under_way
 from sprawl.cluster.controller.isr_changes import alter_partition
 from sprawl.cluster.controller.leadership import LeadershipRules
-from sprawl.cluster.controller.topic_changes import Ground, NewPartitions, create_partitions
+from sprawl.cluster.controller.topic_changes import DecisionContext, NewPartitions, create_partitions
 from sprawl.cluster.metadata.image import BrokerImage, MetadataImage, TopicImage
 from sprawl_protocol.errors import ApiError, ErrorCode
 from tests.cluster.controller.placed import at, directory, first, isr_change, placed, rules, then
@@ -159,8 +159,8 @@ def test_the_replication_factor_is_that_of_the_target() -> None:
 
 def test_a_topic_grows_with_the_replication_factor_it_is_moving_to() -> None:
     image = move(placed(at([1, 2], 1, [1, 2])), [3, 4])
-    ground = Ground(image, BrokerConfig.of({}), Spread())
-    image = then(image, create_partitions(ground, NewPartitions("t", 2)))
+    context = DecisionContext(image, BrokerConfig.of({}), Spread())
+    image = then(image, create_partitions(context, NewPartitions("t", 2)))
     assert len(image.topics["t"].partitions[1].replicas) == 2
 
 

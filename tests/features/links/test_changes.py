@@ -11,7 +11,13 @@ import pytest
 from sprawl.base.config.broker import BrokerConfig
 from sprawl.cluster.controller import config_changes
 from sprawl.cluster.controller.config_changes import ConfigChange, ConfigOperation, ConfigTarget
-from sprawl.cluster.controller.topic_changes import Ground, NewPartitions, WantedTopic, create_partitions, create_topic
+from sprawl.cluster.controller.topic_changes import (
+    DecisionContext,
+    NewPartitions,
+    WantedTopic,
+    create_partitions,
+    create_topic,
+)
 from sprawl.cluster.metadata.delta import apply
 from sprawl.cluster.metadata.features import LINKS, REGISTERED, UNIQUE_PRODUCERS_SINCE
 from sprawl.cluster.metadata.image import BrokerImage, ConfigKind, MetadataImage
@@ -36,17 +42,17 @@ class Cluster:
 
     def __init__(self) -> None:
         self.image = MetadataImage("here", offset=0, brokers={1: BROKER})
-        self.change(lambda ground: changes.create_link(ground.image, "old", SETTINGS))
+        self.change(lambda context: changes.create_link(context.image, "old", SETTINGS))
 
-    def ground(self) -> Ground:
-        return Ground(self.image, BrokerConfig(), Spread())
+    def context(self) -> DecisionContext:
+        return DecisionContext(self.image, BrokerConfig(), Spread())
 
-    def change(self, decide: Callable[[Ground], list[MetadataRecord]]) -> None:
-        records = decide(self.ground())
+    def change(self, decide: Callable[[DecisionContext], list[MetadataRecord]]) -> None:
+        records = decide(self.context())
         self.image = apply(self.image, records, offset=self.image.offset + len(records))
 
     def follow(self, topic: SourceTopic, link: str = "old") -> None:
-        self.change(lambda ground: changes.follow_topic(ground, link, topic))
+        self.change(lambda context: changes.follow_topic(context, link, topic))
 
     def settings(self, topic: str = "orders") -> Mapping[str, str]:
         return self.image.config(ConfigKind.TOPIC, topic)
@@ -57,7 +63,7 @@ class Cluster:
     def alter(self, name: str, value: str) -> None:
         change = ConfigChange(name, ConfigOperation.SET, value)
         target = ConfigTarget(ConfigKind.TOPIC, "orders")
-        self.change(lambda ground: config_changes.alter(ground.image, BrokerConfig(), target, [change]))
+        self.change(lambda context: config_changes.alter(context.image, BrokerConfig(), target, [change]))
 
 
 @pytest.fixture
@@ -88,7 +94,7 @@ def test_a_look_without_news_changes_nothing(cluster: Cluster) -> None:
 
 
 def test_an_existing_topic_is_not_followed(cluster: Cluster) -> None:
-    cluster.change(lambda ground: create_topic(ground, WantedTopic("orders", 1, 1), UUID(int=9)))
+    cluster.change(lambda context: create_topic(context, WantedTopic("orders", 1, 1), UUID(int=9)))
     with pytest.raises(ApiError, match="exists here"):
         cluster.follow(ORDERS)
 
@@ -96,12 +102,12 @@ def test_an_existing_topic_is_not_followed(cluster: Cluster) -> None:
 def test_only_the_first_promotion_notes_the_earlier_topics(cluster: Cluster) -> None:
     cluster.follow(ORDERS)
     cluster.follow(replace(ORDERS, name="bills", id=UUID(int=8)))
-    cluster.change(lambda ground: create_topic(ground, WantedTopic("before", 1, 1), UUID(int=9)))
-    cluster.change(lambda ground: changes.promote_topic(ground, "orders", [7, 8], {}).records)
-    cluster.change(lambda ground: create_topic(ground, WantedTopic("after", 1, 1), UUID(int=10)))
-    cluster.change(lambda ground: changes.promote_topic(ground, "bills", [7, 8], {}).records)
+    cluster.change(lambda context: create_topic(context, WantedTopic("before", 1, 1), UUID(int=9)))
+    cluster.change(lambda context: changes.promote_topic(context, "orders", [7, 8], {}).records)
+    cluster.change(lambda context: create_topic(context, WantedTopic("after", 1, 1), UUID(int=10)))
+    cluster.change(lambda context: changes.promote_topic(context, "bills", [7, 8], {}).records)
     assert facts.earlier_topics(cluster.image, "old") == {UUID(int=9)}
-    cluster.change(lambda ground: facts.forget_facts(ground.image, "old"))
+    cluster.change(lambda context: facts.forget_facts(context.image, "old"))
     assert not facts.earlier_topics(cluster.image, "old")
 
 
@@ -126,18 +132,18 @@ def test_a_recreated_topic_stops_its_mirror(cluster: Cluster) -> None:
 def test_a_topic_that_is_not_seen_for_a_while_goes_on_later(cluster: Cluster) -> None:
     cluster.follow(ORDERS)
     everything = LinkSettings.of(SETTINGS)
-    cluster.change(lambda ground: changes.leave_topics(ground.image, "old", everything, []))
+    cluster.change(lambda context: changes.leave_topics(context.image, "old", everything, []))
     assert "deleted at the source" in cluster.settings()[STOPPED]
     cluster.follow(ORDERS)
     assert STOPPED not in cluster.settings()
-    cluster.change(lambda ground: changes.leave_topics(ground.image, "old", everything, ["orders"]))
+    cluster.change(lambda context: changes.leave_topics(context.image, "old", everything, ["orders"]))
     assert STOPPED not in cluster.settings()
 
 
 def test_a_topic_that_is_excluded_later_stops_until_it_is_included_again(cluster: Cluster) -> None:
     cluster.follow(ORDERS)
     others = LinkSettings.of({**SETTINGS, "topics.exclude": "orders"})
-    cluster.change(lambda ground: changes.leave_topics(ground.image, "old", others, ["orders"]))
+    cluster.change(lambda context: changes.leave_topics(context.image, "old", others, ["orders"]))
     assert changes.linked_topic(cluster.image, "orders").state is MirrorState.EXCLUDED
     cluster.follow(ORDERS)
     assert STOPPED not in cluster.settings()
@@ -166,7 +172,7 @@ def test_stops_that_version_0_1_stored_are_understood(
 def test_a_stop_is_stored_as_a_code_that_its_reason_cannot_change(cluster: Cluster) -> None:
     cluster.follow(ORDERS)
     reason = "the link's settings exclude it"
-    cluster.change(lambda ground: changes.stop_mirror(ground.image, "orders", MirrorState.DIVERGED, reason))
+    cluster.change(lambda context: changes.stop_mirror(context.image, "orders", MirrorState.DIVERGED, reason))
     cluster.follow(ORDERS)
     assert cluster.settings()[STOPPED] == f"diverged: {reason}"
     assert changes.mirrors_of(cluster.image, "old") == {"orders": reason}
@@ -174,34 +180,34 @@ def test_a_stop_is_stored_as_a_code_that_its_reason_cannot_change(cluster: Clust
 
 def test_a_stale_mirror_is_still_stale_after_a_stop(cluster: Cluster) -> None:
     cluster.follow(ORDERS)
-    cluster.change(lambda ground: changes.mark_stale(ground.image, "orders", "too late"))
-    cluster.change(lambda ground: changes.stop_mirror(ground.image, "orders", MirrorState.EXCLUDED))
+    cluster.change(lambda context: changes.mark_stale(context.image, "orders", "too late"))
+    cluster.change(lambda context: changes.stop_mirror(context.image, "orders", MirrorState.EXCLUDED))
     cluster.follow(ORDERS)
     assert LinkedTopic.of(cluster.settings()) == LinkedTopic(MirrorState.FOLLOWING, "old", stale="too late")
 
 
 def test_a_stopped_mirror_is_not_promoted_and_a_promoted_topic_is_not_stopped(cluster: Cluster) -> None:
     cluster.follow(ORDERS)
-    cluster.change(lambda ground: changes.stop_mirror(ground.image, "orders", MirrorState.SOURCE_GONE))
+    cluster.change(lambda context: changes.stop_mirror(context.image, "orders", MirrorState.SOURCE_GONE))
     with pytest.raises(ApiError, match="changed meanwhile"):
-        changes.promote_topic(cluster.ground(), "orders", [7, 8], {})
+        changes.promote_topic(cluster.context(), "orders", [7, 8], {})
     cluster.follow(ORDERS)
-    cluster.change(lambda ground: changes.promote_topic(ground, "orders", [7, 8], {}).records)
+    cluster.change(lambda context: changes.promote_topic(context, "orders", [7, 8], {}).records)
     assert changes.stop_mirror(cluster.image, "orders", MirrorState.DIVERGED) == []
 
 
 def test_the_next_link_goes_on_with_the_copies_of_a_deleted_one(cluster: Cluster) -> None:
     cluster.follow(ORDERS)
-    cluster.change(lambda ground: changes.delete_link(ground.image, "old"))
+    cluster.change(lambda context: changes.delete_link(context.image, "old"))
     assert changes.mirrors_of(cluster.image, "old") == {"orders": ""}
-    cluster.change(lambda ground: changes.create_link(ground.image, "new", SETTINGS))
+    cluster.change(lambda context: changes.create_link(context.image, "new", SETTINGS))
     cluster.follow(ORDERS, "new")
     assert changes.mirrors_of(cluster.image, "new") == {"orders": ""}
 
 
 def test_two_links_do_not_share_a_topic(cluster: Cluster) -> None:
     cluster.follow(ORDERS)
-    cluster.change(lambda ground: changes.create_link(ground.image, "new", SETTINGS))
+    cluster.change(lambda context: changes.create_link(context.image, "new", SETTINGS))
     with pytest.raises(ApiError, match="the link 'old' follows"):
         cluster.follow(ORDERS, "new")
 
@@ -220,14 +226,16 @@ def test_users_change_only_the_settings_that_do_not_follow(cluster: Cluster) -> 
 
 def test_a_topic_cannot_be_created_as_a_mirror(cluster: Cluster) -> None:
     with pytest.raises(ApiError, match="sprawl-admin link"):
-        cluster.change(lambda ground: create_topic(ground, WantedTopic("x", 1, 1, configs={LINK: "old"}), UUID(int=9)))
+        cluster.change(
+            lambda context: create_topic(context, WantedTopic("x", 1, 1, configs={LINK: "old"}), UUID(int=9))
+        )
 
 
 def test_leader_epochs_are_raised_only_where_they_are_too_low(cluster: Cluster) -> None:
     cluster.follow(ORDERS)
     before = cluster.epochs()
     key = (ORDERS.id, 1)
-    cluster.change(lambda ground: changes.raise_epochs(ground.image, {(ORDERS.id, 0): 3, key: before[1] + 1}))
+    cluster.change(lambda context: changes.raise_epochs(context.image, {(ORDERS.id, 0): 3, key: before[1] + 1}))
     assert cluster.epochs()[0] == before[0]
     assert cluster.epochs()[1] > before[1]
     assert cluster.image.topics["orders"].partitions[1].leader == 1
@@ -243,24 +251,24 @@ def test_a_link_needs_all_brokers_to_know_links() -> None:
 def test_a_promoted_topic_is_an_ordinary_one_in_a_new_epoch(cluster: Cluster) -> None:
     cluster.follow(ORDERS)
     before = cluster.epochs()
-    cluster.change(lambda ground: changes.promote_topic(ground, "orders", [7, 8], {"retention.ms": "5"}).records)
+    cluster.change(lambda context: changes.promote_topic(context, "orders", [7, 8], {"retention.ms": "5"}).records)
     assert cluster.settings() == {"cleanup.policy": "compact", "retention.ms": "5", PROMOTED: "old:7,8"}
     assert all(now > then for now, then in zip(cluster.epochs(), before, strict=True))
     assert changes.mirrors_of(cluster.image, "old") == {}
     with pytest.raises(ApiError, match="promoted"):
         cluster.follow(ORDERS)
     target = ConfigTarget(ConfigKind.TOPIC, "orders")
-    cluster.change(lambda ground: config_changes.replace_all(ground.image, BrokerConfig(), target, {}))
+    cluster.change(lambda context: config_changes.replace_all(context.image, BrokerConfig(), target, {}))
     assert LinkedTopic.of(cluster.settings()) == LinkedTopic(MirrorState.PROMOTED, "old", ends=(7, 8))
-    cluster.change(lambda ground: changes.delete_link(ground.image, "old"))
+    cluster.change(lambda context: changes.delete_link(context.image, "old"))
     assert cluster.settings() == {}
 
 
 def test_a_returned_topic_follows_again_in_new_epochs(cluster: Cluster) -> None:
     cluster.follow(ORDERS)
-    cluster.change(lambda ground: changes.promote_topic(ground, "orders", [7, 8], {"retention.ms": "5"}).records)
+    cluster.change(lambda context: changes.promote_topic(context, "orders", [7, 8], {"retention.ms": "5"}).records)
     before = cluster.epochs()
-    cluster.change(lambda ground: changes.return_topic(ground, "orders", "old", [0, 50]))
+    cluster.change(lambda context: changes.return_topic(context, "orders", "old", [0, 50]))
     assert cluster.epochs() == [before[0] + 1, 50]
     assert PROMOTED not in cluster.settings()
     assert cluster.settings()[LINK] == "old"
@@ -268,20 +276,20 @@ def test_a_returned_topic_follows_again_in_new_epochs(cluster: Cluster) -> None:
     cluster.follow(ORDERS)
     assert STOPPED not in cluster.settings()
     with pytest.raises(ApiError, match="changed meanwhile"):
-        changes.return_topic(cluster.ground(), "orders", "old", [0, 50])
+        changes.return_topic(cluster.context(), "orders", "old", [0, 50])
 
 
 def test_a_topic_that_changed_meanwhile_is_not_promoted(cluster: Cluster) -> None:
     for ends in ([7, 8], [7]):
         with pytest.raises(ApiError, match="changed meanwhile"):
-            changes.promote_topic(cluster.ground(), "orders", ends, {})
+            changes.promote_topic(cluster.context(), "orders", ends, {})
         cluster.follow(ORDERS)
 
 
 def test_a_topic_that_has_failed_over_is_marked_so(cluster: Cluster) -> None:
     cluster.follow(ORDERS)
     cluster.follow(replace(ORDERS, id=UUID(int=8)))
-    cluster.change(lambda ground: changes.promote_topic(ground, "orders", [7, 8], {}, lost=True).records)
+    cluster.change(lambda context: changes.promote_topic(context, "orders", [7, 8], {}, lost=True).records)
     assert cluster.settings() == {"cleanup.policy": "compact", PROMOTED: "old:7,8:lost"}
     assert LinkedTopic.of(cluster.settings()) == LinkedTopic(MirrorState.FAILED_OVER, "old", ends=(7, 8))
 
@@ -289,7 +297,7 @@ def test_a_topic_that_has_failed_over_is_marked_so(cluster: Cluster) -> None:
 def test_a_promoted_topic_keeps_a_retention_of_its_own(cluster: Cluster) -> None:
     cluster.follow(ORDERS)
     cluster.alter("retention.ms", "9")
-    cluster.change(lambda ground: changes.promote_topic(ground, "orders", [7, 8], {"retention.ms": "5"}).records)
+    cluster.change(lambda context: changes.promote_topic(context, "orders", [7, 8], {"retention.ms": "5"}).records)
     assert cluster.settings()["retention.ms"] == "9"
 
 
@@ -326,7 +334,7 @@ def test_a_link_with_wrong_settings_is_refused(settings: dict[str, str]) -> None
 
 def test_no_question_of_a_client_creates_a_topic_that_a_link_follows(cluster: Cluster) -> None:
     assert is_expected(cluster.image, "payments")
-    cluster.change(lambda ground: changes.alter_link(ground.image, "old", {"topics.include": "orders.*"}))
+    cluster.change(lambda context: changes.alter_link(context.image, "old", {"topics.include": "orders.*"}))
     assert not is_expected(cluster.image, "payments")
 
 
@@ -338,7 +346,7 @@ def test_the_progress_of_tables_is_no_group_to_exchange() -> None:
 def test_users_add_partitions_at_the_source_only(cluster: Cluster) -> None:
     cluster.follow(ORDERS)
     with pytest.raises(ApiError, match="add the partitions there"):
-        create_partitions(cluster.ground(), NewPartitions("orders", 3))
+        create_partitions(cluster.context(), NewPartitions("orders", 3))
 
 
 def test_a_restored_cluster_keeps_its_unique_producer_ids() -> None:

@@ -153,7 +153,9 @@ def test_a_setting_is_dropped(name: str, value: str) -> None:
         assert await alerts(pair) == [FindingKind.SETTING_DIFFERS]
 
     with bug(
-        "features.links.watcher:LinkWatcher._decide", "settings_to_copy(settings, self._inherited(ground.broker))", "{}"
+        "features.links.watcher:LinkWatcher._decide",
+        "settings_to_copy(settings, self._inherited(context.broker))",
+        "{}",
     ):
         tell(story, topic={name: value})
 

@@ -98,7 +98,7 @@ async def source_at(broker: SmallBroker, cluster: Cluster, **more: str) -> Async
 
 def remember(cluster: Cluster, *brokers: tuple[str, int]) -> None:
     identity = facts.SourceIdentity((SETTINGS["bootstrap.servers"],), "there", brokers)
-    cluster.change(lambda ground: facts.remember_source(ground.image, "old", identity))
+    cluster.change(lambda context: facts.remember_source(context.image, "old", identity))
 
 
 @pytest.mark.parametrize(("other", "reason"), [("here", "this cluster itself"), ("staging", "the link follows there")])

@@ -80,7 +80,7 @@ async def test_a_look_without_news_proposes_nothing(monkeypatch: pytest.MonkeyPa
 
     monkeypatch.setattr(source, "_client", client)
     monkeypatch.setattr("sprawl.features.links.watcher._EVERY", 0.001)
-    controller: Any = SimpleNamespace(commit=commit, ground=lambda: None)
+    controller: Any = SimpleNamespace(commit=commit, context=lambda: None)
     watcher = LinkWatcher("old", source, controller, lambda: cluster.image, RealRuntime().clock)
     running = asyncio.create_task(watcher.run())
 
@@ -125,7 +125,7 @@ async def test_the_plan_of_a_link_leaves_out_delay_topics(
     broker, source = Broker(), SourceCluster("old", LinkSettings.of(SETTINGS), RealRuntime())
     broker.target = target
     monkeypatch.setattr(source, "_client", AsyncMock(return_value=broker))
-    ground: Any = SimpleNamespace(image=Cluster().image, broker=SimpleNamespace(log_diskless_enable=True))
-    plan = await survey(ground, AsyncMock(), "old", source)
+    context: Any = SimpleNamespace(image=Cluster().image, broker=SimpleNamespace(log_diskless_enable=True))
+    plan = await survey(context, AsyncMock(), "old", source)
     assert plan.summary.startswith(followed)
     assert ("delivers them to invoices" in plan.topics[0].problem) == bool(target)

@@ -137,7 +137,7 @@ class SecretStory(RotationStory):
 
         async def create() -> None:
             sealed = services.secret.link_secrets().seal(_LINK)
-            await services.metadata.controller.commit(lambda ground: create_link(ground.image, "old", sealed))
+            await services.metadata.controller.commit(lambda context: create_link(context.image, "old", sealed))
 
         await controller.machine.run(create())
 

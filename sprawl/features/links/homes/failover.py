@@ -11,7 +11,7 @@ from typing import Final
 from sprawl.base.client.topic_client import LATEST, BrokerRequests, Leader, offsets_of
 from sprawl.base.wire.client import ClientError
 from sprawl.cluster.controller.controller import Controller
-from sprawl.cluster.controller.topic_changes import Ground
+from sprawl.cluster.controller.topic_changes import DecisionContext
 from sprawl.cluster.metadata.image import MetadataImage
 from sprawl.cluster.metadata.records import MetadataRecord
 from sprawl.features.links.changes import promote_topic
@@ -21,9 +21,9 @@ _KEEP_ALL: Final = {"retention.ms": "-1", "retention.bytes": "-1"}
 """Retention after a failover, because the lost source cannot tell its own."""
 
 
-async def plan_failover(ground: Ground, topics: Sequence[str], nodes: BrokerRequests) -> dict[str, str]:
+async def plan_failover(context: DecisionContext, topics: Sequence[str], nodes: BrokerRequests) -> dict[str, str]:
     """Returns each topic with its open transactions and its adjusted settings. Raises `ApiError`."""
-    image = ground.image
+    image = context.image
     ends = await ends_of(image, topics, nodes)
     stable = await ends_of(image, topics, nodes, committed=True)
     plan = {}
@@ -33,7 +33,7 @@ async def plan_failover(ground: Ground, topics: Sequence[str], nodes: BrokerRequ
             for index, end in enumerate(ends[topic])
             if stable[topic][index] < end
         ]
-        plan[topic] = ", ".join(aborted + promote_topic(ground, topic, ends[topic], _KEEP_ALL, lost=True).report)
+        plan[topic] = ", ".join(aborted + promote_topic(context, topic, ends[topic], _KEEP_ALL, lost=True).report)
     return plan
 
 
@@ -41,11 +41,11 @@ async def fail_over(image: MetadataImage, topics: Sequence[str], controller: Con
     """Promotes mirrors with the records that are here. Raises `ApiError`."""
     ends = await ends_of(image, topics, nodes)
 
-    def decide(ground: Ground) -> list[MetadataRecord]:
+    def decide(context: DecisionContext) -> list[MetadataRecord]:
         return [
             record
             for topic in topics
-            for record in promote_topic(ground, topic, ends[topic], _KEEP_ALL, lost=True).records
+            for record in promote_topic(context, topic, ends[topic], _KEEP_ALL, lost=True).records
         ]
 
     await controller.commit(decide)

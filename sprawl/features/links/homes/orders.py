@@ -63,7 +63,9 @@ class HomeOrders:
         image = self._quorum.proposed
         topics, done = self._chosen(order, mirrors_of(image, order.link_name), promoted_topics(image, order.link_name))
         if order.plan:
-            return _rows(dict.fromkeys(topics, ""), await plan_failover(self._controller.ground(), topics, self._nodes))
+            return _rows(
+                dict.fromkeys(topics, ""), await plan_failover(self._controller.context(), topics, self._nodes)
+            )
         await fail_over(image, topics, self._controller, self._nodes)
         return _rows(dict.fromkeys(topics, "") | await self._abort_open([*topics, *done]))
 

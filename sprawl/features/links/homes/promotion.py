@@ -88,7 +88,7 @@ class Promotion:
             return f"not promoted: {await self._explain(prepared)}"
         ends = [partition.end for partition in prepared.partitions]
         refusal = await self._leaders.commit(
-            image, prepared, lambda ground: promote_topic(ground, topic, ends, retention).records
+            image, prepared, lambda context: promote_topic(context, topic, ends, retention).records
         )
         if refusal:
             return f"not promoted: {refusal}"

@@ -46,6 +46,6 @@ class TopicReturn:
             return f"not returned: {prepared.problem}"
         epochs = [partition.source_epoch for partition in prepared.partitions]
         refusal = await self._leaders.commit(
-            image, prepared, lambda ground: return_topic(ground, topic, self._link, epochs)
+            image, prepared, lambda context: return_topic(context, topic, self._link, epochs)
         )
         return f"not returned: {refusal}" if refusal else ""

@@ -19,7 +19,7 @@ from sprawl.base.contract.link_calls import PREPARE, HomeOrder, NotReady, Prepar
 from sprawl.base.runtime import Clock
 from sprawl.base.wire.client import ClientError
 from sprawl.cluster.controller.controller import Controller
-from sprawl.cluster.controller.topic_changes import Ground
+from sprawl.cluster.controller.topic_changes import DecisionContext
 from sprawl.cluster.metadata.image import MetadataImage, TopicImage
 from sprawl.cluster.metadata.link_settings import link_settings
 from sprawl.cluster.metadata.records import MetadataRecord
@@ -106,7 +106,10 @@ class TopicLeaders:
             return dict.fromkeys(indexes, NotReady(f"node {leader} does not answer: {problem}"))
 
     async def commit(
-        self, before: MetadataImage, prepared: PreparedTopic[Ready], decide: Callable[[Ground], list[MetadataRecord]]
+        self,
+        before: MetadataImage,
+        prepared: PreparedTopic[Ready],
+        decide: Callable[[DecisionContext], list[MetadataRecord]],
     ) -> str:
         """Commits the records of `decide`. If that is refused, releases the topic and returns the reason.
 
@@ -117,14 +120,14 @@ class TopicLeaders:
             for partition, answer in zip(prepared.topic.partitions, prepared.partitions, strict=True)
         ]
 
-        def checked(ground: Ground) -> list[MetadataRecord]:
-            topic = ground.image.topics_by_id.get(prepared.topic.id)
+        def checked(context: DecisionContext) -> list[MetadataRecord]:
+            topic = context.image.topics_by_id.get(prepared.topic.id)
             partitions = () if topic is None else topic.partitions
             leaders = [(partition.leader, partition.leader_epoch) for partition in partitions]
-            if leaders != answered or link_settings(ground.image, link) != link_settings(before, link):
+            if leaders != answered or link_settings(context.image, link) != link_settings(before, link):
                 why = "a leader or the link has changed meanwhile: repeat the command"
                 raise ApiError(ErrorCode.POLICY_VIOLATION, why)
-            return decide(ground)
+            return decide(context)
 
         try:
             await self._controller.commit(checked)
@@ -138,10 +141,10 @@ class TopicLeaders:
 
         If this fails, the leaders ask for new epochs themselves."""
 
-        def decide(ground: Ground) -> list[MetadataRecord]:
-            present = ground.image.topics_by_id.get(topic.id)
+        def decide(context: DecisionContext) -> list[MetadataRecord]:
+            present = context.image.topics_by_id.get(topic.id)
             partitions = () if present is None else present.partitions
             least = {(topic.id, partition.index): partition.leader_epoch + 1 for partition in partitions}
-            return raise_epochs(ground.image, least)
+            return raise_epochs(context.image, least)
 
         await self._controller.commit(decide)

@@ -39,7 +39,7 @@ from sprawl.base.contract.link_findings import (
 from sprawl.base.runtime.tasks import cancel_all
 from sprawl.base.runtime.turns import in_turns
 from sprawl.base.wire.client import ClientError
-from sprawl.cluster.controller.topic_changes import Ground
+from sprawl.cluster.controller.topic_changes import DecisionContext
 from sprawl.cluster.metadata.image import INTERNAL_TOPICS, METADATA_TOPIC, ConfigKind
 from sprawl.cluster.metadata.link_settings import FORWARD, is_followed
 from sprawl.cluster.metadata.mirrors import MirrorState
@@ -101,15 +101,15 @@ class _PartitionStarts(NamedTuple):
 
 class SourceInventory:
     def __init__(
-        self, ground: Ground, link: str, source: SourceCluster, nodes: BrokerRequests, ask_node: AskNode
+        self, context: DecisionContext, link: str, source: SourceCluster, nodes: BrokerRequests, ask_node: AskNode
     ) -> None:
-        self._ground = ground
-        self._image = ground.image
+        self._context = context
+        self._image = context.image
         self._link = link
         self._source = source
         self._nodes = nodes
         self._ask_node = ask_node
-        self._comparison = TopicComparison(ground, link, source.settings)
+        self._comparison = TopicComparison(context, link, source.settings)
         self._result = LinkVerification([])
         self._offset_errors: set[str] = set()
         self._there: dict[Place, Leader] = {}
@@ -327,7 +327,7 @@ class SourceInventory:
 
     async def _group_settings(self) -> list[LinkFinding]:
         findings = []
-        for group, needed in sorted((await read_group_settings(self._source, self._ground)).items()):
+        for group, needed in sorted((await read_group_settings(self._source, self._context)).items()):
             subject = f"group {group}"
             if needed is ErrorCode.GROUP_AUTHORIZATION_FAILED:
                 text = "its settings are not copied, because the link's user lacks DESCRIBE_CONFIGS on it"
@@ -359,7 +359,7 @@ class SourceInventory:
                 return [
                     LinkFinding.of(FindingKind.ACLS_DIFFER, "ACLs", text, "the link copies them within ten seconds")
                 ]
-            if wanted and not self._ground.broker.has_authorizer:
+            if wanted and not self._context.broker.has_authorizer:
                 return [_not_enforced().acceptable("copied", MoveStep.MOVE_CLIENTS, MoveStep.PROMOTE, MoveStep.DELETE)]
         return []
 
@@ -389,7 +389,7 @@ class SourceInventory:
         check(0 if error == ErrorCode.SECURITY_DISABLED else error, "")
         others = sorted(principal for principal in principals if not self._source.settings.follows_acls(principal))
         findings = [_not_copied("ACLs", f"those of {some_names(others)}", "acls.include")] if others else []
-        if others and len(others) == len(principals) and not self._ground.broker.has_authorizer:
+        if others and len(others) == len(principals) and not self._context.broker.has_authorizer:
             findings.append(_not_enforced().acceptable("not copied"))
         return findings
 
@@ -436,7 +436,7 @@ class SourceInventory:
             return [
                 LinkFinding.of(FindingKind.UNCHECKED, _BROKERS, text, remedy, aspect=LinkAspect.SETTINGS).acceptable("")
             ]
-        own = self._ground.broker
+        own = self._context.broker
         is_alike = TRANSACTION_TIMEOUT not in described or described[TRANSACTION_TIMEOUT].value == str(
             own.transaction_max_timeout_ms
         )

@@ -38,11 +38,11 @@ class VerifyOrders:
         return await self._verifier.compare(order.link_name, order.ranges)
 
     async def remember_gap(self, _: Requester, report: GapReport) -> None:
-        await self._controller.commit(lambda ground: _remember(ground.image, report.gap))
+        await self._controller.commit(lambda context: _remember(context.image, report.gap))
 
     def _check_topics(self, name: str, topics: Sequence[str]) -> None:
         """Raises `ApiError` unless all topics belong to the link."""
-        image = self._controller.ground().image
+        image = self._controller.context().image
         link_settings(image, name)
         if others := [topic for topic in topics if _link_of(image, topic) != name]:
             why = f"The topic {others[0]!r} does not belong to the link {name!r}."
@@ -52,7 +52,7 @@ class VerifyOrders:
         name = order.link_name
         self._check_topics(name, order.topics)
         if order.accept_gaps:
-            await self._controller.commit(lambda ground: forget_gaps(ground.image, name, order.topics or None))
+            await self._controller.commit(lambda context: forget_gaps(context.image, name, order.topics or None))
             self._audit(requester, "links-changed", [f"{name}: accept gaps {','.join(order.topics)}".strip()])
         if order.accept:
             findings = (await self._verifier.verify(name, set(order.topics), by_operator=False)).findings

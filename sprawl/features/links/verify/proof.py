@@ -79,7 +79,7 @@ class RecordProof:
 
     def differences(self) -> list[LinkFinding]:
         """Returns the stored differences. Raises `ApiError`."""
-        image = self._controller.ground().image
+        image = self._controller.context().image
         return [difference_finding(image, difference) for difference in results.differences_of(image, self._link)]
 
     async def sample(
@@ -92,7 +92,7 @@ class RecordProof:
         """Compares single records: those that have differed, the `suspects`, and as many `last` ones as time allows.
 
         Returns findings about those that were not compared. Raises `ApiError`."""
-        image = self._controller.ground().image
+        image = self._controller.context().image
         again: list[RangeComparison] = []
         gone: list[RecordDifference] = []
         for difference in results.differences_of(image, self._link):
@@ -108,7 +108,7 @@ class RecordProof:
         optional = [self._comparison(at) async for at in in_turns(last)]
         comparisons = [*again, *needed, *optional]
         reading, findings = await self._read(source, comparisons)
-        await self._controller.commit(lambda ground: self._changes(ground.image, comparisons, reading, gone))
+        await self._controller.commit(lambda context: self._changes(context.image, comparisons, reading, gone))
         if late := sorted({comparison.offsets.topic for comparison in _unfinished(needed, reading)}):
             text = "the source has records from after the promotion, which were not compared in the first seconds"
             findings += [
@@ -128,7 +128,7 @@ class RecordProof:
 
     async def prepare(self, inventory: LinkVerification, *, is_whole: bool) -> None:
         """Begins a run. Removes the progress of an interrupted one from `inventory.unread`. Raises `ApiError`."""
-        image = self._controller.ground().image
+        image = self._controller.context().image
         progress = results.progress_of(image, self._link, self._clock.wall_ms())
         topics = {offsets.topic for offsets in inventory.unread}
         unread = []
@@ -146,7 +146,7 @@ class RecordProof:
         has_all = outcomes.topics is outcomes.records is LinkOutcome.EQUAL
         self._run = _ComparisonRun({(at.topic, at.partition): at for at in unread}, topics, is_whole and has_all)
         if not unread:
-            await self._controller.commit(lambda ground: self._credit(ground.image, ()))
+            await self._controller.commit(lambda context: self._credit(context.image, ()))
 
     async def compare(self, source: SourceCluster, ranges: Sequence[RecordRange]) -> LinkVerification:
         """Compares records for a few seconds. The result has the rest as `unread`. Raises `ApiError`."""
@@ -156,26 +156,28 @@ class RecordProof:
         before = sum(comparison.equal for comparison in comparisons)
         reading, findings = await self._read(source, comparisons)
         await self._controller.commit(
-            lambda ground: self._changes(ground.image, comparisons, reading) + self._credit(ground.image, comparisons)
+            lambda context: (
+                self._changes(context.image, comparisons, reading) + self._credit(context.image, comparisons)
+            )
         )
         unread = {
             RecordRange(left.offsets.topic, left.offsets.partition, left.equal_until, left.offsets.end): left
             for left in _unfinished(comparisons, reading)
         }
         self._begun = {offsets: left for offsets, left in unread.items() if left.has_unmatched}
-        image = self._controller.ground().image
+        image = self._controller.context().image
         findings += [difference_finding(image, difference) for difference in _differences_in(image, comparisons)]
         return LinkVerification(findings, list(unread), sum(comparison.equal for comparison in comparisons) - before)
 
     def _comparison(self, offsets: RecordRange) -> RangeComparison:
-        ground = self._controller.ground()
-        compacted = topic_settings(ground.image, offsets.topic).in_force(ground.broker).compacts
+        context = self._controller.context()
+        compacted = topic_settings(context.image, offsets.topic).in_force(context.broker).compacts
         return RangeComparison(offsets, compacted=compacted)
 
     async def _read(
         self, source: SourceCluster, comparisons: Sequence[RangeComparison]
     ) -> tuple[RecordReading, list[LinkFinding]]:
-        reading = RecordReading(self._controller.ground().image, source, self._nodes, self._clock)
+        reading = RecordReading(self._controller.context().image, source, self._nodes, self._clock)
         try:
             await reading.run(comparisons, _SECONDS)
         except ClientError as problem:

@@ -19,7 +19,7 @@ from sprawl.base.config.topics import TOPIC_DEFINITIONS, Durability, TopicConfig
 from sprawl.base.contract.diagnosis import some_names
 from sprawl.base.contract.link_findings import FindingKind, LinkFinding, MoveStep
 from sprawl.cluster.controller.config_descriptions import ConfigSource
-from sprawl.cluster.controller.topic_changes import Ground
+from sprawl.cluster.controller.topic_changes import DecisionContext
 from sprawl.cluster.metadata.cluster_state import is_protected
 from sprawl.cluster.metadata.mirrors import FOLLOWED, LINKS_OWN, RETENTION
 from sprawl.cluster.metadata.own_settings import PROTECTION, OwnTopicSettings, topic_settings
@@ -78,21 +78,21 @@ class _SettingDifference(NamedTuple):
 class SettingComparison:
     """Collects the differences of topics, and reports those that are alike together."""
 
-    def __init__(self, ground: Ground) -> None:
-        self._ground = ground
+    def __init__(self, context: DecisionContext) -> None:
+        self._context = context
         self._topics = defaultdict[_SettingDifference, list[str]](list)
         self._known: dict[object, list[_SettingDifference]] = {}
         """Differences by the settings on both sides, which most topics share."""
 
     def note_topic(self, topic: MetadataResponseTopic, described: SourceSettings) -> None:
-        image = self._ground.image
+        image = self._context.image
         name = topic.name or ""
         own = topic_settings(image, name)
         protected = is_protected(name, own)
         values = tuple(pair for pair in own.values.items() if pair[0] not in LINKS_OWN)
         key = own.linked.is_mirror, protected, tuple(described.items()), values
         if key not in self._known:
-            config = replace(own.in_force(self._ground.broker), sprawl_delete_protection=protected)
+            config = replace(own.in_force(self._context.broker), sprawl_delete_protection=protected)
             self._known[key] = list(self._differences(own, config, described))
         for difference in self._known[key]:
             self._topics[difference].append(name)
@@ -106,7 +106,7 @@ class SettingComparison:
     ) -> Iterator[_SettingDifference]:
         values = {name: setting.value for name, setting in described.items()}
         there = TopicConfig.accepted(
-            {name: value for name, value in values.items() if is_allowed(name, value)}, self._ground.broker
+            {name: value for name, value in values.items() if is_allowed(name, value)}, self._context.broker
         )
         unvalidated = {name: text_of(there.value_of(name)) or "" for name in _OF_VALIDATION}  # Kafka has none of them
         for name, value in (unvalidated | values).items():

@@ -12,7 +12,7 @@ from sprawl.base.config.delays import DELIVER_TO
 from sprawl.base.contract.diagnosis import some_names
 from sprawl.base.contract.link_calls import WrittenBackPartition
 from sprawl.base.contract.link_findings import FindingKind, LinkAspect, LinkFinding, MoveStep, unchecked
-from sprawl.cluster.controller.topic_changes import Ground
+from sprawl.cluster.controller.topic_changes import DecisionContext
 from sprawl.cluster.metadata.image import ConfigKind, MetadataImage
 from sprawl.cluster.metadata.link_settings import FORWARD, LinkSettings, is_followed, is_service_topic
 from sprawl.cluster.metadata.mirrors import LinkedTopic, MirrorState
@@ -53,12 +53,12 @@ class PartitionBounds:
 
 
 class TopicComparison:
-    def __init__(self, ground: Ground, link: str, settings: LinkSettings) -> None:
-        self._ground = ground
-        self._image = ground.image
+    def __init__(self, context: DecisionContext, link: str, settings: LinkSettings) -> None:
+        self._context = context
+        self._image = context.image
         self._link = link
         self._settings = settings
-        self.settings = SettingComparison(ground)
+        self.settings = SettingComparison(context)
 
     def is_linked(self, topic: MetadataResponseTopic) -> bool:
         """Returns True if the records of both sides are compared."""
@@ -254,7 +254,7 @@ class TopicComparison:
     def _older(self, topic: str, records: str) -> LinkFinding:
         """Old records may be missing on purpose. `groups.py` finds the groups that still need them."""
         own = topic_settings(self._image, topic)
-        config = own.in_force(self._ground.broker)
+        config = own.in_force(self._context.broker)
         text = f"the oldest {records} are only at the source"
         if config.compacts and own.follows_retention:
             return _finding(FindingKind.RECORDS_MISSING, topic, f"is compacted, but {text}", _REFRESH)

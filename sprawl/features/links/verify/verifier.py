@@ -168,8 +168,8 @@ class LinkVerifier:
         state = await self._state(name)
         link = self._link(name)
         async with self._source(name) as source:
-            ground = self._controller.ground()
-            inventory = SourceInventory(ground, name, source, self._nodes, partial(self._ask_node, name))
+            context = self._controller.context()
+            inventory = SourceInventory(context, name, source, self._nodes, partial(self._ask_node, name))
             result = await inventory.take(only)
             last = [RecordRange(at.topic, at.partition, at.end - 1, at.end) for at in result.unread if by_operator]
             result.findings += await link.records.sample(source, inventory.bounds, inventory.suspects, last)
