@@ -157,13 +157,13 @@ def _ticks(top: float) -> list[float]:
     return [round(step * number, 12) for number in range(ceil(top / step) + 1)]
 
 
-def _log_ticks(least: float, most: float) -> list[float]:
+def _log_ticks(minimum: float, maximum: float) -> list[float]:
     """Returns ticks from at most `least` to at least `most`: powers of ten, and steps between these if they are few."""
-    powers = range(floor(log10(least)), ceil(log10(most)) + 1)
+    powers = range(floor(log10(minimum)), ceil(log10(maximum)) + 1)
     steps = _LOG_STEPS if len(powers) <= 3 else _LOG_STEPS[:1]
     ticks = [round(step * 10.0**power, 12) for power in powers for step in steps]
-    first = max(tick for tick in ticks if tick <= least)
-    last = min(tick for tick in ticks if tick >= most)
+    first = max(tick for tick in ticks if tick <= minimum)
+    last = min(tick for tick in ticks if tick >= maximum)
     return [tick for tick in ticks if first <= tick <= last]
 
 

@@ -21,7 +21,7 @@ from rich.console import Console
 from rich.progress import BarColumn, Progress, TextColumn, TimeElapsedColumn
 from rich.table import Table
 
-from sprawl.cluster.gossip.digest import MOST_PARTITIONS, Digest, HotPartition, encode
+from sprawl.cluster.gossip.digest import MAX_PARTITIONS, Digest, HotPartition, encode
 from sprawl.cluster.gossip.lifeguard import SwimSettings
 from sprawl.cluster.gossip.members import MemberChange
 from sprawl.node.membership import DIGEST_SECONDS, SETTINGS
@@ -249,7 +249,7 @@ _FULL: Final = encode(
         1e11,
         1e7,
         2.0,
-        tuple(HotPartition(UUID(int=one + 2**120), one, 1e6) for one in range(MOST_PARTITIONS)),
+        tuple(HotPartition(UUID(int=one + 2**120), one, 1e6) for one in range(MAX_PARTITIONS)),
     )
 )
 """Longest possible digest."""

@@ -214,7 +214,7 @@ class _CodecSource:
             f"_read_{name}(reader: FieldReader, version: int) -> {annotation}",
             "count = reader.length()",
             *(_block("if count == NULL:", ["return None"]) if is_nullable else ()),
-            f"least = {_by_version({version: array.least for version, array in arrays.items()})}",
+            f"least = {_by_version({version: array.minimum for version, array in arrays.items()})}",
             f"cost = {_by_version({version: object_cost(element) for version, element in elements.items()})}",
             "reader.admit_elements(count, least, cost)",
             f"return [{read} for _ in range(count)]",

@@ -290,8 +290,8 @@ class EvolvingProtobuf:
             }
         if kind[-2:].isdecimal():
             bits = int(kind[-2:])
-            least = 0 if kind.startswith(("uint", "fixed")) else -(1 << bits - 1)
-            return rng.choice((0, 1, 12, rng.randrange(least, least + (1 << bits))))
+            minimum = 0 if kind.startswith(("uint", "fixed")) else -(1 << bits - 1)
+            return rng.choice((0, 1, 12, rng.randrange(minimum, minimum + (1 << bits))))
         word = rng.choice(_WORDS)
         return {
             "bool": rng.random() < 0.5,

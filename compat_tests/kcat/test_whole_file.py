@@ -11,7 +11,7 @@ import pytest
 from compat_tests.kcat.conftest import Kcat
 
 ALL = ("-C", "-e", "-q", "-o", "beginning")
-_LEAST = 20 << 20
+_MINIMUM = 20 << 20
 
 
 @pytest.fixture(scope="session")
@@ -24,10 +24,10 @@ def real_file(tmp_path_factory: pytest.TempPathFactory) -> Path:
     size = 0
     with path.open("wb") as out:
         for source in sources:
-            if source.is_file() and size < 2 * _LEAST:
+            if source.is_file() and size < 2 * _MINIMUM:
                 text = source.read_bytes()
                 size += out.write(text if text.endswith(b"\n") else text + b"\n")
-    assert size > _LEAST, f"only {size} bytes of text found on this machine"
+    assert size > _MINIMUM, f"only {size} bytes of text found on this machine"
     return path
 
 

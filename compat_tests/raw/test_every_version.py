@@ -541,10 +541,10 @@ SCENES: dict[str, Callable[[Scene], None]] = {
 
 def cases() -> list[tuple[str, int]]:
     found = []
-    for name, (_, least, greatest) in PROMISED.items():
-        least = 3 if name == "Produce" else least
+    for name, (_, minimum, greatest) in PROMISED.items():
+        minimum = 3 if name == "Produce" else minimum
         greatest = min(greatest, message(f"{name}Request").max_version)
-        found += [(name, version) for version in range(least, greatest + 1)]
+        found += [(name, version) for version in range(minimum, greatest + 1)]
     return found
 
 
@@ -564,8 +564,8 @@ def test_an_api_in_a_version(
     name: str,
     version: int,
 ) -> None:
-    least, greatest = advertised.get(PROMISED[name][0], (1, 0))
-    if brokers.is_kafka() and not least <= version <= greatest:
+    minimum, greatest = advertised.get(PROMISED[name][0], (1, 0))
+    if brokers.is_kafka() and not minimum <= version <= greatest:
         pytest.skip(f"{brokers.describe()} has no {name} v{version}")
     connection = connect()
     scene = Scene(connection, topic, id_of(connection, topic), version, new_name)
@@ -578,10 +578,10 @@ def test_an_api_in_a_version(
 
 @pytest.mark.parametrize("name", list(PROMISED))
 def test_the_range_of_versions_is_kafkas(advertised: dict[int, tuple[int, int]], name: str) -> None:
-    key, least, greatest = PROMISED[name]
+    key, minimum, greatest = PROMISED[name]
     assert key in advertised, f"{name} is not advertised"
     if brokers.is_kafka():
-        assert advertised[key][0] == least
+        assert advertised[key][0] == minimum
         assert advertised[key][1] <= greatest
     else:
-        assert advertised[key] == (least, greatest)
+        assert advertised[key] == (minimum, greatest)

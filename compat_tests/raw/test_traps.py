@@ -28,7 +28,9 @@ def test_an_unknown_version_of_api_versions_gets_a_v0_answer_with_the_range(conn
     frame = connection.receive_frame()
     correlation_id, error, count = struct.unpack_from(">ihi", frame)
     assert (correlation_id, error) == (7, 35)
-    ranges = {key: (least, most) for key, least, most in struct.iter_unpack(">hhh", frame[10 : 10 + 6 * count])}
+    ranges = {
+        key: (minimum, maximum) for key, minimum, maximum in struct.iter_unpack(">hhh", frame[10 : 10 + 6 * count])
+    }
     assert ranges[18][0] == 0
     assert ranges[18][1] >= 4
     assert connection.ask(message("ApiVersionsRequest")(), 0).error_code == 0, "the connection goes on"

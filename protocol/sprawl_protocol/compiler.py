@@ -296,8 +296,8 @@ class _ParserEmitter(_Emitter):
         self.line(f"if not {n}: {target} = []")
         self.line(f"elif {n} > 0:")
         self.depth += 1
-        self.line(f"if {n} * {content.least} > size - pos: bad_length({n}, size - pos)")
-        if cost > ALLOCATION_FACTOR * content.least:
+        self.line(f"if {n} * {content.minimum} > size - pos: bad_length({n}, size - pos)")
+        if cost > ALLOCATION_FACTOR * content.minimum:
             self.line(f"budget -= {n} * {cost}")
             self.line("if budget < 0: too_many_objects()")
         if isinstance(element, Fixed) and not isinstance(element, Boolean):
@@ -325,7 +325,7 @@ class _ParserEmitter(_Emitter):
 
     def rows(self, element: Layout, letters: str, n: str, target: str) -> None:
         """Emit what reads structs of numbers in one call. All have the same size unless one has tagged fields."""
-        size = element.least
+        size = element.minimum
         self.line(f"end = pos + {n} * {size}")
         self.line(f"if any(buf[pos + {size - 1}:end:{size}]):")
         self.depth += 1

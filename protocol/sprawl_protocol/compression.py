@@ -38,14 +38,14 @@ producer counts them compressed, and divides a batch that is refused as too larg
 _PIECE: Final = 1024 * 1024
 """Bytes of which a copy is made at once."""
 _FIRST_GUESS: Final = 8
-_LEAST_ROOM: Final = 16 * 1024
+_MIN_ROOM: Final = 16 * 1024
 _GROWTH: Final = 4
 _MAPPED: Final = 4 * 1024 * 1024
 """Rooms beyond this are mapped. The system zeroes their pages when they are written to, which blocks no other thread.
 To zero a `bytearray` of 128 MiB blocked the event loop for up to 0.6 s."""
 _one_large: Final = threading.Lock()
 """Held while data are decompressed into a mapped room, so that bombs in several threads do not add up."""
-_MOST_BY_GZIP: Final = 1032
+_MAX_BY_GZIP: Final = 1032
 """Gzip shrinks nothing to less than one part in so many."""
 _GZIP_MAGIC: Final = b"\x1f\x8b\x08"
 _GZIP_HEADER_SIZE: Final = 10
@@ -124,7 +124,7 @@ def _compressed(codec: Codec, data: Buffer, level: int | None) -> Buffer:
 
 def decompress(codec: Codec, data: Buffer, limit: int = MAX_DECOMPRESSED) -> Buffer:
     """Raises `ProtocolError` if the data are damaged, `TooLargeError` if they would become more than `limit` bytes."""
-    return _decompressed(codec, data, limit, max(_FIRST_GUESS * len(data), _LEAST_ROOM))
+    return _decompressed(codec, data, limit, max(_FIRST_GUESS * len(data), _MIN_ROOM))
 
 
 def _decompressed(codec: Codec, data: Buffer, limit: int, guess: int) -> Buffer:
@@ -193,7 +193,7 @@ def _end_of_gzip_members(view: memoryview, limit: int) -> int:
     while len(view) - at >= _GZIP_HEADER_SIZE and bytes(view[at : at + len(_GZIP_MAGIC)]) == _GZIP_MAGIC:
         member = zlib.decompressobj(zlib.MAX_WBITS + 16)
         while not member.eof:
-            piece = view[at : at + _PIECE // _MOST_BY_GZIP]
+            piece = view[at : at + _PIECE // _MAX_BY_GZIP]
             if not piece:
                 return 0
             try:
@@ -211,7 +211,7 @@ def _size_told(view: memoryview) -> int:
 
     A buffer of exactly this size takes one pass. A larger one must be zeroed, which blocks all threads.
     """
-    return min(max(int.from_bytes(view[-4:], "little"), _LEAST_ROOM), _MOST_BY_GZIP * len(view))
+    return min(max(int.from_bytes(view[-4:], "little"), _MIN_ROOM), _MAX_BY_GZIP * len(view))
 
 
 def _decompress_into(work: Callable[[Any, Any], int], codec: Codec, data: Buffer, limit: int, guess: int) -> Buffer:

@@ -16,7 +16,7 @@ from mypy_extensions import i64, mypyc_attr
 
 from sprawl_protocol.buffers import window
 from sprawl_protocol.errors import ProtocolError
-from sprawl_protocol.primitives import LEAST_RECORD, Buffer, let_other_threads_run
+from sprawl_protocol.primitives import MIN_RECORD_BYTES, Buffer, let_other_threads_run
 from sprawl_protocol.work_limit import WorkLimit
 
 if TYPE_CHECKING:
@@ -71,7 +71,7 @@ def read_contents(
     Without `with_times`, the result may lack `times`, `offsets`, and all of `keyless` but the first. Raises
     `TooMuchWorkError` at the `limit`.
     """
-    if not 0 < count * LEAST_RECORD <= len(content):
+    if not 0 < count * MIN_RECORD_BYTES <= len(content):
         raise ProtocolError(f"{count} records in {len(content)} bytes")
     if limit is None:
         limit = WorkLimit()
@@ -114,7 +114,7 @@ class _VarintReader:
         self.at: i64 = 0
         """Position of the next varint in the content. It only grows."""
 
-    def read(self, most_bytes: i64) -> i64:
+    def read(self, max_bytes: i64) -> i64:
         at = self.at
         if at > self._safe_until:
             self._move_window()
@@ -123,16 +123,16 @@ class _VarintReader:
         if value > 0x7F:
             byte: i64 = self._window[at - self._start]
             if byte > 0x7F:
-                return self._read_long(most_bytes)
+                return self._read_long(max_bytes)
             value += (byte - 1) << 7  # the 1 takes away the mark of the first byte
             at += 1
         self.at = at
         return (value >> 1) ^ -(value & 1)
 
-    def _read_long(self, most_bytes: i64) -> i64:
+    def _read_long(self, max_bytes: i64) -> i64:
         value, end = read_varint(self._window, self.at - self._start)
-        if self._start + end - self.at > most_bytes:
-            raise ProtocolError(f"a varint of more than {most_bytes} bytes")
+        if self._start + end - self.at > max_bytes:
+            raise ProtocolError(f"a varint of more than {max_bytes} bytes")
         self.at = self._start + end
         return value
 

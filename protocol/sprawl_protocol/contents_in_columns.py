@@ -11,7 +11,7 @@ from typing import Final, NamedTuple, TypeAlias
 import numpy as np
 from numpy.typing import NDArray
 
-from sprawl_protocol.primitives import LEAST_RECORD, Buffer
+from sprawl_protocol.primitives import MIN_RECORD_BYTES, Buffer
 
 Column: TypeAlias = NDArray[np.int64]
 Bytes = NDArray[np.uint8]
@@ -19,7 +19,7 @@ Bytes = NDArray[np.uint8]
 _AT_ONCE: Final = 4096
 """Records whose columns fit into a core's cache."""
 _PIECE: Final = 256 * 1024
-_MOST_HEADERS: Final = 50
+_MAX_HEADERS: Final = 50
 """Headers of one record. Each takes a pass over all records, so records with more are left to the loop."""
 _LONGEST: Final = 28
 """Bits before the last byte of a varint that is read here; longer ones are rare enough for the loop."""
@@ -106,7 +106,7 @@ def _record_places(piece: bytes, count: int) -> tuple[list[int], int]:
     `piece`."""
     places: list[int] = []
     add = places.append
-    at, last = 0, len(piece) - LEAST_RECORD
+    at, last = 0, len(piece) - MIN_RECORD_BYTES
     for _ in range(min(count, _AT_ONCE)):
         if at > last:
             break
@@ -148,7 +148,7 @@ def _varints(column: Bytes, at: Column) -> tuple[Column, Column]:
 
 def _pass_headers(column: Bytes, left: Column, place: Column) -> None:
     """Move `place` behind the headers of records that have some."""
-    if left.min() < 0 or left.max() > _MOST_HEADERS:
+    if left.min() < 0 or left.max() > _MAX_HEADERS:
         raise UnusualError
     having = np.flatnonzero(left)
     while len(having):

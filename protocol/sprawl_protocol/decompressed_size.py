@@ -44,12 +44,12 @@ Open = Callable[[Buffer], tuple[_Reader, tuple[type[Exception], ...]]]
 READERS: Final[dict[str, Open]] = {"gzip": _read_gzip, "lz4": _read_lz4, "zstd": _read_zstd}
 
 
-def decompressed_size(codec: str, data: Buffer, most: int) -> int:
+def decompressed_size(codec: str, data: Buffer, maximum: int) -> int:
     """Ends as soon as the size is larger than `most`. Raises `ProtocolError` if the data are damaged."""
     reader, damages = READERS[codec](data)
     piece, size = bytearray(_PIECE), 0
     try:
-        while size <= most and (count := reader.readinto(piece)):
+        while size <= maximum and (count := reader.readinto(piece)):
             size += count
     except damages as error:
         raise ProtocolError(f"{codec} data of {len(data)} bytes are damaged: {error}") from None

@@ -19,7 +19,7 @@ class TooMuchWorkError(Exception):
     """A check would exceed its `WorkLimit`. The caller repeats the check in a thread."""
 
 
-_MESSAGE_MOST: Final = 8000
+_MAX_MESSAGE: Final = 8000
 """Characters of a message. A response has room for 32767 bytes, and messages quote what clients sent."""
 
 
@@ -29,13 +29,13 @@ class ApiError(Exception):
     def __init__(self, code: ErrorCode, message: str = "") -> None:
         super().__init__(code, message)
         self.code = code
-        self.message = message if len(message) <= _MESSAGE_MOST else f"{message[: _MESSAGE_MOST - 1]}…"
+        self.message = message if len(message) <= _MAX_MESSAGE else f"{message[: _MAX_MESSAGE - 1]}…"
 
     def __str__(self) -> str:
         return f"{self.code.name}: {self.message}" if self.message else self.code.name
 
 
-MOST_NAMED_RECORDS: Final = 10_000
+MAX_NAMED_RECORDS: Final = 10_000
 """Number of wrong records that an error names. If there are more, the whole batch counts as wrong."""
 
 
@@ -50,7 +50,7 @@ class RecordsRefused(ApiError):
     ) -> None:
         super().__init__(code, message)
         self.reasons = reasons or {}
-        self.wrong = wrong if len(wrong) <= MOST_NAMED_RECORDS else ()
+        self.wrong = wrong if len(wrong) <= MAX_NAMED_RECORDS else ()
 
 
 class UnansweredError(Exception):

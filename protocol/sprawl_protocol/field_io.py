@@ -47,7 +47,7 @@ _LENGTH_BYTES: Final = 4
 _new_object: Final = object.__new__
 _set_attribute: Final = object.__setattr__
 _uuids: Final = {bytes(_UUID_BYTES): NO_ID}
-_MOST_UUIDS: Final = 4096
+_MAX_UUIDS: Final = 4096
 
 
 def uuid_of(raw: bytes) -> UUID:
@@ -62,7 +62,7 @@ def uuid_of(raw: bytes) -> UUID:
     made = _new_object(UUID)
     _set_attribute(made, "int", int.from_bytes(raw, "big"))
     _set_attribute(made, "is_safe", SafeUUID.unknown)
-    if len(_uuids) >= _MOST_UUIDS:
+    if len(_uuids) >= _MAX_UUIDS:
         _uuids.clear()
     _uuids[raw] = made
     return made
@@ -136,10 +136,10 @@ class FieldReader:
         index: int = self._take(size)
         return self._window[index : index + size]
 
-    def _check_length(self, length: i64, least: i64) -> None:
+    def _check_length(self, length: i64, minimum: i64) -> None:
         """Refuses a number of things that cannot follow, if each takes `least` bytes."""
         left = self._size - self._position
-        if length < 0 or length * least > left:
+        if length < 0 or length * minimum > left:
             bad_length(length, left)
 
     def int8(self) -> int:
@@ -203,10 +203,10 @@ class FieldReader:
         """Returns the unchecked length of an array or of records."""
         return self.varint() - 1 if self._flexible else self.int32()
 
-    def admit_elements(self, count: i64, least: i64, cost: i64) -> None:
+    def admit_elements(self, count: i64, minimum: i64, cost: i64) -> None:
         """Checks an array before it is made. An element takes `least` bytes of the message, and `cost` of memory."""
-        self._check_length(count, least)
-        if cost > ALLOCATION_FACTOR * least:
+        self._check_length(count, minimum)
+        if cost > ALLOCATION_FACTOR * minimum:
             self._budget -= count * cost
             if self._budget < 0:
                 too_many_objects()

@@ -35,9 +35,9 @@ from sprawl_protocol.text import MAX_UNCHECKED_BYTES, decode_string
 
 DEFAULT_MAX_FRAME: Final = 100 * 1024 * 1024
 SCRATCH_BYTES: Final = 64 * 1024
-LEAST_ROOM: Final = 16 * 1024
+MIN_ROOM: Final = 16 * 1024
 """Bytes of a frame after which it gets memory of its own."""
-_USUAL_MOST: Final = 2 * 1024 * 1024
+_MAX_USUAL: Final = 2 * 1024 * 1024
 GROWTH: Final = 16
 """Ratio of a frame's memory to the bytes that have arrived."""
 PROXY_STARTS: Final = (b"PROX", b"\r\n\r\n")
@@ -61,7 +61,7 @@ _HTTP_WORDS: Final = (b"GET ", b"POST", b"HEAD", b"PUT ", b"OPTI", b"DELE", b"CO
 _HTTP_ANSWER: Final = b"HTTP"
 _TLS_HANDSHAKE: Final = b"\x16\x03"
 _TLS_ALERT: Final = b"\x15\x03"
-_LEAST: Final = 64 * 1024
+_MINIMUM: Final = 64 * 1024
 """Size of the smallest memory that is reused. Less takes the C library as little time."""
 _KEPT: Final = 8 * 1024 * 1024
 
@@ -161,8 +161,8 @@ class FrameReader:
         "_arrived",
         "_frame",
         "_head",
+        "_max_in_head",
         "_may_hold",
-        "_most_in_head",
         "_scratch",
         "_size",
         "_usual",
@@ -183,14 +183,14 @@ class FrameReader:
         self._may_hold = may_hold
         self._allocate = allocate
         self._scratch = bytearray(SCRATCH_BYTES) if scratch is None else scratch
-        self._most_in_head = min(LEAST_ROOM, len(self._scratch) // 2)
+        self._max_in_head = min(MIN_ROOM, len(self._scratch) // 2)
         self._head = b""
         """The beginning of a frame, with its length, while only a little has arrived."""
         self._frame: memoryview | None = None
         """The frame that is arriving: room for `_size` bytes in the end, of which `_arrived` are there."""
         self._size = 0
         self._arrived = 0
-        self._usual = LEAST_ROOM
+        self._usual = MIN_ROOM
         """Size of the largest frame that has arrived in pieces, up to a limit."""
 
     def trust_sizes(self) -> None:
@@ -212,7 +212,7 @@ class FrameReader:
         frame = self._frame
         if frame is not None:
             if self._arrived == len(frame):
-                frame = self._frame = self._room(frame, LEAST_ROOM)
+                frame = self._frame = self._room(frame, MIN_ROOM)
             return frame[self._arrived :]
         if not self._head:
             return memoryview(self._scratch)
@@ -236,7 +236,7 @@ class FrameReader:
             if size > self.max_frame or size > INT32_MAX:
                 raise ProtocolError(self._why_not(bytes(scratch[pos : pos + _LENGTH_BYTES])))
             arrived = filled - pos - _LENGTH_BYTES
-            if arrived < size and arrived < self._most_in_head:
+            if arrived < size and arrived < self._max_in_head:
                 break
             pos += _LENGTH_BYTES
             if size > filled - pos:
@@ -260,14 +260,14 @@ class FrameReader:
             return []
         self._frame = None
         if self._size > self._usual:
-            self._usual = min(self._size, _USUAL_MOST)
+            self._usual = min(self._size, _MAX_USUAL)
         return [frame]
 
-    def _room(self, arrived: memoryview, least: int = 0) -> memoryview:
+    def _room(self, arrived: memoryview, minimum: int = 0) -> memoryview:
         """More memory for the frame, beginning with what has arrived of it; only `least` more if it may not hold it."""
         size = min(self._size, max(self._usual, GROWTH * len(arrived)))
         if not self._may_hold(size):
-            size = min(self._size, len(arrived) + least)
+            size = min(self._size, len(arrived) + minimum)
         room = memoryview(self._allocate(size))[:size]
         room[: len(arrived)] = arrived
         return room
@@ -313,7 +313,7 @@ class ReusedMemory:
 
     def allocate(self, size: int) -> bytearray:
         """Returns at least `size` bytes, and an eighth more at most where they are new. They may hold old data."""
-        if size < _LEAST:
+        if size < _MINIMUM:
             return bytearray(size)
         for at, memory in enumerate(self._free):
             if size <= len(memory) <= size + size // 4:
@@ -324,7 +324,7 @@ class ReusedMemory:
 
     def give_back(self, memory: bytearray) -> None:
         """Keeps the memory for `allocate`, unless something still uses a part of it."""
-        if not _LEAST <= len(memory) <= self._limit:
+        if not _MINIMUM <= len(memory) <= self._limit:
             return
         try:
             memory.append(memory.pop())

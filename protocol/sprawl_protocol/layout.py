@@ -108,11 +108,11 @@ class Layout(construct.Construct):
         self.nullable = nullable
 
     @property
-    def least(self) -> int:
+    def minimum(self) -> int:
         """The fewest bytes an instance can take."""
         if self.nullable:
             return 1
-        return sum(least_size(content) for _, content in self.fields) + (self.tags is not None)
+        return sum(min_size(content) for _, content in self.fields) + (self.tags is not None)
 
     def _parse(self, stream: io.BytesIO, context: Any, path: str) -> Struct | None:
         if self.nullable and take(stream, 1)[0] > 127:
@@ -137,14 +137,14 @@ class Layout(construct.Construct):
         return obj
 
 
-def least_size(content: construct.Construct) -> int:
+def min_size(content: construct.Construct) -> int:
     match content:
         case Fixed():
             return content.size
         case Uuid():
             return 16
         case Layout():
-            return content.least
+            return content.minimum
         case Text():
             return 1 if content.compact else 2
         case _:
@@ -197,7 +197,7 @@ def _content(kind: FieldType, version: int, compact: bool, nullable: bool) -> co
         return _layout(kind.struct, version, compact, nullable)
     if kind.element is not None:
         element = _content(kind.element, version, compact, nullable=False)
-        return Sequence(element, compact, nullable, least_size(element))
+        return Sequence(element, compact, nullable, min_size(element))
     match kind.name:
         case "string":
             return Text(compact, nullable)

@@ -25,7 +25,7 @@ INT64_MAX: Final = 2**63 - 1
 INT64_MIN: Final = -(2**63)
 
 NULL: Final = -1
-LEAST_RECORD: Final = 7
+MIN_RECORD_BYTES: Final = 7
 """Size of a record without key, value or headers."""
 MAX_VARINT_BYTES: Final = 5
 
@@ -206,19 +206,19 @@ class Sequence(construct.Construct):
     """Elements behind their number. `least` is the smallest an element can be: a number that the bytes left
     cannot hold is refused before anything is allocated."""
 
-    def __init__(self, element: construct.Construct, compact: bool, nullable: bool, least: int) -> None:
+    def __init__(self, element: construct.Construct, compact: bool, nullable: bool, minimum: int) -> None:
         super().__init__()
         self.element = element
         self.compact = compact
         self.nullable = nullable
-        self.least = max(least, 1)
+        self.minimum = max(minimum, 1)
         self.length = Length(construct.Int32sb, compact, nullable)
 
     def _parse(self, stream: io.BytesIO, context: Any, path: str) -> list[Any] | None:
         count = self.length.parse_stream(stream)
         if count == NULL:
             return None
-        if count * self.least > bytes_left(stream):
+        if count * self.minimum > bytes_left(stream):
             raise ProtocolError(f"{count} array elements where {bytes_left(stream)} bytes are left")
         return [self.element._parse(stream, context, path) for _ in range(count)]
 

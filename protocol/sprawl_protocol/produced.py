@@ -35,14 +35,21 @@ from sprawl_protocol.buffers import cut, writable
 from sprawl_protocol.compression import MAX_DECOMPRESSED, Codec, TooLargeError, compress
 from sprawl_protocol.contents import Contents, read_contents, read_varint
 from sprawl_protocol.errors import (
-    MOST_NAMED_RECORDS,
+    MAX_NAMED_RECORDS,
     ApiError,
     ErrorCode,
     ProtocolError,
     RecordsRefused,
     TooMuchWorkError,
 )
-from sprawl_protocol.primitives import INT64_MAX, INT64_MIN, LEAST_RECORD, STEPS_AT_ONCE, Buffer, let_other_threads_run
+from sprawl_protocol.primitives import (
+    INT64_MAX,
+    INT64_MIN,
+    MIN_RECORD_BYTES,
+    STEPS_AT_ONCE,
+    Buffer,
+    let_other_threads_run,
+)
 from sprawl_protocol.produced_compression import decompress_produced
 from sprawl_protocol.topic_rules import TopicRules
 from sprawl_protocol.work_limit import WorkLimit
@@ -101,7 +108,7 @@ def read_produced(buf: Buffer) -> BatchHeader:
         )
     if header.attributes & ~(CODEC_MASK | TRANSACTIONAL) or header.codec_number >= len(_CODEC_BY_NUMBER):
         _refuse_attributes(header)
-    if header.record_count * LEAST_RECORD > header.size - HEADER_SIZE and not header.codec_number:
+    if header.record_count * MIN_RECORD_BYTES > header.size - HEADER_SIZE and not header.codec_number:
         raise ApiError(
             ErrorCode.INVALID_RECORD, f"{header.record_count} records in {len(buf) - HEADER_SIZE} bytes cannot be"
         )
@@ -188,15 +195,15 @@ def _decompress(data: memoryview, header: BatchHeader, rules: TopicRules, limit:
     """Returns as `decompress_produced`. Raises `ApiError`, `ProtocolError`, `TooMuchWorkError`."""
     codec, byte_ns = _CODEC_BY_NUMBER[header.codec_number], _DECOMPRESS_NS[header.codec_number]
     limit.spend(len(data) * byte_ns)
-    most_of_all_records = header.record_count * (_SIZE_BYTES + rules.max_decompressed_message_bytes)
-    allowed = min(MAX_DECOMPRESSED, most_of_all_records)
+    max_total_records = header.record_count * (_SIZE_BYTES + rules.max_decompressed_message_bytes)
+    allowed = min(MAX_DECOMPRESSED, max_total_records)
     affordable = limit.left // byte_ns
     try:
         content, is_portable = decompress_produced(codec, data, min(allowed, affordable), limit)
     except TooLargeError as error:
         if affordable < allowed:
             raise TooMuchWorkError from None
-        if most_of_all_records <= MAX_DECOMPRESSED:
+        if max_total_records <= MAX_DECOMPRESSED:
             raise _too_large_record("a record", rules) from None
         raise ApiError(ErrorCode.MESSAGE_TOO_LARGE, f"{error}: send smaller batches") from None
     limit.spend(min(len(content) * byte_ns, limit.left))
@@ -241,7 +248,7 @@ def _check_contents(
 
 def _refuse_records(found: Contents, base: int, rules: TopicRules, now_ms: int, is_untimely: bool) -> None:
     """Raises `RecordsRefused`, unless the only untimely records are those without a time."""
-    keyless = found.keyless[: MOST_NAMED_RECORDS + 1] if rules.compacts else ()
+    keyless = found.keyless[: MAX_NAMED_RECORDS + 1] if rules.compacts else ()
     if is_untimely:
         _refuse_times(found, base, rules, now_ms, set(map(int, keyless)))
     if len(keyless):

@@ -25,7 +25,7 @@ _BIG_INT: Final = struct.Struct(">i")
 _BEHIND_EMPTY_GZIP_MEMBER: Final = re.compile(bytes(8) + b"\x1f\x8b\x08")
 
 _LZ4_MAGIC: Final = 0x184D2204
-_LZ4_LEAST: Final = 11
+_MIN_LZ4: Final = 11
 _LZ4_INDEPENDENT: Final = 0x20
 _LZ4_BLOCK_CHECKSUMS: Final = 0x10
 _LZ4_CONTENT_SIZE: Final = 0x08
@@ -34,15 +34,15 @@ _LZ4_DICTIONARY: Final = 0x01
 _LZ4_STORED: Final = 0x80000000
 
 
-def decompress_produced(codec: Codec, data: memoryview, most_bytes: int, limit: WorkLimit) -> tuple[Buffer, bool]:
+def decompress_produced(codec: Codec, data: memoryview, max_bytes: int, limit: WorkLimit) -> tuple[Buffer, bool]:
     """Returns the records, and whether all clients can read `data`. Raises as `decompress`, and `TooMuchWorkError`."""
     if codec == Codec.LZ4:
         end = _lz4_frame_end(data, limit)
-        return decompress(codec, data[:end], most_bytes), end == len(data)
+        return decompress(codec, data[:end], max_bytes), end == len(data)
     if codec == Codec.SNAPPY and _is_snappy_header(data, 0):
         stream = _one_snappy_stream(data, limit)
-        return decompress(codec, data if stream is None else stream, most_bytes), stream is None
-    content = decompress(codec, data, most_bytes)
+        return decompress(codec, data if stream is None else stream, max_bytes), stream is None
+    content = decompress(codec, data, max_bytes)
     return content, codec != Codec.GZIP or _is_one_gzip_member(data, len(content))
 
 
@@ -53,7 +53,7 @@ def _is_one_gzip_member(data: memoryview, content_size: int) -> bool:
 
 def _lz4_frame_end(data: memoryview, limit: WorkLimit) -> int:
     """Returns the end of the first frame. The decompressor verifies its checksums."""
-    if len(data) < _LZ4_LEAST or _LITTLE_INT.unpack_from(data, 0)[0] != _LZ4_MAGIC:
+    if len(data) < _MIN_LZ4 or _LITTLE_INT.unpack_from(data, 0)[0] != _LZ4_MAGIC:
         raise ProtocolError("lz4 data do not begin with a frame: use the frame format")
     flags = data[4]
     if not flags & _LZ4_INDEPENDENT or flags & _LZ4_DICTIONARY:

@@ -38,13 +38,13 @@ from sprawl_protocol.batches import (
 from sprawl_protocol.compression import MAX_DECOMPRESSED, Codec, compress, decompress
 from sprawl_protocol.contents import read_contents, read_varint
 from sprawl_protocol.errors import ProtocolError
-from sprawl_protocol.primitives import INT64_MAX, INT64_MIN, LEAST_RECORD, Buffer
+from sprawl_protocol.primitives import INT64_MAX, INT64_MIN, MIN_RECORD_BYTES, Buffer
 
 __all__ = [
     "HEADER_SIZE",
-    "LEAST_RECORD",
     "LOG_OVERHEAD",
     "MAGIC",
+    "MIN_RECORD_BYTES",
     "NO_PRODUCER_ID",
     "NO_SEQUENCE",
     "NO_TIMESTAMP",
@@ -127,7 +127,7 @@ def content_of(buf: Buffer, pos: int, header: BatchHeader, limit: int = MAX_DECO
     """The decompressed records of a batch: as many as it says may be in there. Raises `ProtocolError`."""
     body = memoryview(buf)[pos + HEADER_SIZE : pos + header.size]
     content = memoryview(decompress(header.compression, body, limit)) if header.codec_number else body
-    if not 0 <= header.record_count * LEAST_RECORD <= len(content):
+    if not 0 <= header.record_count * MIN_RECORD_BYTES <= len(content):
         raise ProtocolError(f"{header.record_count} records in {len(content)} bytes")
     return content
 

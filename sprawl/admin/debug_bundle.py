@@ -41,19 +41,17 @@ from sprawl_protocol.api import ApiKey
 T = TypeVar("T")
 
 ERRORS: Final = "errors.txt"
-MOST_BYTES_OF_FILE: Final = 8 * 1024 * 1024
-MOST_BYTES: Final = 64 * 1024 * 1024
+MAX_BYTES_OF_FILE: Final = 8 * 1024 * 1024
+MAX_BYTES: Final = 64 * 1024 * 1024
 """Limit of the sum of all files, before they are compressed."""
 
 
 class DebugBundle:
-    def __init__(
-        self, folder: str, *, most_bytes_of_file: int = MOST_BYTES_OF_FILE, most_bytes: int = MOST_BYTES
-    ) -> None:
+    def __init__(self, folder: str, *, max_bytes_of_file: int = MAX_BYTES_OF_FILE, max_bytes: int = MAX_BYTES) -> None:
         """`folder` has all files of the archive."""
         self._folder = folder
-        self._most_bytes_of_file = most_bytes_of_file
-        self._left = most_bytes
+        self._max_bytes_of_file = max_bytes_of_file
+        self._left = max_bytes
         self._files: dict[str, bytes] = {}
         self.missing: dict[str, str] = {}
         """Reasons, by name of the file."""
@@ -72,10 +70,10 @@ class DebugBundle:
                 + "\n"
             )
         data = text.encode("utf-8", "replace")
-        most = min(self._most_bytes_of_file, self._left)
-        if len(data) > most:
-            self.miss(name, f"cut to {most} of {len(data)} bytes")
-            data = data[:most]
+        maximum = min(self._max_bytes_of_file, self._left)
+        if len(data) > maximum:
+            self.miss(name, f"cut to {maximum} of {len(data)} bytes")
+            data = data[:maximum]
         self._left -= len(data)
         self._files[name] = data
 
@@ -222,7 +220,7 @@ class BundleContents:
         now = asyncio.get_running_loop().time
         left = max(0.1, min(self._where.timeout, self._deadline - now()))
         data = await asyncio.to_thread(
-            read_page, self._where, address, path, seconds=left, most_bytes=MOST_BYTES_OF_FILE, now=now
+            read_page, self._where, address, path, seconds=left, max_bytes=MAX_BYTES_OF_FILE, now=now
         )
         text = data.decode("utf-8", "replace")
         if name == "metrics.txt":

@@ -194,10 +194,10 @@ def ranges(subscriptions: Mapping[str, frozenset[str]], there: list[Partition]) 
     for topic in sorted({name for name, _ in there}):
         parts = sorted(index for name, index in there if name == topic)
         members = sorted(member for member, topics in subscriptions.items() if topic in topics)
-        least, more = divmod(len(parts), len(members))
+        minimum, more = divmod(len(parts), len(members))
         for number, member in enumerate(members):
-            begin = number * least + min(number, more)
-            if share := parts[begin : begin + least + (number < more)]:
+            begin = number * minimum + min(number, more)
+            if share := parts[begin : begin + minimum + (number < more)]:
                 found[member][topic] = share
     return found
 

@@ -159,16 +159,16 @@ def _reachable(address: str, broker: str) -> str:
 
 
 def read_page(
-    where: Target, address: str, path: str, *, seconds: float, most_bytes: int, now: Callable[[], float]
+    where: Target, address: str, path: str, *, seconds: float, max_bytes: int, now: Callable[[], float]
 ) -> bytes:
-    """Returns the page, or its first `most_bytes`. Blocks. `now` returns the time in seconds.
+    """Returns the page, or its first `max_bytes`. Blocks. `now` returns the time in seconds.
 
     Raises `ClusterRefusedError`.
     """
     deadline, body = now() + seconds, bytearray()
     try:
         with _response(where, address, "GET", path, None, seconds) as answer:
-            while len(body) < most_bytes and (chunk := answer.read1(_CHUNK)):
+            while len(body) < max_bytes and (chunk := answer.read1(_CHUNK)):
                 body += chunk
                 if now() > deadline:
                     told = f"{address}{path}: the answer takes longer than {seconds:.0f} s"
@@ -179,4 +179,4 @@ def read_page(
         said = bytes(body[:500]).decode("utf-8", "replace").strip()
         exit_code = DENIED if answer.status in (401, 403) else REFUSED
         raise ClusterRefusedError(f"{address}{path}: HTTP status {answer.status}: {said}", exit_code)
-    return bytes(body[:most_bytes])
+    return bytes(body[:max_bytes])

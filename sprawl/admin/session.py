@@ -66,7 +66,7 @@ T = TypeVar("T")
 
 _VERDICT_SECONDS: Final = 5.0
 """A group is described without its verdict if a firewall keeps the HTTP port silent."""
-_LEAST_HTTP_SECONDS: Final = 30.0
+_MIN_HTTP_SECONDS: Final = 30.0
 """Time for an answer, because a plan of the balancer takes a while."""
 _SEVERAL_COORDINATORS: Final = 4
 """First version in which FindCoordinator takes a list."""
@@ -506,12 +506,12 @@ def ask(
     method: str,
     path: str,
     body: Any = None,
-    least_seconds: float = _LEAST_HTTP_SECONDS,
+    min_seconds: float = _MIN_HTTP_SECONDS,
     *,
     answer: type[A],
 ) -> A:
     """Sends a request to the HTTP API. Ends the command if there is no answer, or an error."""
-    seconds = max(where.timeout, least_seconds)
+    seconds = max(where.timeout, min_seconds)
     if not where.http:
         return run(where, lambda session: session.http(method, path, body, answer=answer, timeout=seconds), once=True)
     try:

@@ -19,7 +19,7 @@ VARIABLE: Final = "SPRAWL_BOOTSTRAP"
 PROFILE_VARIABLE: Final = "SPRAWL_PROFILE"
 HTTP_VARIABLE: Final = "SPRAWL_HTTP"
 HERE: Final = "127.0.0.1:9092"
-_MOST: Final = 65535
+_MAXIMUM: Final = 65535
 
 
 @dataclass(frozen=True, slots=True)
@@ -43,7 +43,7 @@ def bootstrap_servers(typed: str | None, of_settings: str | None, *, settings_ty
 def bootstrap_address(text: str) -> tuple[str, int]:
     """Takes HOST:PORT, also with the name of a listener before it, as Java clients do. Raises `ValueError`."""
     host, _, port = text.strip().rpartition("://")[2].rstrip("/").rpartition(":")
-    if not host or not (port.isascii() and port.isdecimal()) or int(port) > _MOST:
+    if not host or not (port.isascii() and port.isdecimal()) or int(port) > _MAXIMUM:
         raise ValueError(f"{text}: a bootstrap address is host:port, such as 127.0.0.1:9092.")
     return host.strip("[]"), int(port)
 

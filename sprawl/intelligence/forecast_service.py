@@ -47,7 +47,7 @@ _HUNG: Final = 3600.0
 _PAUSE: Final = 1.0
 _HAND_OVER_MS: Final = 5000
 """Time without further old reports after which their hand-over counts as complete."""
-_LOCAL_MOST: Final = 60
+_MAX_LOCAL: Final = 60
 
 
 class Forecasting:
@@ -55,7 +55,7 @@ class Forecasting:
         self._runtime = runtime
         self._topic = topic
         self._local_reports = LocalReports(runtime, directory)
-        self.local_batches: deque[bytes] = deque(maxlen=_LOCAL_MOST)
+        self.local_batches: deque[bytes] = deque(maxlen=_MAX_LOCAL)
         """New reports of a single node, which has no load topic."""
         self._trees_file = f"{directory}/{TREES_FILE}"
         self._memory_bytes = memory_bytes
@@ -99,8 +99,8 @@ class Forecasting:
         worker = await self._runtime.start_worker(FUNCTION, self._memory_bytes)
         self.starts += 1
         try:
-            most = max(64, (self._memory_bytes - _BASE_BYTES) // _PARTITION_BYTES)
-            self._log_problem(messages.lesson(await self._ask(worker, Begin(most, await self._trees()))))
+            maximum = max(64, (self._memory_bytes - _BASE_BYTES) // _PARTITION_BYTES)
+            self._log_problem(messages.lesson(await self._ask(worker, Begin(maximum, await self._trees()))))
             self._offset, self._foresee_at, self._learn_at = None, 0, 0
             async for data in self._local_reports.read(0):
                 await self._take(worker, data)

@@ -39,7 +39,7 @@ from sprawl_protocol.records import Record
 
 _SAMPLED: Final = 5
 _NAMED: Final = 3
-_LEAST_SHARE: Final = 0.1
+_MIN_SHARE: Final = 0.1
 _MOSTLY_READ: Final = 1.5
 """Reads for each write from which the reads make the traffic. One group that keeps up only follows the writes."""
 _DECODED_CHARACTERS: Final = 300
@@ -95,7 +95,7 @@ class HotspotRoutes(HttpRoutes):
                 part = round(amount(client) / amount(total), 2)
                 clients.append(HotClient(client.client_id, client.principal, client.host, client.writes, part))
         written, read = amount(sample.written), amount(sample.read)
-        frequent = [key for key in sorted(sample.keys, key=share, reverse=True)[:_NAMED] if share(key) >= _LEAST_SHARE]
+        frequent = [key for key in sorted(sample.keys, key=share, reverse=True)[:_NAMED] if share(key) >= _MIN_SHARE]
         cause = HotspotCause(
             seconds=round(sample.seconds, 1),
             written=round(written / sample.seconds, 1),

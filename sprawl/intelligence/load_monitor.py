@@ -47,7 +47,7 @@ _CONFIGS: Final = {
     "segment.bytes": str(64 << 20),
 }
 _LAGS_SECONDS: Final = 5.0
-_WAITING_MOST: Final = 10
+_MAX_WAITING: Final = 10
 _REQUEST_TIMEOUT: Final = 10.0
 _PAUSE: Final = 1.0
 
@@ -77,7 +77,7 @@ class LoadMonitor:
         self._cpu_seconds = cpu_seconds
         self._group_lags = lags
         self._reporter = LoadReporter(dependencies.quorum.node_id)
-        self._waiting: deque[bytes] = deque(maxlen=_WAITING_MOST)
+        self._waiting: deque[bytes] = deque(maxlen=_MAX_WAITING)
         """Reports that are not written yet."""
         self._local_reports = LocalReports(runtime, directory)
         self._cluster_load: ClusterLoad | None = None

@@ -33,7 +33,7 @@ log: Final = logging.getLogger("sprawl.collectors.traffic_drops")
 
 _MINUTE_MS: Final = 60_000
 _STORE_MINUTES: Final = 60
-_MOST_TOPICS: Final = 2000
+_MAX_TOPICS: Final = 2000
 """Each takes 8 KB."""
 _TOPICS_PER_TURN: Final = 50
 
@@ -79,9 +79,7 @@ class TrafficDropWatch:
         }
         ends = await self._ends([image.topics_by_id[topic_id] for topic_id in levels])
         sizes = {topic_id: traffic.end for topic_id, traffic in self._topics.items() if topic_id in levels} | ends
-        chosen = nlargest(
-            _MOST_TOPICS, sizes, key=lambda topic_id: (levels[topic_id] is Level.WARNING, sizes[topic_id])
-        )
+        chosen = nlargest(_MAX_TOPICS, sizes, key=lambda topic_id: (levels[topic_id] is Level.WARNING, sizes[topic_id]))
         topics = {}
         drops = []
         async for topic_id in in_turns(chosen, _TOPICS_PER_TURN):

@@ -22,9 +22,9 @@ _DAY_SLOTS: Final = _DAY_MINUTES // _SLOT_MINUTES
 _WINDOW_SLOTS: Final = 2
 _WINDOW_MINUTES: Final = _WINDOW_SLOTS * _SLOT_MINUTES
 _KEPT_SLOTS: Final = _DAYS * _DAY_SLOTS + _WINDOW_SLOTS
-_LEAST_DAYS: Final = 2
+_MIN_DAYS: Final = 2
 """Days that the median needs, and further days that the limit needs."""
-_LEAST_RECORDS: Final = 50
+_MIN_RECORDS: Final = 50
 """Expected records below which their absence may be chance."""
 _MARGIN: Final = 0.75
 """Part of a usual day's lowest ratio that is the limit."""
@@ -95,7 +95,7 @@ class UsualTraffic:
         if min(pause, self._run_minutes) < _STOP_MINUTES or pause > min(_STOP_RUNS * self._run_minutes, _DAY_MINUTES):
             return None
         usual = pause * self._run_records / self._run_minutes
-        is_unusual = usual >= _LEAST_RECORDS and pause > 2 * max(self._longest_pauses.values(), default=0)
+        is_unusual = usual >= _MIN_RECORDS and pause > 2 * max(self._longest_pauses.values(), default=0)
         return TrafficShortfall(pause, 0, usual, None) if is_unusual else None
 
     def _note_minute(self, day: int, records: int) -> None:
@@ -128,7 +128,7 @@ class UsualTraffic:
         """Returns the median, or last week's records if these are fewer, as on a weekend; 0 if it is not known."""
         windows = [self._window(days_ago) for days_ago in range(1, _DAYS + 1)]
         known = [records for records in windows if not isnan(records)]
-        median = median_low(known) if len(known) >= _LEAST_DAYS else 0.0
+        median = median_low(known) if len(known) >= _MIN_DAYS else 0.0
         return median if isnan(windows[-1]) else min(median, windows[-1])
 
     def _compare(self, today: int) -> None:
@@ -137,11 +137,11 @@ class UsualTraffic:
         self._longest_pauses = {day: pause for day, pause in self._longest_pauses.items() if day in week}
         # The median, because one outage must not hide the next.
         earlier = [ratio for day, ratio in self._lowest_ratios.items() if day < today]
-        self._limit = _MARGIN * median_low(earlier) if len(earlier) >= _LEAST_DAYS else 0.0
+        self._limit = _MARGIN * median_low(earlier) if len(earlier) >= _MIN_DAYS else 0.0
         records, usual = self._window(0), self._usual()
         if isnan(records):
             return
-        if usual < _LEAST_RECORDS:
+        if usual < _MIN_RECORDS:
             self._below_limit = None
             return
         ratio = records / usual

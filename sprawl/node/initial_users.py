@@ -14,7 +14,7 @@ from typing import Final
 from sprawl.base.config.definitions import ConfigError
 from sprawl.base.config.text_files import EncodingError, decode_text
 from sprawl.base.runtime import Runtime
-from sprawl.base.security.scram import LEAST_ITERATIONS, SALT_BYTES, ScramMechanism, credential_of, salted_password
+from sprawl.base.security.scram import MIN_ITERATIONS, SALT_BYTES, ScramMechanism, credential_of, salted_password
 from sprawl.cluster.metadata.records import MetadataRecord
 from sprawl.cluster.metadata.security_image import SecurityImage, scram_record
 
@@ -29,8 +29,8 @@ async def initial_users(path: str, runtime: Runtime) -> list[MetadataRecord]:
     salts = {(name, mechanism): runtime.token_bytes(SALT_BYTES) for name in users for mechanism in ScramMechanism}
 
     def record(name: str, mechanism: ScramMechanism) -> MetadataRecord:
-        salted = salted_password(mechanism, users[name], salts[name, mechanism], LEAST_ITERATIONS)
-        return scram_record(name, mechanism, credential_of(mechanism, salted, salts[name, mechanism], LEAST_ITERATIONS))
+        salted = salted_password(mechanism, users[name], salts[name, mechanism], MIN_ITERATIONS)
+        return scram_record(name, mechanism, credential_of(mechanism, salted, salts[name, mechanism], MIN_ITERATIONS))
 
     return await runtime.in_thread(lambda: [record(*salted) for salted in salts])
 

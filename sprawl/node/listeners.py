@@ -213,5 +213,5 @@ def _connection_limits(config: BrokerConfig, endpoint: ListenerEndpoint) -> Conn
     )
     if not endpoint.uses_sasl:
         return limits
-    most = config.for_listener(endpoint.name).sasl_server_max_receive_size
-    return limits.with_login(most, config.sprawl_login_timeout_ms / 1000)
+    maximum = config.for_listener(endpoint.name).sasl_server_max_receive_size
+    return limits.with_login(maximum, config.sprawl_login_timeout_ms / 1000)

@@ -10,7 +10,7 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 from heapq import nlargest
 
-from sprawl.cluster.gossip.digest import MOST_PARTITIONS, Digest, HotPartition
+from sprawl.cluster.gossip.digest import MAX_PARTITIONS, Digest, HotPartition
 from sprawl.cluster.metadata.image import TopicIdPartition
 
 
@@ -67,4 +67,4 @@ def _hottest(
 ) -> tuple[HotPartition, ...]:
     """Ignores partitions that are new since the last measurement, and logs that shrank because they were truncated."""
     grown = ((size - before[key], key) for key, size in after.items() if size > before.get(key, size))
-    return tuple(HotPartition(*key, growth / seconds) for growth, key in nlargest(MOST_PARTITIONS, grown))
+    return tuple(HotPartition(*key, growth / seconds) for growth, key in nlargest(MAX_PARTITIONS, grown))

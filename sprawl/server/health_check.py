@@ -25,7 +25,7 @@ from sprawl.server.options import USAGE
 
 UNREACHABLE: Final = 5
 NOT_READY: Final = 7
-_MOST_BYTES: Final = 16_384
+_MAX_BYTES: Final = 16_384
 _AGAIN_SECONDS: Final = 1.0
 _ANSWER_SECONDS: Final = 5.0
 _SILENT_SECONDS: Final = 15.0
@@ -139,7 +139,7 @@ def _asked(host: str, port: int, path: str, timeout: float, *, encrypted: bool) 
     with _connected(host, port, timeout, encrypted=encrypted) as connection:
         connection.sendall(f"GET {path} HTTP/1.0\r\nHost: {listeners.address(host, port)}\r\n\r\n".encode())
         answer = b""
-        while len(answer) < _MOST_BYTES and (piece := connection.recv(_MOST_BYTES)):
+        while len(answer) < _MAX_BYTES and (piece := connection.recv(_MAX_BYTES)):
             answer += piece
         return answer
 

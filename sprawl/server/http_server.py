@@ -267,8 +267,8 @@ class HttpServer:
         registry, config = self._node.metrics, self._config
         left_out = count_left_out(registry)
         if self.service is not None:
-            most_series = _CLIENT_SERIES * config.sprawl_metrics_series_max
-            telemetry.add_receiver(ClientMetrics(registry, self._runtime.clock.monotonic, most_series, left_out))
+            max_series = _CLIENT_SERIES * config.sprawl_metrics_series_max
+            telemetry.add_receiver(ClientMetrics(registry, self._runtime.clock.monotonic, max_series, left_out))
         if self._environment:
             from sprawl.node.collectors.client_metrics_export import ClientMetricsExport
 

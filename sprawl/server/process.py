@@ -109,11 +109,11 @@ class _DefaultHttpRefused(Exception):
 
 def leave_files_for_segments(config: BrokerConfig, open_files: int) -> BrokerConfig:
     """Lets connections take half of the open files. A node that cannot open segments cannot store records."""
-    most = open_files // 2
-    if config.max_connections <= most:
+    maximum = open_files // 2
+    if config.max_connections <= maximum:
         return config
     sources = {**config.sources, "max.connections": OPEN_FILES}
-    return BrokerConfig.of({**config.given, "max.connections": str(most)}, sources)
+    return BrokerConfig.of({**config.given, "max.connections": str(maximum)}, sources)
 
 
 def allow_open_files() -> int:
@@ -123,9 +123,9 @@ def allow_open_files() -> int:
         return _NO_LIMIT
     wanted = _NO_LIMIT if hard == resource.RLIM_INFINITY else hard
     while soft < wanted:
-        for most in (hard, wanted):  # some systems name no hard limit, and refuse to set none
+        for maximum in (hard, wanted):  # some systems name no hard limit, and refuse to set none
             with suppress(OSError, ValueError):
-                resource.setrlimit(resource.RLIMIT_NOFILE, (wanted, most))
+                resource.setrlimit(resource.RLIMIT_NOFILE, (wanted, maximum))
                 return wanted
         wanted //= 2  # macOS names no hard limit, and refuses more than kern.maxfilesperproc
     return soft

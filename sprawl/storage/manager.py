@@ -410,8 +410,8 @@ class LogManager:
 
     def lacks_room(self) -> bool:
         """Returns True if the disk is so full that retained logs must be deleted."""
-        least = max(_SCARCE * self._files.total_bytes(self.directory), 2 * self._settings.disk_reserve_bytes)
-        return self._files.free_bytes(self.directory) < least
+        minimum = max(_SCARCE * self._files.total_bytes(self.directory), 2 * self._settings.disk_reserve_bytes)
+        return self._files.free_bytes(self.directory) < minimum
 
     # -- other directories ----------------------------------------------------------------------------------
 
@@ -590,9 +590,9 @@ class LogManager:
 
     async def _hold_reserve(self) -> bool:
         """Returns True if the reserve exists, or is disabled."""
-        least = self._settings.disk_reserve_bytes
+        minimum = self._settings.disk_reserve_bytes
         try:
-            return not least or await self._disk.run(self._reserve.hold, least)
+            return not minimum or await self._disk.run(self._reserve.hold, minimum)
         except OSError as error:
             log_.error("no disk space reserved; deleting records may fail on a full disk: %s", error)
             return not is_full(error)
@@ -601,8 +601,8 @@ class LogManager:
         """Releases the reserve for work that frees space, after which no log accepts records. Raises `OSError`."""
         if not any([self._write_ahead.give_up_free_file(), self._reserve.give_up()]):
             return False
-        least = self._settings.disk_reserve_bytes
-        log_.error("the disk is full: all logs refuse records until more than %d bytes are free", least)
+        minimum = self._settings.disk_reserve_bytes
+        log_.error("the disk is full: all logs refuse records until more than %d bytes are free", minimum)
         self._refuse_records()
         for log in self.logs:
             log.no_room()

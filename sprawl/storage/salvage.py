@@ -73,7 +73,7 @@ class _LogSalvage:
         self._files = files
         self._log = log
         self._newest_epoch = newest_epoch
-        self._least_end = max(stable_end, noted_start(files, log.path))
+        self._min_end = max(stable_end, noted_start(files, log.path))
         self._epoch = 0
         """Leader epoch of the last intact batch."""
         self._due = 0
@@ -85,9 +85,9 @@ class _LogSalvage:
         files, directory = self._files, self._log.path
         bases = base_offsets_in(files, directory)
         if not bases:
-            self._lost.append(range(noted_start(files, directory), self._least_end))
+            self._lost.append(range(noted_start(files, directory), self._min_end))
             self._may_lack_end = True
-            bases = [self._least_end]
+            bases = [self._min_end]
         for base, following in zip(bases, [*bases[1:], None], strict=True):
             path = f"{directory}/{file_name(base)}"
             data = files.read_bytes(path) if files.exists(path) else b""
@@ -119,9 +119,9 @@ class _LogSalvage:
                 self._due = header.next_offset
                 self._epoch = header.partition_leader_epoch
                 kept_end = position + header.size
-        if following is None and (kept_end < len(data) or self._due < self._least_end):
+        if following is None and (kept_end < len(data) or self._due < self._min_end):
             self._may_lack_end = True  # records behind the checkpoint may have gone with those before it
-        yield from self._fill(self._least_end if following is None else following, is_loss=True)
+        yield from self._fill(self._min_end if following is None else following, is_loss=True)
 
     def _is_in_place(
         self, header: BatchHeader, behind: BatchHeader | None, following: int | None, *, is_after_damage: bool
@@ -138,7 +138,7 @@ class _LogSalvage:
             return header.next_offset <= behind.base_offset
         if following is not None:
             return header.next_offset <= following
-        return is_after_damage or header.next_offset == self._least_end
+        return is_after_damage or header.next_offset == self._min_end
 
     def _fill(self, end: int, *, is_loss: bool) -> Iterator[Buffer]:
         """Yields empty batches up to the offset `end`."""

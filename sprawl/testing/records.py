@@ -89,7 +89,7 @@ async def has_unread(control: Control, name: str, partition: int, offset: int, e
     topic = TopicClient(control, name)
     await topic.find()
     while offset < end:
-        records, following = await _fetch(topic, partition, offset, most_bytes=16 * 1024)
+        records, following = await _fetch(topic, partition, offset, max_bytes=16 * 1024)
         if records or following == offset:
             return True
         offset = following
@@ -97,10 +97,10 @@ async def has_unread(control: Control, name: str, partition: int, offset: int, e
 
 
 async def _fetch(
-    topic: TopicClient, partition: int, offset: int, most_bytes: int = 1024 * 1024
+    topic: TopicClient, partition: int, offset: int, max_bytes: int = 1024 * 1024
 ) -> tuple[list[RecordView], int]:
     """Returns committed records from `offset` on, and the offset for the next fetch."""
-    (answer,) = await topic.fetch({partition: offset}, partition_bytes=most_bytes)
+    (answer,) = await topic.fetch({partition: offset}, partition_bytes=max_bytes)
     check(answer.error_code, f"{topic.name}-{partition}")
     content = memoryview(answer.records or b"")
     committed = ReadCommitted(answer.aborted_transactions)

@@ -137,11 +137,11 @@ def test_lockout_needs_its_flag(admin, rule):
 
 
 def test_steps_wait_for_a_granted_right_and_precede_its_end(admin):
-    least = OWN | {"allow": ["alter", "describe-configs"], "host": "127.0.0.1"}
+    minimum = OWN | {"allow": ["alter", "describe-configs"], "host": "127.0.0.1"}
     deletes = {"principal": "User:ANONYMOUS", "allow": "delete", "topic": "old"}
-    plan(admin.apply([{"topics": {"old": None}, "acls": [least, deletes]}], "--yes"))
+    plan(admin.apply([{"topics": {"old": None}, "acls": [minimum, deletes]}], "--yes"))
     creates = {"principal": "User:ANONYMOUS", "allow": "create", "topic": "new"}
-    documents = [{"claims": {"topics": "*", "principals": "*"}, "topics": {"new": None}, "acls": [least, creates]}]
+    documents = [{"claims": {"topics": "*", "principals": "*"}, "topics": {"new": None}, "acls": [minimum, creates]}]
     assert "a claim covers all principals" in admin.apply(documents, "--yes", "--prune").stdout
     assert list(admin.state().topics) == ["new"]
 

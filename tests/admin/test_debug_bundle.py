@@ -33,7 +33,7 @@ def files_in(archive: bytes) -> dict[str, str]:
 
 
 def test_debug_bundle_is_bounded_and_lists_missing_files() -> None:
-    bundle = DebugBundle("1-bundle", most_bytes_of_file=100, most_bytes=150)
+    bundle = DebugBundle("1-bundle", max_bytes_of_file=100, max_bytes=150)
     bundle.add("long.txt", "x" * 1000)
     bundle.add("short.txt", "fits")
     bundle.add("late.txt", "y" * 90)

@@ -71,8 +71,8 @@ WELL = Facts(
 ALERT = alert_of("SprawlCertificateExpiring", Subject(SubjectType.LISTENER, "SSL"))
 
 
-def found(facts: Facts, most_lag: int = 100) -> list[Finding]:
-    return [each for each in diagnose(facts, most_lag=most_lag) if each.level is not Level.OK]
+def found(facts: Facts, max_lag: int = 100) -> list[Finding]:
+    return [each for each in diagnose(facts, max_lag=max_lag) if each.level is not Level.OK]
 
 
 def test_lost_majority_comes_first() -> None:
@@ -91,7 +91,7 @@ def test_wording_promises_no_leader_without_a_majority() -> None:
 
 
 def test_a_healthy_cluster_has_every_check_passed() -> None:
-    findings = diagnose(WELL, most_lag=100)
+    findings = diagnose(WELL, max_lag=100)
     assert [(each.check, each.level) for each in findings] == [
         (check, Level.OK) for check in CHECKS if check != "backup"
     ]
@@ -518,17 +518,17 @@ def test_the_backup_is_unknown_without_http(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize("brokers", [2, 3, 4])
 @pytest.mark.parametrize("least", [1, 2, 3])
-def test_advised_replicas_leave_one_to_spare(brokers: int, least: int) -> None:
+def test_advised_replicas_leave_one_to_spare(brokers: int, minimum: int) -> None:
     active = tuple(range(1, brokers + 1))
     facts = replace(
         WELL,
         active=active,
         machines=dict.fromkeys(active, "one"),
         placed=(placed(replicas=(1,)),),
-        settings={"t": {"min.insync.replicas": str(least)}},
+        settings={"t": {"min.insync.replicas": str(minimum)}},
     )
     (finding,) = [finding for finding in found(facts) if finding.kind == "one-replica"]
-    assert (finding.command is not None) is (brokers > least)
+    assert (finding.command is not None) is (brokers > minimum)
     if finding.command is not None:
         followed = replace(facts, placed=(placed(replicas=active[: int(finding.command.split()[-1])]),))
         assert not {"one-replica", "no-spare-replica"} & {finding.kind for finding in found(followed)}

@@ -105,12 +105,12 @@ def test_one_report_counts_whole_only_if_it_surprises_or_is_an_overload(
 def test_prices_are_learned_from_history() -> None:
     rng, model = np.random.default_rng(1), CostModel()
     prices = np.array([3e-9, 0.5e-9, 600e-6, 300e-6, 1.5e-9, 700e-6])
-    most = np.array([50e6, 200e6, 200, 600, 100e6, 200])
+    maximum = np.array([50e6, 200e6, 200, 600, 100e6, 200])
     for _ in range(300):
-        carried = rng.random(6) * most
+        carried = rng.random(6) * maximum
         model.learn(1, NodeMinute(carried, 0.08 + float(carried @ prices) + rng.normal(0, 0.01)))
     fit = model.fit({})
-    unseen = most * [1, 0, 0, 1, 0, 0]
+    unseen = maximum * [1, 0, 0, 1, 0, 0]
     assert fit.nodes[1].fixed + fit.nodes[1].factor * unseen @ fit.prices == pytest.approx(0.41, abs=0.04)
     assert fit.prices[3] == pytest.approx(300e-6, rel=0.2), "twice the usual price"
 

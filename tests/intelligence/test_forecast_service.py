@@ -101,7 +101,7 @@ def test_forecaster_process_is_fed_queried_and_restarted(
         assert world.driver.runtime.files.read_bytes(f"/data/{TREES_FILE}") == b"learnt"
     begins = [each for each in asked if isinstance(each, Begin)]
     assert [each.trees for each in begins] == ["", "learnt"]
-    assert begins[0].most == 2591
+    assert begins[0].maximum == 2591
     told = [record.getMessage() for record in caplog.records if "no library" in record.getMessage()]
     assert len(told) == 1, "said once"
 

@@ -53,9 +53,9 @@ def foresee(forecaster: Forecaster, minute: int) -> Expectation | None:
     return messages.expectation(forecaster(messages.pack(Foresee(minute * 60_000))))
 
 
-def begun(most: int = 100) -> Forecaster:
+def begun(maximum: int = 100) -> Forecaster:
     forecaster = Forecaster()
-    assert messages.lesson(forecaster(messages.pack(Begin(most)))) == messages.Lesson(more=False)
+    assert messages.lesson(forecaster(messages.pack(Begin(maximum)))) == messages.Lesson(more=False)
     return forecaster
 
 
@@ -177,8 +177,8 @@ def test_forecaster_skips_invalid_load_reports() -> None:
     assert len(found.partitions) == 2
 
 
-def begun_history(partitions: int, most: int = 100) -> History:
-    history = History(Grid(), most)
+def begun_history(partitions: int, maximum: int = 100) -> History:
+    history = History(Grid(), maximum)
     history.take(parse(report(1, BEGIN - 1, dict.fromkeys(range(partitions), 1.0))), BEGIN)
     return history
 
@@ -224,7 +224,7 @@ def test_reports_that_are_read_again_change_nothing() -> None:
 
 
 def test_the_busiest_partitions_keep_their_place_when_there_are_too_many() -> None:
-    history = begun_history(70, most=70)
+    history = begun_history(70, maximum=70)
     history.take(parse(report(1, BEGIN, {index: float(index) for index in range(70)})), BEGIN)
     assert history.room == 70
     history.take(parse(report(1, BEGIN + 1, {100: 5.0})), BEGIN + 1)

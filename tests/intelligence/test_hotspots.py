@@ -83,7 +83,7 @@ def test_only_a_rise_among_the_busiest_and_above_the_least_load_is_hot() -> None
     assert not hotspots.hot_now(past, GRID).any()
     past[1, -1] = 150
     assert hotspots.hot_now(past, GRID).tolist() == [False, True, False, False, False]
-    assert not hotspots.hot_now(past, GRID, least=200).any()
+    assert not hotspots.hot_now(past, GRID, minimum=200).any()
 
 
 def test_the_busiest_partition_can_get_a_warning_too() -> None:
@@ -177,7 +177,7 @@ def test_short_jobs_are_named_in_each_step_of_the_half_hour() -> None:
 )
 def test_partitions_far_above_their_topic_are_hot(rates: list[float], hot: list[int]) -> None:
     by_key = {(TOPIC, index): rate for index, rate in enumerate(rates)}
-    assert [index for (_, index), _ in far_above(by_key, least=10)] == hot
+    assert [index for (_, index), _ in far_above(by_key, minimum=10)] == hot
 
 
 def test_warning_that_ends_without_its_hotspot_is_kept_for_half_an_hour() -> None:

@@ -60,8 +60,8 @@ def test_without_replicas_no_node_may_be_away() -> None:
 
 
 def test_sizing_respects_minimum_and_maximum_node_count() -> None:
-    assert after(Sizing(), demand(9.0), 3, rules=ScalingRules(most=5)).nodes == 5
-    asked = after(Sizing(), demand(0.1), 50, rules=ScalingRules(least=5))
+    assert after(Sizing(), demand(9.0), 3, rules=ScalingRules(maximum=5)).nodes == 5
+    asked = after(Sizing(), demand(0.1), 50, rules=ScalingRules(minimum=5))
     assert (asked.nodes, asked.reason) == (5, "there are to be at least 5")
 
 
@@ -114,7 +114,7 @@ def test_full_nodes_are_never_called_enough() -> None:
     advice = after(Sizing(), demand(2.9, nodes=3), 1)
     assert advice.nodes == 3
     assert advice.reason.endswith("5 nodes will be advised if that lasts")
-    capped = after(Sizing(), demand(2.9, nodes=3), 3, rules=ScalingRules(most=3))
+    capped = after(Sizing(), demand(2.9, nodes=3), 3, rules=ScalingRules(maximum=3))
     assert capped.reason.endswith("that needs 5 nodes, but sprawl.autoscale.nodes.max is 3")
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import replace
 from uuid import UUID
 
-from sprawl.cluster.gossip.digest import MOST_PARTITIONS, Digest, HotPartition
+from sprawl.cluster.gossip.digest import MAX_PARTITIONS, Digest, HotPartition
 from sprawl.node.load import LoadMeter, ProcessCounts
 
 TOPIC = UUID(int=7)
@@ -38,7 +38,7 @@ def test_the_hottest_partitions_come_first_and_are_few() -> None:
     meter = LoadMeter()
     meter.measure(0.0, ProcessCounts(), None, [((TOPIC, index), 1000) for index in range(20)])
     found = meter.measure(2.0, ProcessCounts(), None, [((TOPIC, index), 1000 + 100 * index) for index in range(20)])
-    assert len(found.hottest) == MOST_PARTITIONS
+    assert len(found.hottest) == MAX_PARTITIONS
     assert found.hottest[0] == HotPartition(TOPIC, 19, 950.0)
     assert found.hottest[-1] == HotPartition(TOPIC, 14, 700.0)
 

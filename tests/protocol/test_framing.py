@@ -16,7 +16,7 @@ from sprawl_protocol.asking import frame_request
 from sprawl_protocol.errors import ProtocolError
 from sprawl_protocol.framing import (
     GROWTH,
-    LEAST_ROOM,
+    MIN_ROOM,
     SCRATCH_BYTES,
     FrameReader,
     frame_response,
@@ -59,7 +59,7 @@ def pieces(data: bytes, cuts: Sequence[int]) -> Iterable[bytes]:
     return (data[start:end] for start, end in itertools.pairwise(places))
 
 
-sizes = st.one_of(st.integers(0, 40), st.integers(0, 3000), st.sampled_from([LEAST_ROOM - 1, LEAST_ROOM + 1, 70_000]))
+sizes = st.one_of(st.integers(0, 40), st.integers(0, 3000), st.sampled_from([MIN_ROOM - 1, MIN_ROOM + 1, 70_000]))
 frames_of_any_size = st.lists(
     st.builds(lambda size, byte: bytes([byte]) * size, sizes, st.integers(0, 255)), max_size=8
 )
@@ -182,14 +182,14 @@ def peak_of(reader: FrameReader, data: bytes) -> int:
 
 def test_an_announced_frame_costs_nothing_until_it_arrives() -> None:
     reader = FrameReader(scratch=bytearray(SCRATCH_BYTES))
-    assert peak_of(reader, struct.pack(">i", 100 * MIB)) < 2 * LEAST_ROOM
+    assert peak_of(reader, struct.pack(">i", 100 * MIB)) < 2 * MIN_ROOM
 
 
 def test_an_arriving_frame_costs_a_multiple_of_what_has_arrived() -> None:
     for arrived in (1000, 20_000, 300_000):
         reader = FrameReader(scratch=bytearray(SCRATCH_BYTES))
         data = struct.pack(">i", 100 * MIB) + bytes(arrived)
-        assert peak_of(reader, data) < (GROWTH + 4) * arrived + 2 * LEAST_ROOM
+        assert peak_of(reader, data) < (GROWTH + 4) * arrived + 2 * MIN_ROOM
 
 
 def test_the_beginning_of_a_frame_costs_as_much_as_has_arrived() -> None:

@@ -274,9 +274,9 @@ def without_lines(function: Callable[..., Any]) -> Callable[..., Any]:
 def memory(parse: Callable[..., Any], data: bytes) -> int:
     """Bytes that the parsed message takes. Bytes behind it, which cost nothing, keep it from being refused."""
     parse = without_lines(parse)
-    whole, most = data + bytes(40 * len(data)), 40 * len(data)
+    whole, maximum = data + bytes(40 * len(data)), 40 * len(data)
     tracemalloc.start()
-    made = parse(whole, 0, most)
+    made = parse(whole, 0, maximum)
     _, peak = tracemalloc.get_traced_memory()
     tracemalloc.stop()
     del made

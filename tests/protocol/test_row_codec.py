@@ -115,11 +115,11 @@ def test_a_number_never_wraps(bits, request_with):
 
 
 def test_codecs_have_the_same_budget_of_objects():
-    most = 14_562
+    maximum = 14_562
     for parse in both_codecs(m.ProduceRequest, 9, "parse"):
-        assert len(parse(produce_request(*[None] * most).encode(9), 0, 0).topic_data[0].partition_data) == most
+        assert len(parse(produce_request(*[None] * maximum).encode(9), 0, 0).topic_data[0].partition_data) == maximum
         with pytest.raises(ProtocolError, match="times its size"):
-            parse(produce_request(*[None] * (most + 1)).encode(9), 0, 0)
+            parse(produce_request(*[None] * (maximum + 1)).encode(9), 0, 0)
 
 
 @pytest.mark.parametrize("version", [3, 12])

@@ -73,8 +73,10 @@ class SessionConsumer:
         self.answer = FetchResponse()
         self._epoch = 0 if has_session else -1
 
-    async def fetch(self, offsets: Mapping[int, int], most: int = MUCH, **fields: Any) -> dict[int, PartitionData]:
-        places = [FetchPartition(partition=at, fetch_offset=to, partition_max_bytes=most) for at, to in offsets.items()]
+    async def fetch(self, offsets: Mapping[int, int], maximum: int = MUCH, **fields: Any) -> dict[int, PartitionData]:
+        places = [
+            FetchPartition(partition=at, fetch_offset=to, partition_max_bytes=maximum) for at, to in offsets.items()
+        ]
         request = FetchRequest(
             **{"max_wait_ms": 10_000, "min_bytes": 1, "max_bytes": MUCH, **fields},
             session_id=self.answer.session_id,
@@ -223,7 +225,7 @@ def test_records_gather_until_min_bytes_unless_a_leader_has_more() -> None:
             assert not fetching.done()
             await through.produce(0, size=1000)
         assert offsets_in(await asyncio.wait_for(fetching, 0.2)) == {0: [0, 1, 2]}
-        backlog = consumer.fetch({0: 0}, most=1, min_bytes=MUCH)
+        backlog = consumer.fetch({0: 0}, maximum=1, min_bytes=MUCH)
         assert offsets_in(await asyncio.wait_for(backlog, 0.1)) == {0: [0]}
 
     tell(story)
@@ -345,7 +347,7 @@ def test_a_batch_beyond_all_limits_arrives_whole_with_the_first_fetch(max_wait_m
     async def story(through: ThroughOneAddress) -> None:
         await through.produce(0, size=900_000)
         consumer = SessionConsumer(await through.connect())
-        assert offsets_in(await consumer.fetch({0: 0}, most=1, max_bytes=1, max_wait_ms=max_wait_ms)) == {0: [0]}
+        assert offsets_in(await consumer.fetch({0: 0}, maximum=1, max_bytes=1, max_wait_ms=max_wait_ms)) == {0: [0]}
 
     tell(story)
 

@@ -139,11 +139,11 @@ class Rolling:
 
     async def until_shared(self, readers: list[RecordReader]) -> None:
         """Waits until each reader has partitions, each partition has one reader, and all of them read on."""
-        least = self.records.least() + 2
+        minimum = self.records.minimum() + 2
         while (
             sorted(each for reader in readers for each in reader.positions) != [0, 1, 2]
             or not all(reader.positions for reader in readers)
-            or self.records.least() < least
+            or self.records.minimum() < minimum
         ):
             await asyncio.sleep(0.2)
 

@@ -106,7 +106,7 @@ class Disaster:
 
     async def until_more_is_acknowledged(self, count: int = 3) -> None:
         wanted = [len(seen.acknowledged) + count for seen in self.seen]
-        while any(len(seen.acknowledged) < least for seen, least in zip(self.seen, wanted, strict=True)):
+        while any(len(seen.acknowledged) < minimum for seen, minimum in zip(self.seen, wanted, strict=True)):
             for producer in self.producers:
                 if producer.done():
                     producer.result()

@@ -126,7 +126,7 @@ def test_purge_frees_the_tier() -> None:
 
 @pytest.mark.long
 def test_deleted_diskless_topic_does_not_let_the_journal_grow(monkeypatch) -> None:
-    monkeypatch.setattr(diskless_partitions, "_MOST_OBJECTS", 150)
+    monkeypatch.setattr(diskless_partitions, "_MAX_OBJECTS", 150)
 
     async def story(world: TieredWorld) -> None:
         await fill(world, 1, DISKLESS)

@@ -22,7 +22,7 @@ from tools.chaos.librdkafka import ClientTally, say, value_of
 
 _COMMIT_EVERY: Final = 1.0
 _LOG_BYTES: Final = 5 * 1024 * 1024
-_MOST: Final = 500
+_MAXIMUM: Final = 500
 """Records that are noted together."""
 
 
@@ -66,7 +66,7 @@ class ChaosMember:
         committed = time.monotonic()
         while not end.is_set():
             self._take(self._consumer.poll(0.2))
-            for _ in range(_MOST):
+            for _ in range(_MAXIMUM):
                 if (message := self._consumer.poll(0)) is None:
                     break
                 self._take(message)

@@ -49,9 +49,9 @@ class TaughtShapes:
     def _sometimes(self, chance: float) -> Array:
         return (self._rng.random(self._size) < chance).astype(np.float64)
 
-    def _age(self, most: float) -> Array:
+    def _age(self, maximum: float) -> Array:
         """Returns the steps since an event began; 0 before."""
-        return np.maximum(_STEPS + self._between(3, most) - 3, 0)
+        return np.maximum(_STEPS + self._between(3, maximum) - 3, 0)
 
     def _steady(self) -> Array:
         return np.ones((self._size[0], len(_STEPS)))

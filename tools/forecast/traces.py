@@ -32,7 +32,7 @@ FINEST: Final = 300
 COARSEST: Final = 3600
 MOST_STEPS: Final = 12_500
 """Limit of steps per series: six weeks at five minutes. Earlier steps are dropped."""
-LEAST_STEPS: Final = 200
+MIN_STEPS: Final = 200
 _DAY: Final = 86_400
 _ENDINGS: Final = (".csv", ".csv.gz")
 _BROKEN: Final = (csv.Error, EOFError, OSError, UnicodeError, zlib.error)
@@ -141,8 +141,8 @@ def _families(name: str, rows: dict[str, Array], bad: int, notes: list[str]) -> 
         steps = np.diff(points[:, 0])
         native = float(np.median(steps[steps > 0])) if (steps > 0).any() else 0.0
         step = FINEST if native <= FINEST * 1.2 else int(-(-native // FINEST) * FINEST)
-        if not native or (points[-1, 0] - points[0, 0]) / step < LEAST_STEPS:
-            left_out[f"shorter than {LEAST_STEPS} steps of {max(step, FINEST) // 60} minutes"].append(series)
+        if not native or (points[-1, 0] - points[0, 0]) / step < MIN_STEPS:
+            left_out[f"shorter than {MIN_STEPS} steps of {max(step, FINEST) // 60} minutes"].append(series)
         elif step > COARSEST:
             left_out[f"one value in {native / 3600:.1f} hours is too few to foresee half an hour"].append(series)
         else:
@@ -151,7 +151,7 @@ def _families(name: str, rows: dict[str, Array], bad: int, notes: list[str]) -> 
     for step, each in sorted(by_step.items()):
         family = _on_grid(name if len(by_step) == 1 else f"{name}@{step // 60}m", Grid(step), each, bad)
         kept = set(family.series) if family is not None else set()
-        left_out[f"fewer than {LEAST_STEPS} steps have a value"] += [series for series in each if series not in kept]
+        left_out[f"fewer than {MIN_STEPS} steps have a value"] += [series for series in each if series not in kept]
         if family is not None:
             families.append(family)
     for why, names in left_out.items():
@@ -178,7 +178,7 @@ def _on_grid(name: str, grid: Grid, rows: dict[str, Array], bad: int) -> TraceFa
         counts = np.bincount(places[kept], minlength=values.shape[1])
         sums = np.bincount(places[kept], weights=points[kept, 1], minlength=values.shape[1])
         values[row] = np.where(counts > 0, sums / np.maximum(counts, 1), np.nan)
-    enough = (~np.isnan(values)).sum(axis=1) >= LEAST_STEPS
+    enough = (~np.isnan(values)).sum(axis=1) >= MIN_STEPS
     if not enough.any():
         return None
     names = tuple(series for series, kept in zip(rows, enough, strict=True) if kept)

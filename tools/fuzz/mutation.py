@@ -32,7 +32,7 @@ WORDS: Final = (
 )
 """Values at which readers of text go wrong."""
 _WORD: Final = re.compile(rb'"[^"]*"|[A-Za-z0-9.+-]+')
-_MOST_KEPT: Final = 200
+_MAX_KEPT: Final = 200
 
 
 class Mutator:
@@ -46,7 +46,7 @@ class Mutator:
         return changed(self._rng, self._sample(self._rng) if fresh else self._rng.choice(self._kept))
 
     def keep(self, data: bytes) -> None:
-        if len(self._kept) < _MOST_KEPT and len(data) < 10_000:
+        if len(self._kept) < _MAX_KEPT and len(data) < 10_000:
             self._kept.append(data)
 
 

@@ -81,7 +81,7 @@ def examine(target: FuzzTarget, data: bytes) -> FuzzOutcome:
 
 def _measure(target: FuzzTarget, data: bytes) -> None:
     """Runs behind a first parse, so that parsers which are compiled when first needed do not count."""
-    most = FREE_BYTES + BYTES_PER_BYTE * len(data)
+    maximum = FREE_BYTES + BYTES_PER_BYTE * len(data)
     tracemalloc.start()
     try:
         target.read(data)
@@ -90,7 +90,7 @@ def _measure(target: FuzzTarget, data: bytes) -> None:
     finally:
         _, peak = tracemalloc.get_traced_memory()
         tracemalloc.stop()
-    if peak > most:
+    if peak > maximum:
         raise FuzzFinding(target, data, f"more than {FREE_BYTES >> 20} MiB and {BYTES_PER_BYTE} times the input")
 
 

@@ -103,24 +103,24 @@ def _measure(
         else:
             *_, memory = _in_turn(beside, client, process, _WARM_SECONDS)
         with under_attack(attack, broker.port, clients):
-            alone, attacked, most = _in_turn(beside, client, process, seconds)
+            alone, attacked, maximum = _in_turn(beside, client, process, seconds)
             quiet_login, login = _login_ms(control.port), _login_ms(broker.port)
-    return Measure(p99(alone) * 1000, quiet_login, memory), Measure(p99(attacked) * 1000, login, most)
+    return Measure(p99(alone) * 1000, quiet_login, memory), Measure(p99(attacked) * 1000, login, maximum)
 
 
 def _in_turn(
     beside: HonestClient, client: HonestClient, process: psutil.Process, seconds: float
 ) -> tuple[list[float], list[float], float]:
     """Returns the latencies of both clients, and the most memory of the process in MB."""
-    alone, attacked, most = [], [], 0
+    alone, attacked, maximum = [], [], 0
     end = time.perf_counter() + seconds
     while time.perf_counter() < end:
         alone.append(beside.latency())
         time.sleep(_PAUSE_SECONDS)
         attacked.append(client.latency())
-        most = max(most, process.memory_info().rss)
+        maximum = max(maximum, process.memory_info().rss)
         time.sleep(_PAUSE_SECONDS)
-    return alone, attacked, most / 1e6
+    return alone, attacked, maximum / 1e6
 
 
 def _login_ms(port: int) -> float:

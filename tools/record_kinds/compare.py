@@ -32,7 +32,7 @@ from tools.record_kinds.kinds import KINDS, KindOfRecord
 class ColumnFigures(NamedTuple):
     count: int
     distinct: int
-    least: Any
+    minimum: Any
     largest: Any
     sum: Any
     """None for all but numbers."""

@@ -27,10 +27,10 @@ _NOT_OF_A_NODE: Final = (type, ModuleType, CodeType, FrameType, asyncio.Abstract
 _OF_THE_WORLD: Final = ("tools.", "__main__", "logging")
 _VARYING: Final = re.compile(r"[\w-]{22}(?=-delete|-stray)|[0-9a-f]{8}-[0-9a-f-]{27}|[0-9a-f]{8,}|[0-9]+")
 _LEAST_GROWTH: Final = 5
-_LEAST_BYTES: Final = 1000
+_MIN_BYTES: Final = 1000
 _LEAST_HIGHS: Final = 4
 """Some counts take a step when a node becomes the controller, or a coordinator, for the first time."""
-_LEAST_SHARE: Final = 0.2
+_MIN_SHARE: Final = 0.2
 """A count that rises steadily from nothing is a half higher at the beginning of the last quarter."""
 
 
@@ -115,8 +115,8 @@ def growing(censuses: Sequence[Census]) -> dict[str, list[int]]:
     for name in sorted(censuses[-1]):
         values = [census[name] for census in censuses]
         before, after = max(values[:half]), min(values[last_quarter:])
-        least = _LEAST_BYTES if " bytes: " in name else _LEAST_GROWTH
+        minimum = _MIN_BYTES if " bytes: " in name else _LEAST_GROWTH
         highs = len(set(accumulate(values[half:], max, initial=before))) - 1
-        if after - before >= max(least, before * _LEAST_SHARE) and highs >= _LEAST_HIGHS:
+        if after - before >= max(minimum, before * _MIN_SHARE) and highs >= _LEAST_HIGHS:
             growth[name] = values
     return growth

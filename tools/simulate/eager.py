@@ -25,7 +25,7 @@ from tools.simulate.clients import PATIENCES_MS, PAUSE, TOPIC, ClientLinks, Seen
 from tools.simulated_runtime import SimulatedRuntime
 
 _UNDER_WAY: Final = 5
-_MOST_RECORDS: Final = 4
+_MAX_RECORDS: Final = 4
 _MOST_KEY_BYTES: Final = 400
 _LONGEST_PAUSE: Final = 60.0
 """Seconds. A world that is well again must see an acknowledgement within two minutes."""
@@ -107,7 +107,7 @@ class EagerProducer:
 
     def _batch(self) -> _Batch:
         rng, first = self._runtime.rng, self._next_value
-        count = rng.randint(1, _MOST_RECORDS)
+        count = rng.randint(1, _MAX_RECORDS)
         now = self._runtime.clock.wall_ms()
         key = rng.randbytes(rng.randrange(_MOST_KEY_BYTES)) if rng.random() < 0.2 else None
         keys = [key_of(value, self._keys) if self._keys else key for value in range(first, first + count)]

@@ -433,9 +433,9 @@ class Invariants:
                 if set(each.isr) != set(each.replicas) or each.adding_replicas or each.removing_replicas:
                     return f"{name}: of the replicas {each.replicas} only {each.isr} are in sync"
                 here = self.partitions((topic.id, each.index))
-                most = max((partition.high_watermark for partition in here.values()), default=0)
+                maximum = max((partition.high_watermark for partition in here.values()), default=0)
                 for node in (each.leader,) if topic_settings(image, topic.name).is_diskless else each.replicas:
-                    if node not in here or here[node].log.durable_offset < most:
+                    if node not in here or here[node].log.durable_offset < maximum:
                         return f"{name} lacks data on node {node}"
                 if not here[each.leader].leading:
                     return f"{name} is not led yet by node {each.leader}"

@@ -325,8 +325,8 @@ class Faulty:
         faults, rng = self._faults, self._runtime.rng
         if faults.down or (faults.cut_off and self._runtime.boot_id.startswith(f"{faults.cut_off}-")):
             await asyncio.sleep(_FOR_EVER)
-        least, most = faults.latency
-        await asyncio.sleep(least + rng.random() * (most - least))
+        minimum, maximum = faults.latency
+        await asyncio.sleep(minimum + rng.random() * (maximum - minimum))
         if self._strikes("slow", name):
             await asyncio.sleep(rng.random() * faults.slow_seconds)
         if self._strikes("unavailable", name):

@@ -11,7 +11,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from typing import Final
 
-MOST_RUNS: Final = 80
+MAX_RUNS: Final = 80
 
 Fails = Callable[[Sequence[int]], bool]
 
@@ -23,7 +23,7 @@ class Shrunk:
     runs: int
 
 
-def shrink(numbers: Sequence[int], fails: Fails, most_runs: int = MOST_RUNS) -> Shrunk:
+def shrink(numbers: Sequence[int], fails: Fails, most_runs: int = MAX_RUNS) -> Shrunk:
     """`fails`: whether the seed still fails with these faults only. It does with all of `numbers`."""
     kept = list(numbers)
     runs = 0

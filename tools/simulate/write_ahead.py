@@ -154,8 +154,8 @@ class _LogUser:
         if expected.reset_to == log.log_start_offset == log.log_end_offset:
             expected.begin_anew(log.log_end_offset)
         expected.reset_to = None
-        least = expected.after_power_failure if power_failed else expected.after_kill
-        assert log.log_end_offset >= least, f"W1, W2: {log} ends at {log.log_end_offset}, and acknowledged {least}"
+        minimum = expected.after_power_failure if power_failed else expected.after_kill
+        assert log.log_end_offset >= minimum, f"W1, W2: {log} ends at {log.log_end_offset}, and acknowledged {minimum}"
         assert log.log_end_offset <= expected.end, f"W3: {log} ends at {log.log_end_offset}, not at {expected.end}"
         expected.cut(log.log_end_offset)
         stored = await self._read_all()

@@ -29,7 +29,7 @@ if TYPE_CHECKING:
 WINDOW: Final = 512 * 1024
 """Bytes that the two kernels hold for one direction: under way and not yet read."""
 _HIGH_WATER: Final = 64 * 1024
-_READ_MOST: Final = 256 * 1024
+_MAX_READ: Final = 256 * 1024
 _SEGMENT: Final = int(Event.SEGMENT)
 _READ_SHORT: Final = 0.1
 """Share of reads that get only a part of what is there, so that frames break anywhere."""
@@ -316,36 +316,36 @@ class SimulatedTransport:
 
     def _deliver(self) -> None:
         rng = self._fabric.scheduler.rng
-        most = self._unread_size if self._unread_size < _READ_MOST else _READ_MOST
-        if most > 1 and rng.random() < _READ_SHORT:
-            most = rng.randrange(1, most)
+        maximum = self._unread_size if self._unread_size < _MAX_READ else _MAX_READ
+        if maximum > 1 and rng.random() < _READ_SHORT:
+            maximum = rng.randrange(1, maximum)
         protocol = self._protocol
         if isinstance(protocol, asyncio.BufferedProtocol):
-            buffer = memoryview(protocol.get_buffer(most)).cast("B")
+            buffer = memoryview(protocol.get_buffer(maximum)).cast("B")
             room = len(buffer)
             if not room:
                 raise RuntimeError("get_buffer() returned an empty buffer")
-            if room < most:
-                most = room
-            buffer[:most] = self._take_unread(most)
-            protocol.buffer_updated(most)
+            if room < maximum:
+                maximum = room
+            buffer[:maximum] = self._take_unread(maximum)
+            protocol.buffer_updated(maximum)
         else:
             assert isinstance(protocol, asyncio.Protocol)
-            protocol.data_received(self._take_unread(most))
+            protocol.data_received(self._take_unread(maximum))
         if self._peer._unsent:
             back = self._fabric.links.between(self.node.name, self._peer.node.name)
             self._fabric.scheduler.after(back.delay(0, rng), self._peer._window_opened)
 
-    def _take_unread(self, most: int) -> bytes:
-        self._unread_size -= most
+    def _take_unread(self, maximum: int) -> bytes:
+        self._unread_size -= maximum
         first = self._unread.popleft()
-        if len(first) == most:
+        if len(first) == maximum:
             return first
-        if len(first) > most:
-            self._unread.appendleft(first[most:])
-            return first[:most]
+        if len(first) > maximum:
+            self._unread.appendleft(first[maximum:])
+            return first[:maximum]
         parts = [first]
-        left = most - len(first)
+        left = maximum - len(first)
         while left:
             part = self._unread.popleft()
             if len(part) > left:

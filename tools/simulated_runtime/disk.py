@@ -232,16 +232,16 @@ class SimulatedDisk:
         self.used = sum(len(inode.data) for inode in self.names.inodes())
 
     def sync_time(self, size: int) -> float:
-        least, most = self.sync_seconds
+        minimum, maximum = self.sync_seconds
         limp = self.limp()
         if self.thread_limps is not None:
             self.thread_limps.append(limp)
             limp = 0.0
-        return limp + self.slowness * (least + self._rng.random() * (most - least) + size * _SECONDS_PER_BYTE)
+        return limp + self.slowness * (minimum + self._rng.random() * (maximum - minimum) + size * _SECONDS_PER_BYTE)
 
     def read_time(self, size: int) -> float:
-        least, most = self.read_seconds
-        return self.slowness * (least + self._rng.random() * (most - least) + size * _SECONDS_PER_BYTE)
+        minimum, maximum = self.read_seconds
+        return self.slowness * (minimum + self._rng.random() * (maximum - minimum) + size * _SECONDS_PER_BYTE)
 
     def is_cold(self) -> bool:
         return self._rng.random() < self.cold_reads

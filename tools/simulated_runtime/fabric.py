@@ -137,8 +137,8 @@ class Fabric:
 
     def detect_later(self, endpoint: SimulatedTransport) -> None:
         """Keepalives go unanswered for a while; then the kernel gives the connection up."""
-        least, most = self.detection
-        delay = self.scheduler.rng.uniform(least, most)
+        minimum, maximum = self.detection
+        delay = self.scheduler.rng.uniform(minimum, maximum)
         self.scheduler.after(delay, self._detected, endpoint)
 
     def process_ended(self, process: Process) -> None:

@@ -61,9 +61,9 @@ def _write_partition_produce_data(writer: FieldWriter, version: int, part: Parti
 
 def _read_partition_produce_data_array(reader: FieldReader, version: int) -> list[PartitionProduceData]:
     count = reader.length()
-    least = 8 if version <= 8 else 6
+    minimum = 8 if version <= 8 else 6
     cost = 288
-    reader.admit_elements(count, least, cost)
+    reader.admit_elements(count, minimum, cost)
     return [_read_partition_produce_data(reader, version) for _ in range(count)]
 
 
@@ -94,9 +94,9 @@ def _write_topic_produce_data(writer: FieldWriter, version: int, part: TopicProd
 
 def _read_topic_produce_data_array(reader: FieldReader, version: int) -> list[TopicProduceData]:
     count = reader.length()
-    least = 6 if version <= 8 else 3 if version <= 12 else 18
+    minimum = 6 if version <= 8 else 3 if version <= 12 else 18
     cost = 200 if version <= 12 else 244
-    reader.admit_elements(count, least, cost)
+    reader.admit_elements(count, minimum, cost)
     return [_read_topic_produce_data(reader, version) for _ in range(count)]
 
 
@@ -151,9 +151,9 @@ def _write_batch_index_and_error_message(writer: FieldWriter, version: int, part
 
 def _read_batch_index_and_error_message_array(reader: FieldReader, version: int) -> list[BatchIndexAndErrorMessage]:
     count = reader.length()
-    least = 6
+    minimum = 6
     cost = 160
-    reader.admit_elements(count, least, cost)
+    reader.admit_elements(count, minimum, cost)
     return [_read_batch_index_and_error_message(reader, version) for _ in range(count)]
 
 
@@ -232,9 +232,9 @@ def _write_partition_produce_response(writer: FieldWriter, version: int, part: P
 
 def _read_partition_produce_response_array(reader: FieldReader, version: int) -> list[PartitionProduceResponse]:
     count = reader.length()
-    least = 22 if version <= 4 else 30 if version <= 7 else 36 if version <= 8 else 33
+    minimum = 22 if version <= 4 else 30 if version <= 7 else 36 if version <= 8 else 33
     cost = 248 if version <= 4 else 280 if version <= 7 else 400
-    reader.admit_elements(count, least, cost)
+    reader.admit_elements(count, minimum, cost)
     return [_read_partition_produce_response(reader, version) for _ in range(count)]
 
 
@@ -265,9 +265,9 @@ def _write_topic_produce_response(writer: FieldWriter, version: int, part: Topic
 
 def _read_topic_produce_response_array(reader: FieldReader, version: int) -> list[TopicProduceResponse]:
     count = reader.length()
-    least = 6 if version <= 8 else 3 if version <= 12 else 18
+    minimum = 6 if version <= 8 else 3 if version <= 12 else 18
     cost = 200 if version <= 12 else 244
-    reader.admit_elements(count, least, cost)
+    reader.admit_elements(count, minimum, cost)
     return [_read_topic_produce_response(reader, version) for _ in range(count)]
 
 
@@ -298,9 +298,9 @@ def _write_node_endpoint(writer: FieldWriter, version: int, part: NodeEndpoint) 
 
 def _read_node_endpoint_array(reader: FieldReader, version: int) -> list[NodeEndpoint]:
     count = reader.length()
-    least = 11
+    minimum = 11
     cost = 264
-    reader.admit_elements(count, least, cost)
+    reader.admit_elements(count, minimum, cost)
     return [_read_node_endpoint(reader, version) for _ in range(count)]
 
 
@@ -420,9 +420,9 @@ def _write_fetch_partition(writer: FieldWriter, version: int, part: FetchPartiti
 
 def _read_fetch_partition_array(reader: FieldReader, version: int) -> list[FetchPartition]:
     count = reader.length()
-    least = 16 if version <= 4 else 24 if version <= 8 else 28 if version <= 11 else 33
+    minimum = 16 if version <= 4 else 24 if version <= 8 else 28 if version <= 11 else 33
     cost = 216 if version <= 4 else 248 if version <= 8 else 280 if version <= 11 else 312
-    reader.admit_elements(count, least, cost)
+    reader.admit_elements(count, minimum, cost)
     return [_read_fetch_partition(reader, version) for _ in range(count)]
 
 
@@ -451,9 +451,9 @@ def _write_fetch_topic(writer: FieldWriter, version: int, part: FetchTopic) -> N
 
 def _read_fetch_topic_array(reader: FieldReader, version: int) -> list[FetchTopic]:
     count = reader.length()
-    least = 6 if version <= 11 else 3 if version <= 12 else 18
+    minimum = 6 if version <= 11 else 3 if version <= 12 else 18
     cost = 200 if version <= 12 else 244
-    reader.admit_elements(count, least, cost)
+    reader.admit_elements(count, minimum, cost)
     return [_read_fetch_topic(reader, version) for _ in range(count)]
 
 
@@ -465,9 +465,9 @@ def _write_fetch_topic_array(writer: FieldWriter, version: int, elements: list[F
 
 def _read_int32_array(reader: FieldReader, version: int) -> list[int]:
     count = reader.length()
-    least = 4
+    minimum = 4
     cost = 48
-    reader.admit_elements(count, least, cost)
+    reader.admit_elements(count, minimum, cost)
     return [reader.int32() for _ in range(count)]
 
 
@@ -496,9 +496,9 @@ def _write_forgotten_topic(writer: FieldWriter, version: int, part: ForgottenTop
 
 def _read_forgotten_topic_array(reader: FieldReader, version: int) -> list[ForgottenTopic]:
     count = reader.length()
-    least = 6 if version <= 11 else 3 if version <= 12 else 18
+    minimum = 6 if version <= 11 else 3 if version <= 12 else 18
     cost = 200 if version <= 12 else 244
-    reader.admit_elements(count, least, cost)
+    reader.admit_elements(count, minimum, cost)
     return [_read_forgotten_topic(reader, version) for _ in range(count)]
 
 
@@ -627,9 +627,9 @@ def _read_aborted_transaction_array(reader: FieldReader, version: int) -> list[A
     count = reader.length()
     if count == NULL:
         return None
-    least = 16 if version <= 11 else 17
+    minimum = 16 if version <= 11 else 17
     cost = 136
-    reader.admit_elements(count, least, cost)
+    reader.admit_elements(count, minimum, cost)
     return [_read_aborted_transaction(reader, version) for _ in range(count)]
 
 
@@ -758,9 +758,9 @@ def _write_partition_data(writer: FieldWriter, version: int, part: PartitionData
 
 def _read_partition_data_array(reader: FieldReader, version: int) -> list[PartitionData]:
     count = reader.length()
-    least = 30 if version <= 4 else 38 if version <= 10 else 42 if version <= 11 else 37
+    minimum = 30 if version <= 4 else 38 if version <= 10 else 42 if version <= 11 else 37
     cost = 520 if version <= 4 else 552 if version <= 10 else 584
-    reader.admit_elements(count, least, cost)
+    reader.admit_elements(count, minimum, cost)
     return [_read_partition_data(reader, version) for _ in range(count)]
 
 
@@ -789,9 +789,9 @@ def _write_fetchable_topic_response(writer: FieldWriter, version: int, part: Fet
 
 def _read_fetchable_topic_response_array(reader: FieldReader, version: int) -> list[FetchableTopicResponse]:
     count = reader.length()
-    least = 6 if version <= 11 else 3 if version <= 12 else 18
+    minimum = 6 if version <= 11 else 3 if version <= 12 else 18
     cost = 200 if version <= 12 else 244
-    reader.admit_elements(count, least, cost)
+    reader.admit_elements(count, minimum, cost)
     return [_read_fetchable_topic_response(reader, version) for _ in range(count)]
 
 

@@ -238,16 +238,18 @@ def _watched(where: Target, chosen: _ChosenBrokers) -> None:
     console = Console(stderr=True)
     with Progress(*columns, console=console, transient=True, disable=not console.is_terminal) as progress:
         bar = progress.add_task(chosen.name, total=None)
-        most, told = 0, ""
+        maximum, told = 0, ""
 
         def watch(left: int, led: int, obstacle: str) -> None:
-            nonlocal most, told
-            most = max(most, left)
+            nonlocal maximum, told
+            maximum = max(maximum, left)
             if obstacle and obstacle != told:
                 progress.stop()
                 click.echo(f"{chosen.name}: the drain waits: {obstacle}; {chosen.how_to_cancel}", err=True)
                 progress.start()
             told = obstacle
-            progress.update(bar, total=most, completed=most - left, description=f"{chosen.name}: leads {led}, moved")
+            progress.update(
+                bar, total=maximum, completed=maximum - left, description=f"{chosen.name}: leads {led}, moved"
+            )
 
         run(where, lambda session: drain(session, chosen.brokers, watch))

@@ -58,7 +58,7 @@ def cluster_describe(where: Target, output: OutputOption = None) -> None:
 @app.command("doctor")
 def cluster_doctor(
     where: NodeTarget,
-    most_lag: Annotated[
+    max_lag: Annotated[
         int | None,
         Option("--max-lag", help="Also warn about healthy groups with a larger lag.", metavar="RECORDS", min=0),
     ] = None,
@@ -100,7 +100,7 @@ def cluster_doctor(
         findings = run(where, lambda session: examine_stop(session, place, seconds), once=seconds > 0)
     else:
         bad = {Level.CRITICAL, *([Level.WARNING] if strict else []), *([Level.UNKNOWN] if wait else [])}
-        findings = run(where, lambda session: examine(session, most_lag, bad, seconds, checks), once=wait)
+        findings = run(where, lambda session: examine(session, max_lag, bad, seconds, checks), once=wait)
     if chosen(output) is Output.TABLE:
         _show(findings, checks if machine or rack else CHECKS)
     else:
@@ -251,11 +251,11 @@ def _moment_lines(report: RestoreReport) -> Iterator[str]:
         )
 
 
-def _some(names: list[str] | None, most: int = 10) -> str:
+def _some(names: list[str] | None, maximum: int = 10) -> str:
     if not names:
         return ""
-    more = f", and {len(names) - most} more" if len(names) > most else ""
-    return f" ({', '.join(names[:most])}{more})"
+    more = f", and {len(names) - maximum} more" if len(names) > maximum else ""
+    return f" ({', '.join(names[:maximum])}{more})"
 
 
 def _nodes(text: str, first: int) -> tuple[int, ...]:

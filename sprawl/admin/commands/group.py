@@ -30,7 +30,7 @@ from sprawl.admin.operations.groups.pausing import (
     must_stand_still,
 )
 from sprawl.admin.operations.groups.seeking import Aim, forget_topics, seek_to, undo_seek
-from sprawl.admin.operations.groups.skipping import MOST_SKIPPED, STOP_FIRST, skip_records
+from sprawl.admin.operations.groups.skipping import MAX_SKIPPED, STOP_FIRST, skip_records
 from sprawl.admin.operations.listings import list_groups
 from sprawl.admin.operations.offsets import EARLIEST, LATEST, Partition
 from sprawl.admin.options import NodeTarget, OutputOption, Watch, Yes, for_people, listed, show_rows, shown_again
@@ -389,7 +389,7 @@ def group_skip(
     where: NodeTarget,
     group: Group,
     place: Annotated[str, Argument(help="Topic and partition, such as `orders:0`.", metavar="TOPIC:PARTITION")],
-    count: Annotated[int, Option("--count", help="Number of records.", min=1, max=MOST_SKIPPED)] = 1,
+    count: Annotated[int, Option("--count", help="Number of records.", min=1, max=MAX_SKIPPED)] = 1,
     offset: Annotated[
         int | None, Option("--offset", help="The record that fails, as the consumer's log names it.", min=0)
     ] = None,

@@ -209,8 +209,8 @@ class _RecordDefaults:
 class _ProducedRecords:
     """Counts the written records of each partition, and those that may still follow."""
 
-    def __init__(self, topic: str, most: int) -> None:
-        self.left = most
+    def __init__(self, topic: str, maximum: int) -> None:
+        self.left = maximum
         self._topic = topic
         self._rows: dict[int, ProducedRange] = {}
 

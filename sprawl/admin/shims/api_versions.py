@@ -37,6 +37,6 @@ def version_line(key: int, offered: VersionRange) -> str:
     request = REQUESTS.get(ApiKey(key)) if key in set(ApiKey) else None
     if request is None:
         return f"UNKNOWN({key}): {span}"
-    newest, least = min(request.MAX_VERSION, offered.highest), max(request.MIN_VERSION, offered.lowest)
-    usable = newest if newest >= least else "none"
+    newest, minimum = min(request.MAX_VERSION, offered.highest), max(request.MIN_VERSION, offered.lowest)
+    usable = newest if newest >= minimum else "none"
     return f"{request.__name__.removesuffix('Request')}({key}): {span} [usable: {usable}]"

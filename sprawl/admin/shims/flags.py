@@ -75,6 +75,6 @@ def columns(widths: Mapping[str, int], rows: Sequence[Sequence[object]]) -> list
     """`widths` names the columns; a width of 0 leaves the last one as it is. None is printed as `-`."""
     cells = [tuple(widths), *(tuple("-" if each is None else str(each) for each in row) for row in rows)]
     needed = [
-        max(least, *(len(line[at]) for line in cells)) if least else 0 for at, least in enumerate(widths.values())
+        max(minimum, *(len(line[at]) for line in cells)) if minimum else 0 for at, minimum in enumerate(widths.values())
     ]
     return [" ".join(cell.ljust(width) for cell, width in zip(line, needed, strict=True)) for line in cells]

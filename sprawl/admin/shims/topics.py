@@ -105,14 +105,14 @@ async def _described(session: Session, name: str, given: argparse.Namespace) -> 
     asked = switched_on(given, *_ONLY)
     if not asked:
         return described(topic, placed)
-    least = 0
+    minimum = 0
     if any("min-isr" in each for each in asked):
-        least = int(await setting_of(session, "topic", name, "min.insync.replicas") or 1)
-    parts = [partition for partition in placed if any(_is(kind, partition, least) for kind in asked)]
+        minimum = int(await setting_of(session, "topic", name, "min.insync.replicas") or 1)
+    parts = [partition for partition in placed if any(_is(kind, partition, minimum) for kind in asked)]
     return described(topic, parts)[1:]
 
 
-def _is(kind: str, partition: Placed, least: int) -> bool:
+def _is(kind: str, partition: Placed, minimum: int) -> bool:
     in_sync = len(partition.in_sync)
     match kind:
         case "under-replicated-partitions":
@@ -120,8 +120,8 @@ def _is(kind: str, partition: Placed, least: int) -> bool:
         case "unavailable-partitions":
             return partition.leader < 0
         case "under-min-isr-partitions":
-            return in_sync < least
-    return in_sync == least
+            return in_sync < minimum
+    return in_sync == minimum
 
 
 def described(topic: TopicFacts, parts: Sequence[Placed]) -> list[str]:

@@ -72,15 +72,15 @@ class GroupSettingChecks:
         for name in names:
             kind, _, rest = name.replace(".num.", ".").partition(".")
             low, high, value = f"group.{kind}.min.{rest}", f"group.{kind}.max.{rest}", self._of_group(own, name)
-            least, greatest = getattr(self, attribute(low), -inf), getattr(self, attribute(high), inf)
-            if least <= value <= greatest:
+            minimum, greatest = getattr(self, attribute(low), -inf), getattr(self, attribute(high), inf)
+            if minimum <= value <= greatest:
                 continue
-            if least == -inf:
+            if minimum == -inf:
                 return f"group.{name}", f"must be less than or equal to {greatest}. Limit: {high} ({greatest})."
             if greatest == inf:
-                return f"group.{name}", f"must be greater than or equal to {least}. Limit: {low} ({least})."
-            limits = f"{low} ({least}) and {high} ({greatest})"
-            return f"group.{name}", f"must be in the range {least} to {greatest} inclusive. Limits: {limits}."
+                return f"group.{name}", f"must be greater than or equal to {minimum}. Limit: {low} ({minimum})."
+            limits = f"{low} ({minimum}) and {high} ({greatest})"
+            return f"group.{name}", f"must be in the range {minimum} to {greatest} inclusive. Limits: {limits}."
         return None
 
     def _rare_heartbeats(self, own: Mapping[str, str], kind: str) -> tuple[str, str] | None:

@@ -34,7 +34,7 @@ SECRET_FILE: Final = "cluster.secret"  # noqa: S105 - a file name
 CACHE_FILE: Final = "cache-of-object-store"
 """File that marks a data directory which a start may replace, because everything is in the object store."""
 _SECRET_BYTES: Final = 32
-_LEAST_SECRET_BYTES: Final = 16
+_MIN_SECRET_BYTES: Final = 16
 _NEXT: Final = "next:"
 _KEY: Final = "identity"
 _ID: Final = re.compile(r"[A-Za-z0-9_-]{22}", re.ASCII)
@@ -62,11 +62,11 @@ def secrets_in(text: bytes, path: str) -> tuple[bytes, ...]:
         secrets = [base64.b64decode(part, validate=True) for part in parts]
     except ValueError:  # of the encoding, of what is no ASCII, or of base64
         secrets = [b""]
-    if min(map(len, secrets)) < _LEAST_SECRET_BYTES:
+    if min(map(len, secrets)) < _MIN_SECRET_BYTES:
         raise ConfigError(
             "cluster secret",
             path,
-            f"must be base64 of at least {_LEAST_SECRET_BYTES} bytes, such as the {SECRET_FILE} that another node has. "
+            f"must be base64 of at least {_MIN_SECRET_BYTES} bytes, such as the {SECRET_FILE} that another node has. "
             f"A further secret follows after `{_NEXT}`.",
         )
     return tuple(dict.fromkeys(secrets))

@@ -131,9 +131,9 @@ class ShareGroupConfig(GroupSettingChecks):
 
     def _long_pause(self, own: Mapping[str, str]) -> tuple[str, str] | None:
         limit = self.group_share_max_release_backoff_ms
-        most = int(own.get(MAX_RELEASE_BACKOFF, limit))
-        if most > limit:
+        maximum = int(own.get(MAX_RELEASE_BACKOFF, limit))
+        if maximum > limit:
             return MAX_RELEASE_BACKOFF, f"must be at most group.share.max.release.backoff.ms ({limit})."
-        if int(own.get(RELEASE_BACKOFF, 0)) > most:
-            return RELEASE_BACKOFF, f"must be at most {MAX_RELEASE_BACKOFF} ({most})."
+        if int(own.get(RELEASE_BACKOFF, 0)) > maximum:
+            return RELEASE_BACKOFF, f"must be at most {MAX_RELEASE_BACKOFF} ({maximum})."
         return None

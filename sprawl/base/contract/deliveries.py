@@ -46,7 +46,7 @@ class WaitingRecord(Struct):
 
 
 class WaitingQuery(OneGroup):
-    most: int
+    maximum: int = field(name="most")
     """Records of each partition."""
 
 
@@ -78,7 +78,7 @@ class ReturnedLetter(Struct, kw_only=True):
 
 class DueQuery(Struct):
     topic: str
-    most: int
+    maximum: int = field(name="most")
     """Number of hours."""
     now: bool
     """True delivers the records at once."""

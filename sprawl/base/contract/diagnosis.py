@@ -163,9 +163,9 @@ class Incident(Finding, frozen=True, kw_only=True):
     since: Annotated[int | None, "Milliseconds since 1970; null: not known."]
 
 
-def some_names(names: Sequence[str], most: int = 3) -> str:
+def some_names(names: Sequence[str], maximum: int = 3) -> str:
     """Returns a text such as `a, b, c and 4 more`."""
-    return ", ".join(names[:most]) + (f" and {len(names) - most} more" if len(names) > most else "")
+    return ", ".join(names[:maximum]) + (f" and {len(names) - maximum} more" if len(names) > maximum else "")
 
 
 def brokers_named(brokers: Iterable[int]) -> str:

@@ -10,7 +10,7 @@ from msgspec import Struct, field
 from sprawl.base.contract.calls import CONTROLLER, NodeCall, NoQuery
 from sprawl.base.contract.diagnosis import Diagnosis
 
-MOST_HOT: Final = 10
+MAX_HOTSPOTS: Final = 10
 
 
 class LoadMeasure(StrEnum):
@@ -19,7 +19,7 @@ class LoadMeasure(StrEnum):
     """Batches in and reads out."""
 
 
-LEAST_HOT: Final = {LoadMeasure.BYTES: 10_000.0, LoadMeasure.BATCHES: 10.0}
+MIN_HOT_TRAFFIC: Final = {LoadMeasure.BYTES: 10_000.0, LoadMeasure.BATCHES: 10.0}
 """Traffic per second below which no partition is hot."""
 
 

@@ -60,7 +60,7 @@ class MirrorProblem(Struct, frozen=True):
     reason: str
 
 
-class LeastEpochs(Struct, frozen=True):
+class MinEpochs(Struct, frozen=True):
     epochs: list[tuple[UUID, int, int]]
     """Topic id, partition, and the lowest leader epoch that will do."""
 
@@ -99,7 +99,7 @@ FAILOVER: Final = NodeCall[HomeOrder, list[TopicOutcome]](
 )
 MARK_STALE: Final = NodeCall[MirrorProblem, None]("links", variant=("order", "stale"), answered_by=CONTROLLER)
 STOP_MIRROR: Final = NodeCall[MirrorProblem, None]("links", variant=("order", "stop"), answered_by=CONTROLLER)
-RAISE_EPOCHS: Final = NodeCall[LeastEpochs, None]("links", variant=("order", "raise"), answered_by=CONTROLLER)
+RAISE_EPOCHS: Final = NodeCall[MinEpochs, None]("links", variant=("order", "raise"), answered_by=CONTROLLER)
 
 
 class PreparePartitions(Struct, frozen=True):

@@ -9,16 +9,16 @@ from msgspec import Struct
 
 from sprawl.base.contract.calls import NodeCall
 from sprawl.base.contract.fields import Spec
-from sprawl.base.contract.records import MOST_RECORDS, FoundRecord, LeftOutRecord
+from sprawl.base.contract.records import MAX_RECORDS, FoundRecord, LeftOutRecord
 
 _Receipt = Annotated[str, "Acknowledges this delivery, on any node."]
 _DeliveryCount = Annotated[int, "1 for the first delivery."]
-_Receipts = Annotated[tuple[str, ...], "Receipts.", Spec(maximum=MOST_RECORDS)]
+_Receipts = Annotated[tuple[str, ...], "Receipts.", Spec(maximum=MAX_RECORDS)]
 
 
 class ReceiveRequest(Struct):
     topics: Annotated[list[str], Spec(1, 100)]
-    max: Annotated[int, "Most records. Default: 10.", Spec(1, MOST_RECORDS)] = 10
+    max: Annotated[int, "Most records. Default: 10.", Spec(1, MAX_RECORDS)] = 10
     wait_ms: Annotated[int, "Longest wait for the first record. Default: 0.", Spec(0, 30_000)] = 0
 
 

@@ -11,9 +11,9 @@ from msgspec import UNSET, Struct
 from sprawl.base.contract.fields import INT32, INT64, LongText, Omittable, RecordText, Spec
 from sprawl.base.contract.stored_keys import StoragePlace
 
-MOST_RECORDS: Final = 1000
-MOST_MATCHES: Final = 500
-MOST_SEARCHED_PARTITIONS: Final = 100
+MAX_RECORDS: Final = 1000
+MAX_MATCHES: Final = 500
+MAX_SEARCHED_PARTITIONS: Final = 100
 
 
 class Base64Bytes(Struct):
@@ -50,7 +50,7 @@ class PostedRecord(Struct):
 
 
 class PostedRecords(Struct):
-    records: Annotated[list[PostedRecord], Spec(1, MOST_RECORDS)]
+    records: Annotated[list[PostedRecord], Spec(1, MAX_RECORDS)]
     validate_only: Annotated[bool, "Only check the records, append none."] = False
 
 
@@ -126,16 +126,16 @@ class SearchPosition(Struct):
 
 class SearchRequest(Struct):
     order: Annotated[SearchOrder, "`newest`: from the end back. `oldest`: onwards."] = SearchOrder.NEWEST
-    partitions: Annotated[tuple[Annotated[int, Spec(0, INT32)], ...], Spec(1, MOST_SEARCHED_PARTITIONS)] = ()
+    partitions: Annotated[tuple[Annotated[int, Spec(0, INT32)], ...], Spec(1, MAX_SEARCHED_PARTITIONS)] = ()
     positions: Annotated[
         tuple[SearchPosition, ...],
         "`newest` goes on before these, `oldest` at them.",
-        Spec(1, MOST_SEARCHED_PARTITIONS),
+        Spec(1, MAX_SEARCHED_PARTITIONS),
     ] = ()
     since: Annotated[Omittable[int], "Leaves out older records: milliseconds since 1970.", Spec(0, INT64)] = UNSET
     contains: Annotated[str, "Text in key, value or a header. Ignores case and JSON escapes.", Spec(maximum=1000)] = ""
     filter: Annotated[LongText, 'Conditions for fields, such as `value.customer == "ada" && value.total > 100`.'] = ""
-    limit: Annotated[int, "Number of records. Default: 50.", Spec(1, MOST_MATCHES)] = 50
+    limit: Annotated[int, "Number of records. Default: 50.", Spec(1, MAX_MATCHES)] = 50
 
 
 class FoundRecords(Struct, kw_only=True):

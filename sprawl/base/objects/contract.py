@@ -220,8 +220,8 @@ class Policy:
     attempt: float = 20.0
     timeout_factor: float = 5.0
     """Completions and large puts may take so many times longer, because all of an object's bytes move."""
-    least_pause: float = 0.1
-    most_pause: float = 5.0
+    min_pause: float = 0.1
+    max_pause: float = 5.0
     requests_at_once: int = 16
     part_bytes: int = 8 * MIB
     parts_in_memory: int = 8

@@ -83,8 +83,8 @@ class ObjectStore:
         self._runtime = runtime
         self.in_thread = runtime.in_thread
         """For readers that parse large objects."""
-        least, most = self.policy.attempt, self.policy.attempt * self.policy.timeout_factor
-        self._for_puts, self._for_reads = AdaptiveTimeout(least, most), AdaptiveTimeout(least, most)
+        minimum, maximum = self.policy.attempt, self.policy.attempt * self.policy.timeout_factor
+        self._for_puts, self._for_reads = AdaptiveTimeout(minimum, maximum), AdaptiveTimeout(minimum, maximum)
         self._requests = asyncio.Semaphore(self.policy.requests_at_once)
         self._parts = asyncio.Semaphore(self.policy.parts_in_memory)
         self._warned = -_WARN_AGAIN
@@ -364,7 +364,7 @@ class ObjectStore:
                     raise
                 return done
             tries += 1
-            pause = self._runtime.rng.random() * pause_after(tries, policy.least_pause, policy.most_pause)
+            pause = self._runtime.rng.random() * pause_after(tries, policy.min_pause, policy.max_pause)
             if clock.monotonic() + pause >= end:
                 if isinstance(error, Corrupt):
                     raise error
@@ -424,15 +424,15 @@ class AdaptiveTimeout:
     """Adapts the timeout of large requests. A short one finds a store that hangs. But over a slow connection, the same
     bytes would be sent again and again, so the timeout grows after each failure."""
 
-    def __init__(self, least: float, most: float) -> None:
-        self.seconds = least
-        self._least = least
-        self._most = most
+    def __init__(self, minimum: float, maximum: float) -> None:
+        self.seconds = minimum
+        self._minimum = minimum
+        self._maximum = maximum
 
     def missed(self, given: float) -> None:
         """A try did not end in `given` seconds. Many at once count as one."""
-        self.seconds = max(self.seconds, min(self._most, 2 * given))
+        self.seconds = max(self.seconds, min(self._maximum, 2 * given))
 
     def kept(self, taken: float) -> None:
         if taken < self.seconds / 4:
-            self.seconds = max(self._least, self.seconds / 2)
+            self.seconds = max(self._minimum, self.seconds / 2)

@@ -18,7 +18,7 @@ from sprawl.base.objects.contract import Backend, Upload, UploadedPart
 from sprawl.base.objects.errors import Unsupported
 from sprawl.base.runtime import Buffer, Runtime
 
-MOST_PARTS: Final = 10_000
+MAX_PARTS: Final = 10_000
 """S3's limit."""
 _COPIED_AT_ONCE: Final = 256 * 1024
 """Bytes between two turns of other tasks. To copy them into new memory takes a fraction of a millisecond."""
@@ -84,9 +84,9 @@ async def send_parts(
                         piece = await anext(rest, None)
                     if piece is None:
                         break
-                    if len(sent) == MOST_PARTS:
+                    if len(sent) == MAX_PARTS:
                         raise Unsupported(
-                            f"{upload.key} has more than {MOST_PARTS} parts of {len(first)} bytes",
+                            f"{upload.key} has more than {MAX_PARTS} parts of {len(first)} bytes",
                             "Make segments smaller (segment.bytes)",
                         )
                     own, total = await runtime.in_thread(partial(_checksums, piece, total))

@@ -26,8 +26,8 @@ _LOOKS: Final = 3
 _MANY: Final = 600
 _FLOOD: Final = 5000
 """Events in the window that are harm: if they go on, and even if they come at once."""
-_MOST_CLIENTS: Final = 1000
-_MOST_IDS: Final = 20
+_MAX_CLIENTS: Final = 1000
+_MAX_IDS: Final = 20
 _LONGEST_TEXT: Final = 250
 _DAY: Final = 86_400.0
 _CERTIFICATE_DAYS: Final = 14.0
@@ -148,7 +148,7 @@ class ClientHarm:
         key, expires = (str(client.principal), client.client_host), validity.expires
         warns_from = expires - min(_CERTIFICATE_DAYS * _DAY, (expires - validity.begins) / 5)
         known = self._certificates.get(key)
-        if known is None and (now < warns_from or len(self._certificates) >= _MOST_CLIENTS):
+        if known is None and (now < warns_from or len(self._certificates) >= _MAX_CLIENTS):
             return
         if known is None or known.expires <= expires:
             self._certificates[key] = _SeenCertificate(client.client_id[:_LONGEST_TEXT], expires, warns_from, now)
@@ -164,13 +164,13 @@ class ClientHarm:
         key = _HarmKey(kind, str(client.principal), client.client_host, topic, code, transactional_id)
         counts = self._counts.pop(key, None) or _HarmCounts()
         self._counts[key] = counts
-        if len(self._counts) > _MOST_CLIENTS:
+        if len(self._counts) > _MAX_CLIENTS:
             del self._counts[next(iter(self._counts))]  # the one that was quiet for the longest time
         counts.new += 1
         client_id = client.client_id[:_LONGEST_TEXT]
         if kind is not HarmKind.REFUSED:
             client_id = _NUMBER.sub("N", client_id)
-        if client_id not in counts.client_ids and len(counts.client_ids) >= _MOST_IDS:
+        if client_id not in counts.client_ids and len(counts.client_ids) >= _MAX_IDS:
             del counts.client_ids[counts.client_ids.most_common()[-1][0]]
         counts.client_ids[client_id] += 1
         return counts

@@ -13,8 +13,8 @@ from sprawl.base.contract.client_facts import LONGEST_NAME, ClientFact, ClientFa
 from sprawl.base.reporting.producer_traffic import ProducingClient
 from sprawl_protocol.errors import ErrorCode
 
-MOST_CLIENTS: Final = 500
-MOST_FACTS: Final = 8
+MAX_CLIENTS: Final = 500
+MAX_FACTS: Final = 8
 """Limit for each client, so that one client cannot displace the facts of the others."""
 _KEPT_SECONDS: Final = 86_400.0
 _SERIES_SECONDS: Final = 600.0
@@ -45,9 +45,9 @@ class ClientJournal:
         series.last_at = now
         series.count += count
         facts[fact] = series
-        if len(facts) > MOST_FACTS:
+        if len(facts) > MAX_FACTS:
             del facts[next(iter(facts))]
-        if len(self._clients) > MOST_CLIENTS:
+        if len(self._clients) > MAX_CLIENTS:
             del self._clients[next(iter(self._clients))]
 
     def note_request(

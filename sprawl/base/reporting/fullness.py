@@ -26,10 +26,10 @@ _WAITS_OF_A_RECORD: Final = 3.0
 """A record also waits in its producer for earlier requests, and for its consumer's fetch."""
 _PRODUCING_PART: Final = 0.65
 """Most time that a node can give to the start of produce requests. Sockets, syncs and readers take the rest."""
-_MOST_WITHOUT_DELAY: Final = 0.7
-_LEAST_TELLING: Final = 0.3
+_MAX_WITHOUT_DELAY: Final = 0.7
+_MIN_TELLING: Final = 0.3
 """The time of an emptier node goes into its own work, more than into its traffic."""
-_MOST: Final = 2.0
+_MAXIMUM: Final = 2.0
 """The latency of a node that falls behind grows without end, and does not tell by how much."""
 
 
@@ -47,10 +47,10 @@ def fullness(
     by_time = busy / FULL_BUSY
     late = latency / within
     # Below the limit, the latency grows about with the square of the traffic.
-    by_delay = min(late, _MOST) if late > 1 and busy >= _QUEUEING_BUSY else min(late**0.5, by_time)
+    by_delay = min(late, _MAXIMUM) if late > 1 and busy >= _QUEUEING_BUSY else min(late**0.5, by_time)
     cost = sum(counts.cost for counts in producers)
-    least_cost = sum(_least_cost(counts, seconds / within) for counts in producers)
-    by_cost = by_time * least_cost / cost if cost else by_time
+    min_cost = sum(_min_cost(counts, seconds / within) for counts in producers)
+    by_cost = by_time * min_cost / cost if cost else by_time
     return max(by_delay, by_cost, min(_by_lone_batches(lone, producers), by_time))
 
 
@@ -59,10 +59,10 @@ def _by_lone_batches(lone: float, producers: Sequence[ProducerCounts]) -> float:
 
     Batches grow more slowly than records, because `linger.ms` adds records to each in proportion to the rate."""
     batch_records = sum(counts.records for counts in producers) / max(sum(counts.batches for counts in producers), 1)
-    return min(1 - max(batch_records, 1.0) * (1 - lone / _PRODUCING_PART), _MOST_WITHOUT_DELAY)
+    return min(1 - max(batch_records, 1.0) * (1 - lone / _PRODUCING_PART), _MAX_WITHOUT_DELAY)
 
 
-def _least_cost(counts: ProducerCounts, turns: float) -> float:
+def _min_cost(counts: ProducerCounts, turns: float) -> float:
     """Returns the producer's cost if each connection sent only `turns` requests, and more only with full batches."""
     batches = max(len(counts.connections) * turns, counts.size / FULL_BATCH_BYTES)
     return counts.size + BATCH_BYTES * min(batches, counts.batches) + REQUEST_BYTES * min(batches, counts.requests)
@@ -70,7 +70,7 @@ def _least_cost(counts: ProducerCounts, turns: float) -> float:
 
 def highest_rate(rate: float, full: float | None) -> float | None:
     """Returns the rate at which the node would be just full; None if it has too little traffic to tell."""
-    return None if not rate or full is None or full < _LEAST_TELLING else float(f"{rate / full:.3g}")
+    return None if not rate or full is None or full < _MIN_TELLING else float(f"{rate / full:.3g}")
 
 
 def usual_delay(delays: Collection[float]) -> float | None:

@@ -17,7 +17,7 @@ from typing import Final
 from sprawl.base.contract.loads import NodeLoad
 
 SAMPLES: Final = 120
-MOST_GROUPS: Final = 1000
+MAX_GROUPS: Final = 1000
 
 Counts = tuple[float, float, float]
 """Bytes in, bytes out and records in since the start of the node."""
@@ -136,7 +136,7 @@ class NodeHistory:
         for gone in self._lags.keys() - self.lags.keys() - unknown.keys():
             del self._lags[gone]
         for group, lag in self.lags.items():
-            if lag.seconds is not None and not lag.unknown and (group in self._lags or len(self._lags) < MOST_GROUPS):
+            if lag.seconds is not None and not lag.unknown and (group in self._lags or len(self._lags) < MAX_GROUPS):
                 self._lags.setdefault(group, Series(2)).add(at, (lag.records, lag.seconds))
 
     def rates(self, topic: str | None, times: Iterable[float]) -> list[Counts | None]:
@@ -165,8 +165,8 @@ class NodeHistory:
         return [(at, int(records), seconds) for at, (records, seconds) in zip(series.times, rows, strict=True)]
 
 
-_MOST_TOPICS: Final = 1000
-_MOST_WRITERS: Final = 50
+_MAX_TOPICS: Final = 1000
+_MAX_WRITERS: Final = 50
 """By topic."""
 
 
@@ -191,9 +191,9 @@ class TopicWriters:
         writers[writer] = now_ms
         writers.move_to_end(writer)
         self._by_topic.move_to_end(topic)
-        if len(writers) > _MOST_WRITERS:
+        if len(writers) > _MAX_WRITERS:
             writers.popitem(last=False)
-        if len(self._by_topic) > _MOST_TOPICS:
+        if len(self._by_topic) > _MAX_TOPICS:
             self._by_topic.popitem(last=False)
 
     def of(self, topic: str) -> Sequence[tuple[TopicWriter, int]]:

@@ -125,7 +125,7 @@ class RateLimit(logging.Filter):
 
 
 PERIOD: Final = 60.0
-_MOST: Final = 256
+_MAXIMUM: Final = 256
 
 
 @dataclass(slots=True)
@@ -150,7 +150,7 @@ class LogLimiter:
         found = self._occurrences.get(what)
         if found is None:
             self._drop_old(now)
-            if len(self._occurrences) >= _MOST:
+            if len(self._occurrences) >= _MAXIMUM:
                 return 0
             self._occurrences[what] = _Occurrences(now)
             return 1

@@ -84,8 +84,8 @@ class SmallBatches:
             return None
         if cost * _SECONDS_PER_BYTE < _NOTABLE_PART * seconds * (1.0 if cores is None else cores):
             return None
-        most = max(counts.cost for counts in named)
-        return cls(costliest(named, seconds)[0], sum(counts.cost >= _ALIKE_PART * most for counts in named))
+        maximum = max(counts.cost for counts in named)
+        return cls(costliest(named, seconds)[0], sum(counts.cost >= _ALIKE_PART * maximum for counts in named))
 
 
 def is_overloaded(load: NodeLoad) -> bool:

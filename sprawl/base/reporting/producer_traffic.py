@@ -15,10 +15,10 @@ REQUEST_BYTES: Final = 25_000
 """A batch, and the request around it, cost a node as much CPU time as so many bytes of records."""
 FULL_BATCH_BYTES: Final = 12_000
 """Mean size of batches that Java's `batch.size` limits."""
-MOST_PRODUCERS: Final = 1000
+MAX_PRODUCERS: Final = 1000
 """Clients choose their ids, so the ids of one period are bounded. Further clients are counted together."""
 _LONGEST_ID: Final = 200
-_MOST_CONNECTIONS: Final = 10_000
+_MAX_CONNECTIONS: Final = 10_000
 
 
 class ProducingClient(Protocol):
@@ -44,7 +44,7 @@ class ProducerCounts:
     """Traffic of all connections with one client id and principal."""
 
     client_id: str | None
-    """None: all clients beyond `MOST_PRODUCERS`."""
+    """None: all clients beyond `MAX_PRODUCERS`."""
     principal: str = ""
     host: str = ""
     """Address of one of the connections, because many applications keep the default client id."""
@@ -71,7 +71,7 @@ class ProducerTraffic:
         key = (client.client_id[:_LONGEST_ID], client.principal)
         counts = self._counts.get(key)
         if counts is None:
-            if len(self._counts) < MOST_PRODUCERS:
+            if len(self._counts) < MAX_PRODUCERS:
                 counts = self._counts[key] = ProducerCounts(key[0], str(client.principal), client.client_host)
             else:
                 counts = self._counts.setdefault(None, ProducerCounts(None))
@@ -80,7 +80,7 @@ class ProducerTraffic:
         counts.batches += batches
         counts.records += records
         counts.size += size
-        if len(counts.connections) < _MOST_CONNECTIONS:
+        if len(counts.connections) < _MAX_CONNECTIONS:
             counts.connections.add(client.connection_id)
 
     def end_period(self) -> list[ProducerCounts]:

@@ -6,7 +6,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Final
 
-_NAMED_MOST: Final = 4
+_MAX_NAMED: Final = 4
 
 
 @dataclass(frozen=True, slots=True)
@@ -21,9 +21,9 @@ class SlowDisk:
     def times_text(self) -> str:
         own = "an unknown time" if self.sync_ms is None else sync_time_text(self.sync_ms)
         text = f"syncs on the disk of broker {self.node} take {own}"
-        if len(self.others_ms) > _NAMED_MOST:
-            least, most = min(self.others_ms.values()), max(self.others_ms.values())
-            return f"{text} ({sync_time_text(least)} to {sync_time_text(most)} on {len(self.others_ms)} other brokers)"
+        if len(self.others_ms) > _MAX_NAMED:
+            minimum, maximum = min(self.others_ms.values()), max(self.others_ms.values())
+            return f"{text} ({sync_time_text(minimum)} to {sync_time_text(maximum)} on {len(self.others_ms)} other brokers)"
         others = ", ".join(f"{sync_time_text(ms)} on broker {node}" for node, ms in self.others_ms.items())
         return f"{text} ({others})" if others else text
 

@@ -27,7 +27,7 @@ from sprawl.base.runtime.http_get import http_request
 
 log = logging.getLogger("sprawl.observability.webhook")
 
-_WAITING_MOST: Final = 100
+_MAX_WAITING: Final = 100
 _SECONDS: Final = 10.0
 _PAUSE: Final = 30.0
 _TRIES: Final = 5
@@ -43,7 +43,7 @@ class Webhook:
             raise ValueError("it is not an http or https URL")
         self._node = node
         self._runtime = runtime
-        self._waiting: deque[bytes] = deque(maxlen=_WAITING_MOST)
+        self._waiting: deque[bytes] = deque(maxlen=_MAX_WAITING)
         self._wake = asyncio.Event()
 
     def notify(self, changes: Sequence[AlertState], now: float, now_ms: int) -> None:
@@ -141,7 +141,7 @@ async def post(runtime: Runtime, url: SplitResult, body: bytes) -> None:
     if url.username is not None:
         login = f"{unquote(url.username)}:{unquote(url.password or '')}"
         headers.append(("Authorization", f"Basic {base64.b64encode(login.encode()).decode()}"))
-    answer = await http_request(runtime.network, "POST", url, body, most_bytes=0, headers=headers)
+    answer = await http_request(runtime.network, "POST", url, body, max_bytes=0, headers=headers)
     if 400 <= answer.status < 500 and answer.status not in _PASSING:
         raise _RefusedError(f"HTTP status {answer.status}")
     if not 200 <= answer.status < 300:

@@ -30,21 +30,21 @@ async def http_request(
     url: SplitResult,
     body: bytes = b"",
     *,
-    most_bytes: int,
+    max_bytes: int,
     headers: Iterable[tuple[str, str]] = (),
     tls: ssl.SSLContext | None = None,
     content_type: str = "application/json",
 ) -> HttpAnswer:
     """Waits without a limit: the caller sets one. Without `tls`, trusts the authorities of this machine. With
-    `most_bytes=0`, only the status of the answer is awaited.
+    `max_bytes=0`, only the status of the answer is awaited.
 
-    Raises `OSError`, `h11.ProtocolError`, `ValueError` if the answer is larger than `most_bytes`.
+    Raises `OSError`, `h11.ProtocolError`, `ValueError` if the answer is larger than `max_bytes`.
     """
     assert url.hostname is not None, "the URL was checked"
     secure = url.scheme == "https"
     context = (tls or ssl.create_default_context()) if secure else None
     port = url.port or (443 if secure else 80)
-    transport, reader = await network.connect(lambda: _AnswerReader(most_bytes), url.hostname, port, tls=context)
+    transport, reader = await network.connect(lambda: _AnswerReader(max_bytes), url.hostname, port, tls=context)
     try:
         target = (url.path or "/") + (f"?{url.query}" if url.query else "")
         host = url.netloc.rpartition("@")[2]
@@ -63,10 +63,10 @@ async def http_request(
 
 
 class _AnswerReader(asyncio.Protocol):
-    def __init__(self, most_bytes: int) -> None:
+    def __init__(self, max_bytes: int) -> None:
         self.http = h11.Connection(h11.CLIENT)
         self.answer: asyncio.Future[HttpAnswer] = asyncio.get_running_loop().create_future()
-        self._most_bytes = most_bytes
+        self._max_bytes = max_bytes
         self._status = 0
         self._arrived = bytearray()
 
@@ -88,13 +88,13 @@ class _AnswerReader(asyncio.Protocol):
             while not self.answer.done() and (event := self.http.next_event()) is not h11.NEED_DATA:
                 if isinstance(event, h11.Response):
                     self._status = event.status_code
-                    if not self._most_bytes:
+                    if not self._max_bytes:
                         self.answer.set_result(HttpAnswer(self._status, b""))
                         return
                 if isinstance(event, h11.Data):
                     self._arrived += event.data
-                    if len(self._arrived) > self._most_bytes:
-                        raise ValueError(f"the answer is larger than {self._most_bytes:,} bytes")
+                    if len(self._arrived) > self._max_bytes:
+                        raise ValueError(f"the answer is larger than {self._max_bytes:,} bytes")
                 if isinstance(event, h11.EndOfMessage):
                     self.answer.set_result(HttpAnswer(self._status, bytes(self._arrived)))
                 if isinstance(event, h11.ConnectionClosed):

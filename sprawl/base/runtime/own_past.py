@@ -41,7 +41,7 @@ class OwnPast:
         """Begins with the present clock. `memory` is of an earlier process."""
         self._newest_ms = offset_ms
         """The largest offset that was believed."""
-        self._most = _WEEK
+        self._maximum = _WEEK
         self._jump: tuple[int, float] | None = None
         """Offset of a clock that is not believed, and the time at which it was noticed."""
         if memory is None:
@@ -52,7 +52,7 @@ class OwnPast:
             self._newest_ms -= ahead_ms
         elif down_ms < 0 or down_ms > _LONG_DOWN_MS:
             self._newest_ms -= down_ms
-            self._most = _HOUR
+            self._maximum = _HOUR
 
     @property
     def doubted_ms(self) -> int:
@@ -62,15 +62,15 @@ class OwnPast:
     @property
     def doubt_seconds(self) -> float:
         """The time from the present jump until the clock is believed."""
-        return min(self.doubted_ms / 1000, self._most)
+        return min(self.doubted_ms / 1000, self._maximum)
 
     @property
     def is_likely(self) -> bool:
         """True if the present jump has a usual reason."""
-        return self._most == _HOUR or self.doubted_ms <= _PAUSE_MS
+        return self._maximum == _HOUR or self.doubted_ms <= _PAUSE_MS
 
     def memory(self, wall_ms: int) -> ClockMemory:
-        if self._most == _HOUR:
+        if self._maximum == _HOUR:
             return {"seen_ms": wall_ms - self.doubted_ms, "ahead_ms": 0}
         return {"seen_ms": wall_ms, "ahead_ms": self.doubted_ms}
 
@@ -84,5 +84,5 @@ class OwnPast:
                 return self._newest_ms
         self._jump = None
         if ahead_ms >= -AGREEMENT_MS:
-            self._newest_ms, self._most = max(self._newest_ms, offset_ms), _WEEK
+            self._newest_ms, self._maximum = max(self._newest_ms, offset_ms), _WEEK
         return offset_ms

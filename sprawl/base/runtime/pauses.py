@@ -7,12 +7,12 @@ from contextlib import suppress
 from random import Random
 
 
-def pause_after(failures: int, least: float, most: float, rng: Random | None = None) -> float:
+def pause_after(failures: int, minimum: float, maximum: float, rng: Random | None = None) -> float:
     """Doubles `least` with each failure. `rng` shortens the pause by up to a half, so that nodes do not retry at once.
 
     `least` and `most` are in any unit of time.
     """
-    pause = min(most, least * 2.0 ** min(failures, 60))
+    pause = min(maximum, minimum * 2.0 ** min(failures, 60))
     return pause if rng is None else pause * (0.5 + rng.random() / 2)
 
 

@@ -19,7 +19,7 @@ from sprawl.base.schemas.registry import Schema, SchemaRegistry
 from sprawl.base.schemas.topic_subjects import TopicPart, TopicSubjects
 
 _KEPT: Final = 1000
-_MOST_REFERENCES: Final = 1000
+_MAX_REFERENCES: Final = 1000
 _DEEPEST: Final = 100
 """Longest chain of schemas, each of which refers to the next."""
 
@@ -104,7 +104,7 @@ class CompiledSchemas:
             for each in of.references:
                 if each.name in begun:
                     continue
-                if len(begun) >= _MOST_REFERENCES or depth >= _DEEPEST:
+                if len(begun) >= _MAX_REFERENCES or depth >= _DEEPEST:
                     raise SchemaError(f"its schema refers to too many others: {len(begun):,}, {depth} deep")
                 begun.add(each.name)
                 further = await self._registry.by_subject(each.subject, each.version)

@@ -7,15 +7,15 @@ from typing import Any, Final
 
 from sprawl.base.schemas.errors import SchemaError
 
-_MOST_BYTES: Final = 1000
-_MOST_DIGITS: Final = 2400
+_MAX_BYTES: Final = 1000
+_MAX_DIGITS: Final = 2400
 """Digits of a number of so many bytes."""
 
 
 def show_decimal(scale: int, data: bytes) -> str:
     """`data` are the digits as one signed number; the last `scale` of them stand behind the point. A negative
     `scale` adds zeros. Raises `SchemaError` for numbers that take long to convert."""
-    if len(data) > _MOST_BYTES or abs(scale) > _MOST_DIGITS:
+    if len(data) > _MAX_BYTES or abs(scale) > _MAX_DIGITS:
         raise SchemaError(f"a decimal number of {len(data):,} bytes and scale {scale} cannot be shown")
     unscaled = int.from_bytes(data, signed=True) * 10 ** max(-scale, 0)
     digits = str(abs(unscaled)).rjust(scale + 1, "0")
@@ -31,7 +31,7 @@ def read_decimal(scale: int, precision: int | None, size: int | None, given: Any
         raise ValueError(f"{given!r} is no decimal number") from None
     if isinstance(given, bool) or not number.is_finite():
         raise ValueError(f"{given!r} is no decimal number")
-    if abs(scale) > _MOST_DIGITS:
+    if abs(scale) > _MAX_DIGITS:
         raise ValueError(f"a decimal number cannot have scale {scale}")
     sign, digits, exponent = number.as_tuple()
     assert isinstance(exponent, int), "the number is finite"
@@ -39,12 +39,12 @@ def read_decimal(scale: int, precision: int | None, size: int | None, given: Any
     shift = exponent + scale if text != "0" else 0
     if shift < 0 and text[shift:].strip("0"):
         raise ValueError(f"{given} has more than {scale} digits behind the point")
-    most = _MOST_DIGITS if precision is None else min(precision, _MOST_DIGITS)
-    if len(text) + shift > most:
-        raise ValueError(f"{given} has more than {most} digits")
+    maximum = _MAX_DIGITS if precision is None else min(precision, _MAX_DIGITS)
+    if len(text) + shift > maximum:
+        raise ValueError(f"{given} has more than {maximum} digits")
     unscaled = int(text + "0" * shift if shift >= 0 else text[:shift] or "0")
     unscaled = -unscaled if sign else unscaled
-    least = (unscaled if unscaled >= 0 else ~unscaled).bit_length() // 8 + 1
-    if size is not None and least > size:
+    minimum = (unscaled if unscaled >= 0 else ~unscaled).bit_length() // 8 + 1
+    if size is not None and minimum > size:
         raise ValueError(f"{given} does not fit into {size} bytes")
-    return unscaled.to_bytes(size or least, signed=True)
+    return unscaled.to_bytes(size or minimum, signed=True)

@@ -16,7 +16,7 @@ LARGEST_DECODED: Final = 128 * 1024 * 1024
 _OBJECT_BYTES: Final = 64
 _FIELD_BYTES: Final = 60
 ITEM_BYTES: Final = 50
-_MOST_BY_JSON: Final = 64
+_MAX_BY_JSON: Final = 64
 """No byte of JSON becomes more bytes of objects."""
 
 
@@ -33,7 +33,7 @@ def object_size(names: Iterable[str]) -> int:
 
 def check_json_size(data: bytes) -> None:
     """Raises `TooManyValues` before JSON is parsed. Counts signs within strings, too, which takes no memory."""
-    if len(data) * _MOST_BY_JSON > LARGEST_DECODED:
+    if len(data) * _MAX_BY_JSON > LARGEST_DECODED:
         objects = data.count(b"{") + data.count(b"[")
         size = _OBJECT_BYTES * objects + _FIELD_BYTES * data.count(b":") + ITEM_BYTES * data.count(b",")
         if size + len(data) > LARGEST_DECODED:

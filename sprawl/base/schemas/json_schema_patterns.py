@@ -19,7 +19,7 @@ _SECONDS: Final = 1.0
 """Longest search for one pattern in a short text."""
 _SECONDS_PER_CHARACTER: Final = 30e-6
 """The library counts the CPU time of all threads, and waits for the interpreter lock now and then in a long text."""
-_MOST_PARTS: Final = 10_000
+_MAX_PARTS: Final = 10_000
 """`regex` compiles `a{1000}` to a thousand parts, of some hundred bytes each."""
 _ESCAPE: Final = r"\\(?:Q.*?(?:\\E|\Z)|ud[89ab]..\\ud[c-f]..|[upx]\{[^{}]*\}|u[0-9a-f]{4}|c[a-z]|k<\w+>|.)"
 _POSIX: Final = r"\[:\^?[a-z]+:\]"
@@ -96,10 +96,10 @@ def _backtracking_matcher(pattern: str) -> Callable[[str], bool]:
 
 def _bounded(pattern: str) -> str:
     """Returns the pattern if `regex` can compile it in little memory. Raises `ValueError`."""
-    if len(pattern) > _MOST_PARTS:
-        raise ValueError(f"it has more than {_MOST_PARTS:,} characters")
-    if _compiled_size(list(_TOKEN.finditer(pattern))) > _MOST_PARTS:
-        raise ValueError(f"it repeats more than {_MOST_PARTS:,} parts; use minLength instead")
+    if len(pattern) > _MAX_PARTS:
+        raise ValueError(f"it has more than {_MAX_PARTS:,} characters")
+    if _compiled_size(list(_TOKEN.finditer(pattern))) > _MAX_PARTS:
+        raise ValueError(f"it repeats more than {_MAX_PARTS:,} parts; use minLength instead")
     return pattern
 
 

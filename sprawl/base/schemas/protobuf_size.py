@@ -27,11 +27,11 @@ class ProtobufSizes:
             if kind.full_name not in self._sizes:
                 self._sizes[kind.full_name] = object_size(field.name for field in kind.fields)
                 kinds += [field.message_type for field in kind.fields if field.message_type is not None]
-        self._most_by_byte = max([2 * ITEM_BYTES, *self._sizes.values()]) // 2
+        self._max_by_byte = max([2 * ITEM_BYTES, *self._sizes.values()]) // 2
 
     def check(self, kind: Descriptor, data: bytes) -> None:
         """Raises `TooManyValues`. Leaves invalid data to the parser."""
-        if len(data) * self._most_by_byte <= LARGEST_DECODED:
+        if len(data) * self._max_by_byte <= LARGEST_DECODED:
             return
         room = LARGEST_DECODED
         open_messages = [(kind, len(data))]
@@ -41,7 +41,7 @@ class ProtobufSizes:
                 open_messages.pop()
             tag, at = _varint(data, at)
             wire_type = tag & 7
-            room -= 2 * self._most_by_byte if wire_type == _GROUP else ITEM_BYTES
+            room -= 2 * self._max_by_byte if wire_type == _GROUP else ITEM_BYTES
             if wire_type == _VARINT:
                 _, at = _varint(data, at)
             elif wire_type in (_FIXED32, _FIXED64):
@@ -60,7 +60,7 @@ class ProtobufSizes:
 
     def _content_size(self, field: FieldDescriptor, size: int) -> int:
         if field.full_name == _ANY_VALUE:
-            return size * self._most_by_byte
+            return size * self._max_by_byte
         return 0 if field.type in _TEXTS else ITEM_BYTES * size // _PACKED_BYTES.get(field.type, 1)
 
 

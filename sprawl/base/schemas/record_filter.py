@@ -29,12 +29,12 @@ from sprawl.base.schemas.text_search import folded
 from sprawl_protocol.text import whole_number
 
 ROOTS: Final = ("key", "value", "headers", "partition", "offset", "timestamp")
-MOST_CHARACTERS: Final = 2000
+MAX_CHARACTERS: Final = 2000
 _DEEPEST: Final = 30
 """Largest number of parentheses and negations around a comparison."""
 _LONGEST_NUMBER: Final = 50
 """Longest text that is compared with a number."""
-_MOST_PAIRS: Final = 10_000
+_MAX_PAIRS: Final = 10_000
 """Largest number of comparisons between the values of two paths in a record."""
 _TOKEN: Final = re.compile(
     r"""\s*(?:
@@ -87,8 +87,8 @@ class RecordFilter:
     @classmethod
     def parse(cls, text: str) -> RecordFilter:
         """Raises `FilterError`."""
-        if len(text) > MOST_CHARACTERS:
-            raise FilterError(f"the filter has {len(text):,} characters: {MOST_CHARACTERS:,} are allowed")
+        if len(text) > MAX_CHARACTERS:
+            raise FilterError(f"the filter has {len(text):,} characters: {MAX_CHARACTERS:,} are allowed")
         found = _FilterParser(text).whole()
         return cls(partial(_without_recursion, found.matches), found.needle, found.key)
 
@@ -295,7 +295,7 @@ def _fits(test: Callable[[Any, Any], bool], left: Iterator[Any], right: Iterator
     if len(others) == 1:
         return any(test(one, others[0]) for one in left)
     some = list(left)
-    if min(len(some), len(others)) > 1 and len(some) * len(others) > _MOST_PAIRS:
+    if min(len(some), len(others)) > 1 and len(some) * len(others) > _MAX_PAIRS:
         raise _TooManyPairs
     return any(test(one, other) for one in some for other in others)
 

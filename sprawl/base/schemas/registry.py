@@ -37,7 +37,7 @@ _NOT_EVERYWHERE: Final = ("/schemas/guids/", "/config/")
 """Paths that some registries lack."""
 _ASSOCIATIONS: Final = "/associations/"
 """Most registries and many proxies lack this path. If the registry is away, the question for the schema shows it."""
-_MOST_BYTES: Final = 16 * 1024 * 1024
+_MAX_BYTES: Final = 16 * 1024 * 1024
 _REFUSED: Final = {
     401: "refuses the login: check basic.auth.user.info or bearer.auth.token",
     403: "does not allow this user to read it",
@@ -114,7 +114,7 @@ class RegistryUrl:
         path, _, query = target.partition("?")
         url = self._url._replace(path=self._url.path.rstrip("/") + path, query=query)
         headers, tls = self._settings.headers, self._settings.tls
-        return await http_request(self._network, method, url, body, most_bytes=_MOST_BYTES, headers=headers, tls=tls)
+        return await http_request(self._network, method, url, body, max_bytes=_MAX_BYTES, headers=headers, tls=tls)
 
 
 def is_passing(status: int) -> bool:

@@ -16,7 +16,7 @@ from sprawl.base.schemas.registry import Schema
 if TYPE_CHECKING:
     from google.protobuf.descriptor import Descriptor
 
-_MOST: Final = 5000
+_MAXIMUM: Final = 5000
 """Records and values that are looked into. Types that contain each other would have millions; the rest is JSON."""
 
 
@@ -56,7 +56,7 @@ class _FieldLister:
     """`around`: the records in which a field is. One that contains itself is JSON, and has no fields here."""
 
     def __init__(self) -> None:
-        self._left = iter(range(_MOST))
+        self._left = iter(range(_MAXIMUM))
 
     def _opens(self, around: tuple[Hashable, ...], *records: Hashable) -> bool:
         return not set(around).intersection(records) and next(self._left, None) is not None

@@ -112,8 +112,8 @@ class TopicSubjects:
         counts = Counter(subject for schema in written for subject in having.get(schema, ()))
         chosen = {}
         for schema, subjects in having.items():
-            most = max((counts[subject] for subject in subjects), default=0)
-            best = sorted(subject for subject in subjects if counts[subject] == most)
+            maximum = max((counts[subject] for subject in subjects), default=0)
+            best = sorted(subject for subject in subjects if counts[subject] == maximum)
             if len(best) > 1:
                 names = await record_names(schema)
                 strategies = dict.fromkeys(

@@ -38,9 +38,9 @@ from sprawl.base.security.acl import (
     effect_of,
 )
 
-DECISIONS_MOST: Final = 50_000
+MAX_DECISIONS: Final = 50_000
 """Number of decisions kept: about 15 MB."""
-SCOPES_MOST: Final = 1000
+MAX_SCOPES: Final = 1000
 """Number of scopes kept."""
 _ANY_RESOURCE: Final = None
 
@@ -113,7 +113,7 @@ class AclAuthorizer:
             verdict = self._index.allows_any(name, host, operation, kind, groups)
         else:
             verdict = self._index.allows(AccessQuestion(name, operation, Resource(kind, resource), host, groups))
-        if len(self._decisions) >= DECISIONS_MOST:
+        if len(self._decisions) >= MAX_DECISIONS:
             self._decisions.clear()
         decision = self._decisions[key] = self._open_by_default if verdict is None else verdict
         return decision
@@ -134,7 +134,7 @@ class AclAuthorizer:
         key = (name, requester.client_host, operation, kind, principal.groups)
         scope = self._scopes.get(key)
         if scope is None:
-            if len(self._scopes) >= SCOPES_MOST:
+            if len(self._scopes) >= MAX_SCOPES:
                 self._scopes.clear()
             scope = self._scopes[key] = self._index.scope(*key)
         return scope

@@ -42,7 +42,7 @@ _LATEST_MS: Final = 2**53
 log = logging.getLogger("sprawl.security.bearer_tokens")
 _FETCH_SECONDS: Final = 5.0
 _LOOK_SECONDS: Final = 1.0
-_KEYS_MOST_BYTES: Final = 1024 * 1024
+_MAX_KEYS_BYTES: Final = 1024 * 1024
 _UNREADABLE: Final = (JoseError, KeyError, TypeError, ValueError, AttributeError, RecursionError)
 
 
@@ -257,7 +257,7 @@ class SigningKeys:
     async def _read(self) -> bytes:
         if self._url.scheme == "file":
             return self._runtime.files.read_bytes(unquote(self._url.path))
-        answer = await http_request(self._runtime.network, "GET", self._url, most_bytes=_KEYS_MOST_BYTES)
+        answer = await http_request(self._runtime.network, "GET", self._url, max_bytes=_MAX_KEYS_BYTES)
         if answer.status != 200:
             raise ValueError(f"unexpected HTTP status {answer.status}")
         return answer.body

@@ -26,7 +26,7 @@ FREE_FAILURES: Final = 10
 LONGEST_DELAY: Final = 5.0
 """Clients must still be waiting for the answer."""
 _FAILURES_KEPT_SECONDS: Final = 60.0
-_ADDRESSES_MOST: Final = 4096
+_MAX_ADDRESSES: Final = 4096
 _PLAIN_PARTS: Final = 3
 WRONG_CREDENTIALS: Final = "Login refused: wrong user name or password."
 
@@ -91,7 +91,7 @@ class LoginDelays:
         if now - last > _FAILURES_KEPT_SECONDS:
             times = 0
         self._failures[address] = times + 1, now
-        if len(self._failures) > _ADDRESSES_MOST:
+        if len(self._failures) > _MAX_ADDRESSES:
             self._failures.popitem(last=False)
         return pause_after(max(times + 1 - FREE_FAILURES, 0), self._first, max(self._first, LONGEST_DELAY))
 

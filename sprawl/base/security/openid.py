@@ -38,7 +38,7 @@ log = logging.getLogger("sprawl.security.openid")
 
 _DISCOVERY: Final = "/.well-known/openid-configuration"
 _SECONDS: Final = 10.0
-_MOST_BYTES: Final = 1024 * 1024
+_MAX_BYTES: Final = 1024 * 1024
 _KEPT: Final = 3600.0
 """Seconds for which the provider's document is used."""
 _KEYS_REFRESH: Final = 3600.0
@@ -217,14 +217,14 @@ class OpenIdProvider:
         try:
             async with asyncio.timeout(_SECONDS):
                 if form is None:
-                    answer = await http_request(network, "GET", where, most_bytes=_MOST_BYTES, headers=headers or ())
+                    answer = await http_request(network, "GET", where, max_bytes=_MAX_BYTES, headers=headers or ())
                 else:
                     answer = await http_request(
                         network,
                         "POST",
                         where,
                         form,
-                        most_bytes=_MOST_BYTES,
+                        max_bytes=_MAX_BYTES,
                         headers=headers or (),
                         content_type=_FORM,
                     )

@@ -25,8 +25,8 @@ from typing import Final
 
 from sprawl.base.security.logins import LoginRefused
 
-LEAST_ITERATIONS: Final = 4096
-MOST_ITERATIONS: Final = 16_384
+MIN_ITERATIONS: Final = 4096
+MAX_ITERATIONS: Final = 16_384
 SALT_BYTES: Final = 24
 NONCE_BYTES: Final = 24
 _NAME: Final = r"(?:[^=,\0]|=2C|=3D)+"
@@ -176,7 +176,7 @@ def unknown_user(mechanism: ScramMechanism, name: str, key: bytes) -> ScramCrede
         salt=seed[:SALT_BYTES],
         stored_key=seed[-hash_bytes(mechanism) :],
         server_key=seed[: hash_bytes(mechanism)],
-        iterations=LEAST_ITERATIONS,
+        iterations=MIN_ITERATIONS,
     )
 
 
@@ -232,5 +232,5 @@ class TokenPasswords:
         password = base64.b64encode(self.hmac_of(token_id)).decode()
         salt = hmac.digest(self._key, f"salt\0{mechanism.sasl_name}\0{token_id}".encode(), hashlib.sha512)[:SALT_BYTES]
         return credential_of(
-            mechanism, salted_password(mechanism, password, salt, LEAST_ITERATIONS), salt, LEAST_ITERATIONS
+            mechanism, salted_password(mechanism, password, salt, MIN_ITERATIONS), salt, MIN_ITERATIONS
         )

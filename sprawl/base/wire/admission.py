@@ -30,7 +30,7 @@ if TYPE_CHECKING:
 
 log = logging.getLogger("sprawl.wire.admission")
 
-_WAITING_MOST: Final = 50
+_MAX_WAITING: Final = 50
 """Connections that may wait, or that may still prove to be nodes. More are closed at once."""
 
 _WITHOUT_LOGIN: Final = 1000
@@ -119,14 +119,16 @@ class Admission:
     def enter(self, connection: Connection) -> bool:
         """Counts a new connection. Returns False if it must be closed immediately."""
         rules, address = self._rules(), connection.client_host
-        most = rules.of_address(address)
-        if self._by_address[address] >= most:
-            connection.refused = f"is refused: {most:.0f} connections is the limit of one host (max.connections.per.ip)"
+        maximum = rules.of_address(address)
+        if self._by_address[address] >= maximum:
+            connection.refused = (
+                f"is refused: {maximum:.0f} connections is the limit of one host (max.connections.per.ip)"
+            )
         elif not self._has_place(connection, rules):
             connection.queued = True
             self._note_full(connection, rules)
         if connection.refused or connection.queued:
-            if sum(not each.is_node for each in self._outside) >= _WAITING_MOST:
+            if sum(not each.is_node for each in self._outside) >= _MAX_WAITING:
                 return False
             self._outside[connection] = connection.queued
         else:
@@ -173,8 +175,8 @@ class Admission:
         if self._taken >= rules.total:
             limit = f"{self._taken} connections are open, which is the limit of this node: {rules.total_source}"
         else:
-            most, name = rules.of_listener(connection.listener), connection.listener
-            limit = f"listener {name} has {most:.0f} connections: listener.name.{name.lower()}.max.connections"
+            maximum, name = rules.of_listener(connection.listener), connection.listener
+            limit = f"listener {name} has {maximum:.0f} connections: listener.name.{name.lower()}.max.connections"
         self._full = f"new clients wait until others disconnect, because {limit}"
         if self._log_limiter.due(connection.listener, asyncio.get_running_loop().time()):
             log.warning("%s; raise it, or close connections", self._full)

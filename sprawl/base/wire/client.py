@@ -95,8 +95,8 @@ class _InFlight:
 
     __slots__ = ("_waiting", "free")
 
-    def __init__(self, most: int) -> None:
-        self.free = most
+    def __init__(self, maximum: int) -> None:
+        self.free = maximum
         """Number of requests that may be sent now. Take one off for each, and `end` it."""
         self._waiting: deque[asyncio.Future[None]] = deque()
 

@@ -42,7 +42,7 @@ _RECEIPT: Final = bytes([0, 0, 0, 4, 0, 0, 0, 0])
 _RECEIPT_SECONDS: Final = 0.75
 _LARGEST_RELAYED: Final = 2**31 - 1
 """The other node limits the requests of its clients, and then adds their names."""
-_MOST_BEFORE_LOGIN: Final = 4
+_MAX_BEFORE_LOGIN: Final = 4
 """Requests that may arrive together before login. Clients send one, and wait for its answer."""
 
 
@@ -449,7 +449,7 @@ class Connection(asyncio.BufferedProtocol):
         gate = self._gate
         if gate is None:
             return self._dispatcher.dispatch(frame, self.context)
-        if len(self._pipeline.received) >= _MOST_BEFORE_LOGIN:
+        if len(self._pipeline.received) >= _MAX_BEFORE_LOGIN:
             raise Hangup("sent many requests before it logged in")
         if gate.raw:
             return dispatch_token(self._dispatcher, frame, self.context)

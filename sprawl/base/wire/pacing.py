@@ -34,7 +34,7 @@ _GROWTH: Final = 1.2
 _DECAY: Final = 0.93
 """The round shrinks by this factor in an interval without a queue, and faster the longer the queue is gone."""
 LONGEST_ROUND: Final = 1.0
-_LEAST_SAVING: Final = 0.2
+_MIN_SAVING: Final = 0.2
 """The round grows only while the producers that obey it take this part of the node's time."""
 _QUIET_PART: Final = 1 / 8
 """A producer that costs less than this part of the typical one is quiet."""
@@ -195,7 +195,7 @@ class Pacer:
             paced += pace.turn_at > self._began
             pace.requests = pace.backlogged = pace.overlapping = pace.batches = pace.size = 0
             pace.cost = 0.0
-        self._adjust_round(now, self._waited / max(self._requests, 1), obeying_cost >= _LEAST_SAVING * seconds)
+        self._adjust_round(now, self._waited / max(self._requests, 1), obeying_cost >= _MIN_SAVING * seconds)
         self._gathering = max(gathering, 1)
         self._sums.paced_producers = max(self._sums.paced_producers, paced)
         self._producers = []

@@ -29,7 +29,7 @@ MECHANISMS: Final = ("PLAIN", *SCRAM)
 OAUTHBEARER: Final = "OAUTHBEARER"
 AWS_MSK_IAM: Final = "AWS_MSK_IAM"
 _NONCE_BYTES: Final = 24
-_MOST_ITERATIONS: Final = 1_000_000
+_MAX_ITERATIONS: Final = 1_000_000
 _VERSION: Final = 1
 
 
@@ -95,7 +95,7 @@ class Scram:
             raise SaslError("the broker's SCRAM challenge cannot be read") from None
         if not nonce.startswith(self._nonce) or len(nonce) == len(self._nonce):
             raise SaslError("the broker's SCRAM challenge is for another login")
-        if not 0 < iterations <= _MOST_ITERATIONS:
+        if not 0 < iterations <= _MAX_ITERATIONS:
             raise SaslError(f"the broker asks for {iterations} SCRAM iterations")
         salted = hashlib.pbkdf2_hmac(self._hash, self._password, salt, iterations)
         ending = f"c=biws,r={nonce}"

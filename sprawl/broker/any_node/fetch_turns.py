@@ -15,9 +15,9 @@ from typing import Final
 
 _FIRST_ALLOWANCE: Final = 1.0
 """Seconds. librdkafka fills its queue before it pauses for the first time."""
-_MOST_ALLOWANCE: Final = 2.0
+_MAX_ALLOWANCE: Final = 2.0
 _FAIR_LEAD: Final = 0.5
-_MOST_LEAD: Final = 2.0
+_MAX_LEAD: Final = 2.0
 
 
 class FetchTurns:
@@ -28,7 +28,7 @@ class FetchTurns:
         """Turns that the partitions of each node have had more than those of the last leader with a backlog."""
 
     def note_pause(self, seconds: float) -> None:
-        self.allowance = min(self.allowance + seconds, _MOST_ALLOWANCE)
+        self.allowance = min(self.allowance + seconds, _MAX_ALLOWANCE)
 
     def note_wait(self, seconds: float) -> None:
         self.allowance = max(self.allowance - seconds, 0.0)
@@ -37,13 +37,13 @@ class FetchTurns:
         """`turns` has the mean for each node's partitions with a backlog. `behind` are the leaders with a backlog."""
         for node, served in turns.items():
             self._leads[node] = self._leads.get(node, 0.0) + served
-        least = self._least(behind)
-        self._leads = {node: min(lead - least, _MOST_LEAD) for node, lead in self._leads.items() if lead > least}
+        minimum = self._minimum(behind)
+        self._leads = {node: min(lead - minimum, _MAX_LEAD) for node, lead in self._leads.items() if lead > minimum}
 
     def ahead_of(self, behind: list[int]) -> list[int]:
         """Returns the nodes that must sit out."""
-        least = self._least(behind)
-        return [node for node, lead in self._leads.items() if lead - least > _FAIR_LEAD]
+        minimum = self._minimum(behind)
+        return [node for node, lead in self._leads.items() if lead - minimum > _FAIR_LEAD]
 
-    def _least(self, nodes: list[int]) -> float:
+    def _minimum(self, nodes: list[int]) -> float:
         return min(self._leads.get(node, 0.0) for node in nodes)

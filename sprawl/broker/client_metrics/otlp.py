@@ -16,9 +16,9 @@ from typing import Final
 from sprawl_protocol.compression import TooLargeError
 from sprawl_protocol.errors import ProtocolError
 
-MOST_POINTS: Final = 10_000
+MAX_POINTS: Final = 10_000
 """Points of one push. A point of a real client takes more than 100 bytes, so that a push of 1 MiB has fewer."""
-MOST_ATTRIBUTES: Final = 64
+MAX_ATTRIBUTES: Final = 64
 """Attributes of a point or client."""
 
 AttributeValue = str | bool | int | float
@@ -239,8 +239,8 @@ class _MetricsReader:
     def _read_point(self, span: Span, points: list[MetricPoint]) -> None:
         """Adds a point. Points without a value are left out."""
         self._points += 1
-        if self._points > MOST_POINTS:
-            raise TooLargeError(f"OTLP: more than {MOST_POINTS} points in one push")
+        if self._points > MAX_POINTS:
+            raise TooLargeError(f"OTLP: more than {MAX_POINTS} points in one push")
         value: float | None = None
         attributes: dict[str, AttributeValue] = {}
         began_ns = time_ns = 0
@@ -268,8 +268,8 @@ class _MetricsReader:
         if value is None:
             return
         attributes[name] = value
-        if len(attributes) > MOST_ATTRIBUTES:
-            raise ProtocolError(f"OTLP: more than {MOST_ATTRIBUTES} attributes of a point or client")
+        if len(attributes) > MAX_ATTRIBUTES:
+            raise ProtocolError(f"OTLP: more than {MAX_ATTRIBUTES} attributes of a point or client")
 
     def _read_attribute(self, span: Span) -> tuple[str, AttributeValue | None]:
         name = ""

@@ -64,15 +64,15 @@ _LED_SECONDS: Final = 10.0
 """Longest time for which a start, or the answer to the creation of a topic, waits for takeovers."""
 _LOOK_SECONDS: Final = 0.05
 _SHORTEN_SECONDS: Final = 2.0
-_MOST_BYTES: Final = 128 * 1024 * 1024
+_MAX_BYTES: Final = 128 * 1024 * 1024
 """Records of this node that are in no segment. Its successors must read them, and store them again."""
-_MOST_OBJECTS: Final = 1200
+_MAX_OBJECTS: Final = 1200
 """Number of objects in a journal. With more, the oldest records go to segments before their time."""
 _ROLLED_AT_ONCE: Final = 8
 _REPEATED_SECONDS: Final = 300.0
 """Time for which clients repeat a record without an answer."""
-_LEAST_PAUSE: Final = 0.2
-_MOST_PAUSE: Final = 5.0
+_MIN_PAUSE: Final = 0.2
+_MAX_PAUSE: Final = 5.0
 _AT_ONCE: Final = 64
 """Takeovers at the same time, and those that begin in one turn of the event loop."""
 _BRING_BACK: Final = (
@@ -255,7 +255,7 @@ class DisklessPartitions:
         journal, and the other partitions move to a new one. Raises `StoreError`, `BadJournalObject`.
         """
         writer = self.writer
-        oldest = writer.first_kept() if writer.kept > _MOST_OBJECTS and writer is not self._ended_writer else None
+        oldest = writer.first_kept() if writer.kept > _MAX_OBJECTS and writer is not self._ended_writer else None
         if oldest is not None and any(
             find_kept(self._image(), part.topic_id) is not None
             and self._is_part_needed(f"{writer.journal}/{part.section}", part, recent=False)
@@ -268,8 +268,8 @@ class DisklessPartitions:
     def _logs_to_upload(self) -> list[Log]:
         """Returns logs whose newest segment should go to the tier now, so that the journal gets shorter."""
         writer = self.writer
-        oldest = writer.first_kept() if writer.kept > _MOST_OBJECTS else None
-        large = writer.open_bytes > _MOST_BYTES // 2
+        oldest = writer.first_kept() if writer.kept > _MAX_OBJECTS else None
+        large = writer.open_bytes > _MAX_BYTES // 2
         if oldest is None and not large:
             return []
         led = {
@@ -395,7 +395,7 @@ class DisklessPartitions:
                 log_.debug(
                     "%s: its next leader does not know the end of section %s yet: %s", gone, section.name, problem
                 )
-            await sleep(_MOST_PAUSE)
+            await sleep(_MAX_PAUSE)
 
     async def _discard(self, log: Log) -> None:
         try:
@@ -440,7 +440,7 @@ class DisklessPartitions:
                 log_.log(
                     level, "%s: not taken over yet, retrying: %s%s", assigned, str(problem) or repr(problem), next_step
                 )
-            await sleep(pause_after(tries, _LEAST_PAUSE, _MOST_PAUSE, self._runtime.rng))
+            await sleep(pause_after(tries, _MIN_PAUSE, _MAX_PAUSE, self._runtime.rng))
 
     async def _lead(self, assigned: _Assigned) -> None:
         key, epoch, writer = assigned.key, assigned.wanted.leader_epoch, self.writer

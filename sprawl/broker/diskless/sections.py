@@ -52,11 +52,11 @@ class JournalSection:
         gave up the partition."""
         log, found, size = self.log, list[Buffer](), 0
         while self.has_more and size < max_bytes:
-            until, least = log.written_offset, minimum_one and not found
+            until, minimum = log.written_offset, minimum_one and not found
             try:
-                read = log.reader.read_now(self.next_offset, max_bytes - size, until, least)
+                read = log.reader.read_now(self.next_offset, max_bytes - size, until, minimum)
                 if read is None:
-                    read = await log.reader.read(self.next_offset, max_bytes - size, until, least)
+                    read = await log.reader.read(self.next_offset, max_bytes - size, until, minimum)
             except ApiError as problem:
                 if self.ended or log.closed:
                     break

@@ -42,7 +42,7 @@ from sprawl_protocol.errors import ApiError
 
 log_ = logging.getLogger("sprawl.journal.writer")
 
-JOURNAL_POLICY: Final = Policy(deadline=15.0, attempt=3.0, most_pause=1.0)
+JOURNAL_POLICY: Final = Policy(deadline=15.0, attempt=3.0, max_pause=1.0)
 """Producers wait for these requests, so the store is asked again soon."""
 _AT_ONCE: Final = 4
 """Objects that are put at the same time."""
@@ -53,9 +53,9 @@ _SECTIONS_PER_TURN: Final = 64
 _FIRST_LATENCY: Final = 0.2
 _LONG: Final = 3.0
 """A put without an answer is sent again after so many times the usual latency."""
-_LEAST_WAIT: Final = 0.05
-_LEAST_PAUSE: Final = 0.1
-_MOST_PAUSE: Final = 1.0
+_MIN_WAIT: Final = 0.05
+_MIN_PAUSE: Final = 0.1
+_MAX_PAUSE: Final = 1.0
 
 
 @dataclass(frozen=True, slots=True)
@@ -307,7 +307,7 @@ class JournalWriter:
                 except StoreError as problem:
                     self._note_failure(problem, began)
                 tries += 1
-                await sleep(pause_after(tries, _LEAST_PAUSE, _MOST_PAUSE, self._runtime.rng))
+                await sleep(pause_after(tries, _MIN_PAUSE, _MAX_PAUSE, self._runtime.rng))
             self.latency = clock.monotonic() - began
             self._usual_latency += (min(self.latency, 4 * self._usual_latency) - self._usual_latency) / 8
             if self.failing_since is not None:
@@ -331,7 +331,7 @@ class JournalWriter:
                     puts.add(asyncio.create_task(self._store.put(key, wanted.data, if_absent=True)))
                 done, _ = await asyncio.wait(
                     puts,
-                    timeout=max(_LEAST_WAIT, _LONG * self._usual_latency),
+                    timeout=max(_MIN_WAIT, _LONG * self._usual_latency),
                     return_when=asyncio.FIRST_COMPLETED,
                 )
                 problems = [put.exception() for put in done]

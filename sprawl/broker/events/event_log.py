@@ -40,7 +40,7 @@ from sprawl_protocol.records import headers, records_of
 
 log = logging.getLogger("sprawl.routing.events")
 
-WAITING_MOST: Final = 1000
+MAX_WAITING: Final = 1000
 _BATCH: Final = 100
 _BATCH_BYTES: Final = 512 * 1024
 """Limits a write, because a topic takes batches of up to 1 MB. An event may name a thousand partitions."""
@@ -51,7 +51,7 @@ _KEPT_MS: Final = 60_000
 """Time for which other nodes keep events that the controller should have written by then."""
 _OLD_MS: Final = 600_000
 """Age from which events are ignored: a starting node replays an old metadata log."""
-_NAMED_MOST: Final = 1000
+_MAX_NAMED: Final = 1000
 """Limit of names listed in one event."""
 
 
@@ -131,11 +131,11 @@ class EventLog:
 
     def _keep(self, event: _Event) -> None:
         self._forget_old()
-        if len(self._waiting) == WAITING_MOST:
+        if len(self._waiting) == MAX_WAITING:
             lost = self._waiting.popleft()
             if lost.own or self._quorum.leading:
                 self.dropped += 1
-                log.warning("event dropped, %d events are waiting: %s", WAITING_MOST, lost.value.decode())
+                log.warning("event dropped, %d events are waiting: %s", MAX_WAITING, lost.value.decode())
         self._waiting.append(event)
         self._wake.set()
 
@@ -198,7 +198,7 @@ class EventLog:
         if not self._topic.exists:
             await self._topic.make()
         if self._in_doubt:
-            known = {each.get("id") for each in await self._topic.last(2 * WAITING_MOST)}
+            known = {each.get("id") for each in await self._topic.last(2 * MAX_WAITING)}
             self._in_doubt = False
             self._waiting = deque(each for each in self._waiting if each.id not in known)
             due = [each for each in due if each.id not in known]
@@ -298,5 +298,5 @@ class Audit:
         subject = f"{names[0]} and {more} more" if more else names[0]
         principal, host = str(requester.principal), requester.client_host
         self._events.audit(
-            kind, subject, f"requested by {principal}", principal=principal, host=host, names=list(names[:_NAMED_MOST])
+            kind, subject, f"requested by {principal}", principal=principal, host=host, names=list(names[:_MAX_NAMED])
         )

@@ -31,7 +31,7 @@ from sprawl.cluster.metadata.records import (
 from sprawl.cluster.metadata.voters import ReplicaKey
 from sprawl.cluster.raft.history import Step
 
-_NAMED_MOST: Final = 1000
+_MAX_NAMED: Final = 1000
 """Limit of partitions listed in one event."""
 FORMING: Final = frozenset({"unfenced", "restarted", "voter-added", "voter-removed"})
 """Kinds of events that also occur while a cluster forms, or when a single node starts."""
@@ -128,7 +128,7 @@ def _of_partitions(step: Step, changes: Iterable[PartitionChangeRecord]) -> Iter
 
 def _some(partitions: Mapping[str, list[int]]) -> dict[str, list[int]]:
     named: dict[str, list[int]] = {}
-    room = _NAMED_MOST
+    room = _MAX_NAMED
     for name, indices in partitions.items():
         if room <= 0:
             break

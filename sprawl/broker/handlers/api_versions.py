@@ -94,9 +94,9 @@ class ApiVersionsHandlers(ApiHandlers):
         return ApiVersionsResponse(
             api_keys=[self._range_of(key) for key in sorted(self._offered(context, software))],
             supported_features=[
-                SupportedFeatureKey(name=name, min_version=least, max_version=greatest)
-                for name, (least, greatest) in SUPPORTED.items()
-                if least > 0 or version >= _FEATURES_FROM_ZERO_SINCE
+                SupportedFeatureKey(name=name, min_version=minimum, max_version=greatest)
+                for name, (minimum, greatest) in SUPPORTED.items()
+                if minimum > 0 or version >= _FEATURES_FROM_ZERO_SINCE
             ],
             finalized_features_epoch=max(image.offset, 0),
             finalized_features=[

@@ -155,7 +155,7 @@ class ConsumerFetch(PendingFetch):
         if node.authorizer.version != self._rights_version:
             self._rights_version = node.authorizer.version
             self._agree_on_terms()
-        self.most_from_memory = min(MUCH, node.memory.room)
+        self.max_from_memory = min(MUCH, node.memory.room)
 
     def look_at(self, wanted: Wanted) -> Work | None:
         partition = wanted.partition

@@ -75,7 +75,7 @@ _CLUSTER_OPERATIONS: Final = range(8, 11)
 _REQUESTS_BY_ID_SINCE: Final = 12
 _AUTO_CREATION_SECONDS: Final = 10.0
 _NO_LEADER: Final = -1
-_NOTED_AT_MOST: Final = 1000
+_MAX_REPORTED: Final = 1000
 _TOPICS_AT_ONCE: Final = 200
 """Number of topics whose one right is looked up in one turn of the event loop: up to 3 ms with many ACLs."""
 _TOPICS_WITH_RIGHTS_AT_ONCE: Final = 20
@@ -288,7 +288,7 @@ class MetadataHandlers(ApiHandlers):
     def _note_unmade(self, context: RequestContext, names: Sequence[str]) -> None:
         """Logs a topic that was not auto-created, because most clients wait silently, expecting Kafka's default."""
         for name in names:
-            if name not in self._noted and len(self._noted) < _NOTED_AT_MOST:
+            if name not in self._noted and len(self._noted) < _MAX_REPORTED:
                 self._noted.add(name)
                 log.warning(
                     "client %s requests topic %s, which does not exist: create it, or set auto.create.topics.enable",

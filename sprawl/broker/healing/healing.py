@@ -216,9 +216,11 @@ class Healing:
         spreading = {key for key in crowded if len(still[key].isr) == len(still[key].replicas)}
         if not leaving and not ramping and not spreading:
             return []
-        most = self._at_once - moving
+        maximum = self._at_once - moving
         slow = stepped_aside(image)
-        moves = self._moves(image, still, gone, leaving, ramping if whole else set(), spreading, {*full, *slow}, most)
+        moves = self._moves(
+            image, still, gone, leaving, ramping if whole else set(), spreading, {*full, *slow}, maximum
+        )
         if moves or moving or not whole:
             return list(moves)
         return list(self._next_steps(image, ramping - slow, now))
@@ -300,7 +302,7 @@ class Healing:
         ramping: set[int],
         spreading: set[tuple[UUID, int]],
         unfit: set[int],
-        most: int,
+        maximum: int,
     ) -> list[MovePartition]:
         """`still` are the partitions that do not move yet. Nodes in `unfit` get no further replica."""
         candidates = self._candidates(image, gone)
@@ -320,7 +322,7 @@ class Healing:
             if not wanted or not came or not all(image.brokers[node_id].active for node_id in came):
                 continue
             actions.append(_move(image, move))
-            if len(actions) == most:
+            if len(actions) == maximum:
                 break
         return actions
 

@@ -9,7 +9,7 @@ from sprawl.base.contract.client_facts import LONGEST_NAME
 from sprawl.base.contract.hotspots import SampledClient
 from sprawl.base.wire.dispatch import RequestContext
 
-_MOST: Final = 256
+_MAXIMUM: Final = 256
 _KEPT: Final = 16
 
 
@@ -25,7 +25,7 @@ class PartitionTally:
         key = context.client_id[:LONGEST_NAME], context.principal.name, context.client_host, writes
         client = self._clients.get(key)
         if client is None:
-            if len(self._clients) >= _MOST:
+            if len(self._clients) >= _MAXIMUM:
                 kept = set(map(id, self.largest()))
                 self._clients = {name: other for name, other in self._clients.items() if id(other) in kept}
             host = context.client_host.lstrip("/")

@@ -46,7 +46,7 @@ INITIAL_EPOCH: Final = 0
 UNTOLD: Final = -1
 """In place of an offset that the client has not been told."""
 UNCHECKED: Final = object()
-_MOST_RESTARTS: Final = 32
+_MAX_RESTARTS: Final = 32
 _LARGEST: Final = 2**31 - 1
 
 
@@ -224,7 +224,7 @@ class FetchSession:
         restarts.count += 1
         restarts.at = self.latest_fetch.at
         self.restarts[key] = restarts
-        if len(self.restarts) > _MOST_RESTARTS:
+        if len(self.restarts) > _MAX_RESTARTS:
             del self.restarts[next(iter(self.restarts))]
 
     def forget(self, name: str, topic_id: UUID, index: int) -> None:

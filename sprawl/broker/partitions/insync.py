@@ -207,11 +207,11 @@ class InSync:
         if self.pending is not None:
             return None
         kept = [each for each in self.isr if each == self._me or self._keeps_up(each, leader_end, lag, now)]
-        least = max(high_watermark, epoch_start)
+        minimum = max(high_watermark, epoch_start)
         joined = [
             each
             for each, state in self.followers.items()
-            if each not in self.isr and state.end_offset >= least and eligible(each, state.broker_epoch)
+            if each not in self.isr and state.end_offset >= minimum and eligible(each, state.broker_epoch)
         ]
         wanted = (*kept, *joined)
         return wanted if set(wanted) != set(self.isr) else None

@@ -44,7 +44,7 @@ _RETRY_SECONDS: Final = 5.0
 _AT_ONCE: Final = 8
 """Logs that are opened side by side: most of it is waiting for the disk, which syncs several as fast as one."""
 
-_MOST_DELETED: Final = 10_000
+_MAX_DELETED: Final = 10_000
 
 _ROLES_AT_ONCE: Final = 64
 """Partitions that change their role before other tasks have their turn: 3 ms."""
@@ -425,7 +425,7 @@ class PartitionManager:
     async def _remove_topic(self, image: MetadataImage, topic: TopicImage) -> None:
         """Removes a topic, but keeps its logs if it can be undeleted or already has been under another name."""
         self._deleted |= {topic.name: None, topic.id: None}
-        while len(self._deleted) > _MOST_DELETED:
+        while len(self._deleted) > _MAX_DELETED:
             del self._deleted[next(iter(self._deleted))]
         gone = ApiError(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, f"topic {topic.name} has been deleted")
         to_keep: list[Partition] = []

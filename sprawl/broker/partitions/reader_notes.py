@@ -10,7 +10,7 @@ from typing import Final
 
 from sprawl.base.contract.unread import ReaderReset
 
-_MOST: Final = 16
+_MAXIMUM: Final = 16
 _KEPT_SECONDS: Final = 600.0
 _LONGEST_ID: Final = 200
 
@@ -29,7 +29,7 @@ class ReaderNotes:
     def refused(self, client: str, host: str, offset: int) -> None:
         """Records an out-of-range fetch."""
         self._refused[client[:_LONGEST_ID], host] = self._now(), offset
-        if len(self._refused) > _MOST:
+        if len(self._refused) > _MAXIMUM:
             del self._refused[next(iter(self._refused))]
 
     def listed(self, client: str, host: str, offset: int) -> None:
@@ -37,19 +37,19 @@ class ReaderNotes:
         refusal = self._refused.pop((client[:_LONGEST_ID], host), None) if self._refused else None
         if refusal is not None and self._now() - refusal[0] < _KEPT_SECONDS and refusal[1] < offset:
             reset = ReaderReset(client[:_LONGEST_ID], refusal[1], offset)
-            self._resets = (*self._resets[1 - _MOST :], (self._now(), reset))
+            self._resets = (*self._resets[1 - _MAXIMUM :], (self._now(), reset))
 
     def resets(self) -> tuple[ReaderReset, ...]:
         return tuple(reset for at, reset in self._resets if self._now() - at < _KEPT_SECONDS)
 
     def began(self, connection: int, offset: int) -> None:
         connections = self._starts.get(offset)
-        if connections is not None and len(connections) < _MOST:
+        if connections is not None and len(connections) < _MAXIMUM:
             connections.add(connection)
 
     def starts_at(self, offset: int) -> int:
         """Returns the number of connections that have started at an offset since it was first queried."""
         connections = self._starts[offset] = self._starts.pop(offset, set())
-        if len(self._starts) > _MOST:
+        if len(self._starts) > _MAXIMUM:
             del self._starts[next(iter(self._starts))]
         return len(connections)

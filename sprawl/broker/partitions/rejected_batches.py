@@ -24,7 +24,7 @@ PATIENCE: Final = 10.0
 """Seconds in which a client repeats refused batches. After that it is told of the gap."""
 LATECOMERS: Final = 30.0
 """Seconds for which a new leader expects them: as long as clients wait for an answer from its predecessor."""
-_MOST: Final = 1000
+_MAXIMUM: Final = 1000
 _NEW_LEADER: Final = ApiError(
     ErrorCode.NOT_ENOUGH_REPLICAS, "the partition has a new leader, and an earlier batch may still be on its way to it"
 )
@@ -59,7 +59,7 @@ class RejectedBatches:
             first, last = earlier(before.first, first), later(before.last, last)
         self.refused.pop(header.producer_id, None)
         self.refused[header.producer_id] = _Refused(header.producer_epoch, first, last, reason, now)
-        if len(self.refused) > _MOST:
+        if len(self.refused) > _MAXIMUM:
             del self.refused[next(iter(self.refused))]
 
     def taken(self, header: BatchHeader) -> None:

@@ -207,9 +207,9 @@ def _in_directory(directory: UUID, replicas: Iterable[TopicIdPartition]) -> Assi
     return AssignReplicasToDirsRequestDirectoryData(id=directory, topics=list(topics.values()))
 
 
-_LEAST: Final = 1
+_MINIMUM: Final = 1
 """Bytes to ask for: one batch comes, whatever its size. Twice as many each time that the next one is bad, too."""
-_MOST: Final = 1024 * 1024
+_MAXIMUM: Final = 1024 * 1024
 
 _Batches = tuple[memoryview, list[tuple[int, BatchHeader]]]
 """Bytes, and where in them which batch begins."""
@@ -264,14 +264,14 @@ class SegmentRepair:
 
     async def _whole(self, partition: Partition, segment: Segment) -> AsyncIterator[_Batches]:
         """Yields all batches of the segment. After a fetched batch, reading resumes at the position that follows it."""
-        position, due, wanted = 0, segment.base_offset, _LEAST
+        position, due, wanted = 0, segment.base_offset, _MINIMUM
         while due < segment.next_offset:
             try:
                 data, found = await partition.log.reader.batches_for_repair(segment, position, due)
-                wanted = _LEAST
+                wanted = _MINIMUM
             except DamagedError:
                 data, found = await self._fetched(partition, segment, due, wanted)
-                wanted = min(2 * max(wanted, len(data)), _MOST)
+                wanted = min(2 * max(wanted, len(data)), _MAXIMUM)
             yield data, found
             position += sum(header.size for _, header in found)
             due = found[-1][1].next_offset

@@ -33,7 +33,7 @@ if TYPE_CHECKING:
 TopicPartition = tuple[str, int, UUID]
 """Name of the topic, number of the partition, and id of the topic."""
 
-_MOST: Final = 10_000
+_MAXIMUM: Final = 10_000
 """Producers of one partition that may wait for their first append."""
 _UNAVAILABLE: Final = frozenset(
     {
@@ -112,7 +112,7 @@ class Verifications:
             known = Verification(header.producer_epoch, header.base_sequence, support)
         known.lowest_sequence = earlier(known.lowest_sequence, header.base_sequence)
         self._by_producer[header.producer_id] = known
-        if len(self._by_producer) > _MOST:
+        if len(self._by_producer) > _MAXIMUM:
             del self._by_producer[next(iter(self._by_producer))]
         return known
 

@@ -74,7 +74,7 @@ class PendingFetch(Later):
         self.context = context
         self.request = request
         self.session = session
-        self.max_bytes = self.most_from_memory = min(request.max_bytes, node.max_response_bytes)
+        self.max_bytes = self.max_from_memory = min(request.max_bytes, node.max_response_bytes)
         """Limits of the response, and of one partition's records that come straight from memory."""
         self.size = 0
         self.with_aborted = self.is_urgent = False
@@ -228,7 +228,7 @@ class PendingFetch(Later):
     def read(self, wanted: Wanted, partition: Partition, until: int) -> Work | None:
         """Adds the records from the client's position up to `until`, or returns the work that adds some of them."""
         log, place = partition.log, wanted.place
-        room = min(place.partition_max_bytes, self.max_bytes - self.size, self.most_from_memory)
+        room = min(place.partition_max_bytes, self.max_bytes - self.size, self.max_from_memory)
         if self.size >= self.max_bytes > 0 and wanted not in self.sent_until:
             self.session.due[wanted] = False
             self.is_urgent = True

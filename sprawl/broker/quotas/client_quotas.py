@@ -23,7 +23,7 @@ from sprawl_protocol.errors import ApiError, ErrorCode
 K = TypeVar("K", bound=Hashable)
 V = TypeVar("V")
 
-_MEASURED_MOST: Final = 10_000
+_MAX_MEASURED: Final = 10_000
 _CALM_SECONDS: Final = 60.0
 """A client that is not throttled for this time has a new beginning."""
 
@@ -77,7 +77,7 @@ class ClientQuotas:
                 meter.end_throttling()
 
     def charge(
-        self, key: QuotaKey, user: str, client_id: str, amount: float, now: float, most: float = math.inf
+        self, key: QuotaKey, user: str, client_id: str, amount: float, now: float, maximum: float = math.inf
     ) -> float:
         """Counts `amount` and returns the seconds to wait, at most `most`; 0 if the client stays within its quota or
         has none."""
@@ -86,7 +86,7 @@ class ClientQuotas:
             return 0.0
         meter = self._meter(key, limit)
         meter.rate.add(amount, now)
-        wait = min(meter.rate.excess_seconds(limit.per_second, now), most)
+        wait = min(meter.rate.excess_seconds(limit.per_second, now), maximum)
         if wait and meter.throttle(wait, now):
             self._throttles(_use(key, limit.shared_by, meter, now))
         return wait
@@ -102,10 +102,10 @@ class ClientQuotas:
             if self.limits.has(key) and meter.limit:
                 yield _use(key, (shared_by[0], shared_by[1]), meter, now)
 
-    def most_at_once(self, key: QuotaKey, user: str, client_id: str) -> float | None:
+    def max_concurrent(self, key: QuotaKey, user: str, client_id: str) -> float | None:
         """Returns the amount that fits in the windows of a quota; more would never be allowed. None: no quota."""
         limit = self.limits.of_client(key, user, client_id)
-        return None if limit is None else limit.per_second * self._windows.least_span
+        return None if limit is None else limit.per_second * self._windows.min_span
 
     def charge_connection(self, address: str, now: float) -> float:
         """Returns the seconds by which the address is ahead of its quota. Counts the connection only if it is within,
@@ -188,7 +188,7 @@ class _Measured(Generic[K, V]):
         meter = self._by_client.get(client)
         if meter is None:
             meter = self._by_client[client] = self._new()
-            if len(self._by_client) > _MEASURED_MOST:
+            if len(self._by_client) > _MAX_MEASURED:
                 self._by_client.popitem(last=False)
         else:
             self._by_client.move_to_end(client)

@@ -32,7 +32,7 @@ class ConnectionRules:
         windows = Windows(static.quota_window_num, static.quota_window_size_seconds)
         self._all = WindowedRate(windows)
         self._by_listener = {endpoint.name: WindowedRate(windows) for endpoint in static.all_endpoints}
-        self._most = static.max_connections if static.sources.get("max.connections") == OPEN_FILES else UNLIMITED
+        self._maximum = static.max_connections if static.sources.get("max.connections") == OPEN_FILES else UNLIMITED
         self._hosts = HostAddresses(runtime)
         self.of_address("")  # looks up the hosts with limits of their own, before clients come
 
@@ -41,11 +41,11 @@ class ConnectionRules:
 
     @property
     def total(self) -> float:
-        return min(self._present().max_connections, self._most)
+        return min(self._present().max_connections, self._maximum)
 
     @property
     def total_source(self) -> str:
-        if self._most <= self._present().max_connections:
+        if self._maximum <= self._present().max_connections:
             return "half of the open files that the system allows (ulimit -n, or LimitNOFILE of systemd)"
         return "max.connections"
 
@@ -83,11 +83,11 @@ class ConnectionRules:
         return max(excess, _charged(self._by_listener[listener], limits.max_connection_creation_rate, now))
 
 
-def _charged(rate: WindowedRate, most: int, now: float) -> float:
-    if most == UNLIMITED:
+def _charged(rate: WindowedRate, maximum: int, now: float) -> float:
+    if maximum == UNLIMITED:
         return 0.0
     rate.add(1, now)
-    return rate.excess_seconds(most, now)
+    return rate.excess_seconds(maximum, now)
 
 
 class HostAddresses:

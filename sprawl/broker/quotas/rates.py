@@ -22,7 +22,7 @@ class Windows:
     seconds: float = 1.0
 
     @property
-    def least_span(self) -> float:
+    def min_span(self) -> float:
         """The seconds that a rate is averaged over at least, so that a first request is not taken for a flood."""
         return max((self.count - 1) * self.seconds, self.seconds)
 
@@ -48,7 +48,7 @@ class WindowedRate:
 
     def per_second_for(self, wait: float, limit: float) -> float:
         """Returns the average that makes a client wait so long."""
-        return limit * (1 + wait / self._windows.least_span)
+        return limit * (1 + wait / self._windows.min_span)
 
     def per_second(self, now: float) -> float:
         used, span = self._used(now)
@@ -60,8 +60,8 @@ class WindowedRate:
         while self._parts and self._parts[0][0] <= oldest:
             self._parts.popleft()
         if not self._parts:
-            return 0.0, self._windows.least_span
-        return sum(amount for _, amount in self._parts), max(now - self._parts[0][0], self._windows.least_span)
+            return 0.0, self._windows.min_span
+        return sum(amount for _, amount in self._parts), max(now - self._parts[0][0], self._windows.min_span)
 
 
 class TokenBucket:
@@ -87,7 +87,7 @@ class TokenBucket:
         self._filled_at = now
 
     def _refilled(self, limit: float, now: float) -> float:
-        most = limit * self._windows.count * self._windows.seconds
+        maximum = limit * self._windows.count * self._windows.seconds
         if self._tokens is None:
-            return most
-        return min(most, self._tokens + limit * (now - self._filled_at))
+            return maximum
+        return min(maximum, self._tokens + limit * (now - self._filled_at))

@@ -38,13 +38,13 @@ from sprawl_protocol.messages import (
 
 T = TypeVar("T")
 
-REQUEST_TIME_MOST: Final = 1.0
+MAX_REQUEST_TIME: Final = 1.0
 """Seconds of throttling for used time: one window, as in Kafka."""
-_FETCH_MOST: Final = 5.0
+_MAX_FETCH: Final = 5.0
 """Seconds of throttling for fetched bytes. A consumer sends heartbeats by the same connection, and would lose its
 group. It gets further empty responses until it may fetch again."""
 _ACKS_NONE: Final = 0
-_LEFT_MOST: Final = 10_000
+_MAX_LEFT: Final = 10_000
 """Clients that have disconnected while they were throttled. More of them are not remembered."""
 
 
@@ -101,9 +101,9 @@ class RequestThrottle:
 
     def _limit_fetch(self, context: RequestContext, request: FetchRequest | ShareFetchRequest) -> None:
         """Offers no more bytes than the quota can ever allow at once. The client would wait for them forever."""
-        most = self._quotas.most_at_once(QuotaKey.FETCHED_BYTES, context.principal.name, context.client_id)
-        if most is not None:
-            request.max_bytes = min(request.max_bytes, max(int(most), 1))
+        maximum = self._quotas.max_concurrent(QuotaKey.FETCHED_BYTES, context.principal.name, context.client_id)
+        if maximum is not None:
+            request.max_bytes = min(request.max_bytes, max(int(maximum), 1))
 
     def _charge(
         self, context: RequestContext, request: Any, response: Response | None, seconds: float
@@ -114,7 +114,7 @@ class RequestThrottle:
             wait = max(wait, self._quotas.charge(QuotaKey.PRODUCED_BYTES, user, client_id, 0, now))
         if not (isinstance(request, ProduceRequest) and request.acks == _ACKS_NONE):
             used = seconds * 100
-            over = self._quotas.charge(QuotaKey.REQUEST_TIME, user, client_id, used, now, REQUEST_TIME_MOST)
+            over = self._quotas.charge(QuotaKey.REQUEST_TIME, user, client_id, used, now, MAX_REQUEST_TIME)
             wait = max(wait, over)
         if isinstance(response, FetchResponse) and isinstance(request, FetchRequest):
             wait = max(wait, self._charge_fetch(user, client_id, response, now))
@@ -150,11 +150,11 @@ class RequestThrottle:
             left.waiting.discard(connection_id)
         if throttled.until <= now:
             return
-        if left is None and len(self._left) >= _LEFT_MOST:
+        if left is None and len(self._left) >= _MAX_LEFT:
             self._left = {
                 client: departed for client, departed in self._left.items() if departed.waiting or departed.until > now
             }
-        if left is None and len(self._left) < _LEFT_MOST:
+        if left is None and len(self._left) < _MAX_LEFT:
             self._left[throttled.client] = _Left(throttled.until)
 
     def _wait_for_rest(self, context: RequestContext, request: Any) -> None:
@@ -176,7 +176,7 @@ class RequestThrottle:
         self, user: str, client_id: str, response: FetchResponse | ShareFetchResponse, now: float
     ) -> float:
         size = _records_in(response)
-        return self._quotas.charge(QuotaKey.FETCHED_BYTES, user, client_id, size, now, _FETCH_MOST)
+        return self._quotas.charge(QuotaKey.FETCHED_BYTES, user, client_id, size, now, _MAX_FETCH)
 
     def _empty(
         self, user: str, client_id: str, request: FetchRequest, response: FetchResponse, now: float

@@ -113,18 +113,18 @@ class StoredBatches:
         """Yields records that point into their piece. Keep them only after `detached`."""
         return self.records_of(self.pieces())
 
-    def fitting(self, most_bytes: int, most_records: int) -> tuple[int, int]:
+    def fitting(self, max_bytes: int, max_records: int) -> tuple[int, int]:
         """Returns the offset up to which the records fit into an answer, and at least their decompressed size. The
-        first record always fits. Reads single records only in the piece that exceeds `most_bytes`."""
-        budget = ReadBudget(most_bytes)
+        first record always fits. Reads single records only in the piece that exceeds `max_bytes`."""
+        budget = ReadBudget(max_bytes)
         for piece in self.pieces():
-            if isinstance(piece, BatchPiece) and budget.bytes + len(piece.content) > most_bytes:
+            if isinstance(piece, BatchPiece) and budget.bytes + len(piece.content) > max_bytes:
                 for record in self.records_of([piece]):
                     if not budget.take(size_of(record)):
-                        return record.offset, max(budget.bytes, most_bytes)
+                        return record.offset, max(budget.bytes, max_bytes)
             elif isinstance(piece, BatchPiece):
                 budget.take(len(piece.content))
-            if piece.next_offset - self.start >= most_records or budget.is_used_up:
+            if piece.next_offset - self.start >= max_records or budget.is_used_up:
                 return piece.next_offset, budget.bytes
         return self.end, budget.bytes
 
@@ -209,10 +209,10 @@ def _split(batch: memoryview, header: BatchHeader, largest: int) -> Iterator[Bat
         raise ProtocolError("bytes behind the last record of a batch")
 
 
-def _whole_records(content: bytes, most: int) -> tuple[int, int, int]:
+def _whole_records(content: bytes, maximum: int) -> tuple[int, int, int]:
     """Returns the number of whole records, and the start and the end of the last one. Raises `ProtocolError`."""
     count = last = end = 0
-    while count < most:
+    while count < maximum:
         try:
             size, body = read_varint(content, end)
         except IndexError:

@@ -23,19 +23,19 @@ _HEADER_BYTES: Final = 64
 class ReadBudget:
     """The records and decompressed bytes that one answer may have. The first record always fits."""
 
-    def __init__(self, most_bytes: float = math.inf, most_records: float = math.inf) -> None:
-        self._most_bytes = most_bytes
-        self._most_records = most_records
+    def __init__(self, max_bytes: float = math.inf, max_records: float = math.inf) -> None:
+        self._max_bytes = max_bytes
+        self._max_records = max_records
         self.bytes = 0
         self.records = 0
 
     @property
     def is_used_up(self) -> bool:
-        return self.bytes >= self._most_bytes or self.records >= self._most_records
+        return self.bytes >= self._max_bytes or self.records >= self._max_records
 
     def take(self, size: int) -> bool:
         """Counts a record. Returns False instead if the record does not fit."""
-        if self.records and (self.is_used_up or self.bytes + size > self._most_bytes):
+        if self.records and (self.is_used_up or self.bytes + size > self._max_bytes):
             return False
         self.bytes += size
         self.records += 1

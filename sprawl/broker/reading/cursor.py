@@ -132,6 +132,6 @@ async def within_quota(
     if quota is None:
         return await fetch(partition_bytes)
     async with quota.turn():
-        fetched = await fetch(quota.most_bytes(partition_bytes))
+        fetched = await fetch(quota.max_bytes(partition_bytes))
         quota.charge_fetch(sum(len(data.records or b"") for data in fetched.values()))
     return fetched

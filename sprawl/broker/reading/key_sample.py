@@ -24,7 +24,7 @@ _READ_BYTES: Final = 128 * 1024
 _CONTENT_BYTES: Final = 2 * 1024 * 1024
 """Limits for one place: as stored, and decompressed."""
 _FEWEST: Final = 20
-_MOST_KEYS: Final = 3
+_MAX_KEYS: Final = 3
 _KEY_BYTES: Final = 1024
 _HEADER_BYTES: Final = 8 * 1024
 _SHOWN_BYTES: Final = 100
@@ -43,7 +43,7 @@ async def frequent_keys(partition: Partition, in_thread: InThread, newest: int =
         base = next((min(header.base_offset, offset) for _, header in headers(batches)), offset)
         first = base + (offset - base) % _RECORDS  # to pass over 5,000 records of a batch took 70 ms
         await in_thread(partial(counts.add, StoredBatches(batches, first, first + stride)))
-    return counts.most()
+    return counts.maximum()
 
 
 def key_text(key: bytes) -> str:
@@ -80,10 +80,10 @@ class _KeyCounts:
                 kept = [(name, bytes(value or b"")) for name, value in record.headers] if is_small else None
                 self._keys[digest] = SampledKey(bytes(record.key[:_KEY_BYTES]), kept, 0.0, 0.0)
 
-    def most(self) -> list[SampledKey]:
+    def maximum(self) -> list[SampledKey]:
         if self._records.total() < _FEWEST:
             return []
-        leading = (digest for counts in (self._records, self._bytes) for digest, _ in counts.most_common(_MOST_KEYS))
+        leading = (digest for counts in (self._records, self._bytes) for digest, _ in counts.most_common(_MAX_KEYS))
         keys = {digest: self._keys[digest] for digest in leading if digest}
         for digest, key in keys.items():
             key.records_share = self._records[digest] / self._records.total()

@@ -14,7 +14,7 @@ from sprawl.base.schemas.topic_subjects import TopicPart
 from sprawl.broker.reading.subjects import schema_topic
 from sprawl_protocol.records import Record
 
-_MOST_FAILURES: Final = 100
+_MAX_FAILURES: Final = 100
 """Schemas that cannot be had, after which no more are asked for. Binary data can look like thousands of ids."""
 
 
@@ -42,9 +42,9 @@ class LoadedCodecs:
         """`record` may be a dead letter with the subjects of another topic. Raises `SchemaNeeded`, `SchemaError`."""
         subject = TopicPart(self._topic if record is None else schema_topic(self._topic, record), part)
         codec = self._codecs.get((subject, schema))
-        if codec is None and len(self._failures) >= _MOST_FAILURES:
+        if codec is None and len(self._failures) >= _MAX_FAILURES:
             kind = UnknownSchema if isinstance(self._failures[-1], UnknownSchema) else RegistryError
-            raise kind(f"schema {schema} was not looked up, because {_MOST_FAILURES} others cannot be had")
+            raise kind(f"schema {schema} was not looked up, because {_MAX_FAILURES} others cannot be had")
         if codec is None:
             raise SchemaNeeded(schema, subject)
         if isinstance(codec, SchemaError):

@@ -18,7 +18,7 @@ from sprawl.broker.quotas.client_quotas import ClientQuotas
 from sprawl.cluster.controller.security_changes import QuotaKey
 from sprawl_protocol.errors import ApiError, ErrorCode
 
-_LEAST_PAUSE: Final = 0.005
+_MIN_PAUSE: Final = 0.005
 _FETCHES: Final = 4
 """Fetches that fill the windows of a quota. The last one exceeds the quota, which must not double the rate."""
 
@@ -43,11 +43,11 @@ class ReadQuota:
 
     @property
     def is_limited(self) -> bool:
-        return self._quotas.most_at_once(QuotaKey.FETCHED_BYTES, *self._client) is not None
+        return self._quotas.max_concurrent(QuotaKey.FETCHED_BYTES, *self._client) is not None
 
-    def most_bytes(self, wanted: int) -> int:
+    def max_bytes(self, wanted: int) -> int:
         """Returns the size that one fetch or one answer may have."""
-        allowed = self._quotas.most_at_once(QuotaKey.FETCHED_BYTES, *self._client)
+        allowed = self._quotas.max_concurrent(QuotaKey.FETCHED_BYTES, *self._client)
         return wanted if allowed is None else max(min(wanted, int(allowed / _FETCHES)), 1)
 
     async def admit(self, quota: QuotaKey = QuotaKey.FETCHED_BYTES) -> None:
@@ -55,7 +55,7 @@ class ReadQuota:
         while seconds := self.wait(quota):
             if self._clock.monotonic() + seconds > self._deadline:
                 raise QuotaUsedUp(quota, seconds)
-            await sleep(max(seconds, _LEAST_PAUSE))
+            await sleep(max(seconds, _MIN_PAUSE))
 
     @asynccontextmanager
     async def turn(self) -> AsyncIterator[None]:

@@ -2,7 +2,7 @@
 
     reader = RecordReader("orders", schemas, mask=mask, quota=quota, in_thread=runtime.in_thread)
     data = await reader.fetch(cluster, partition, leader, offset)
-    page = await reader.page(reader.batches(data, offset), most_bytes, most_records)
+    page = await reader.page(reader.batches(data, offset), max_bytes, max_records)
     contents = await reader.contents(records)
 
 The work on records does no I/O and runs in a thread. `run` retries it until the schemas and permissions that it needs
@@ -77,19 +77,19 @@ class RecordReader:
         offset: int,
         *,
         wait_ms: int = 0,
-        most_bytes: int = FETCHED_BYTES,
+        max_bytes: int = FETCHED_BYTES,
     ) -> PartitionData:
         """Returns the committed batches at exactly this offset, or an error; `TopicCursor` reads onwards.
 
         Raises `QuotaUsedUp`, and what `cluster` raises."""
         part = self.topic, partition
         fetch = partial(fetch_of, cluster, {part: Leader(leader)}, {part: offset}, wait_ms=wait_ms)
-        fetched = await within_quota(self.quota, most_bytes, lambda room: fetch(partition_bytes=room))
+        fetched = await within_quota(self.quota, max_bytes, lambda room: fetch(partition_bytes=room))
         return fetched[part]
 
-    def most_bytes(self, wanted: int) -> int:
+    def max_bytes(self, wanted: int) -> int:
         """Returns the size of a fetch or an answer that the user's quota allows."""
-        return wanted if self.quota is None else self.quota.most_bytes(wanted)
+        return wanted if self.quota is None else self.quota.max_bytes(wanted)
 
     def batches(self, data: PartitionData, start: int, end: int = INT64_MAX) -> StoredBatches:
         return StoredBatches.fetched(data, start, end, self._largest)
@@ -107,11 +107,11 @@ class RecordReader:
         for record in resting(records):
             yield record if isinstance(record, LeftOut) else self.masked(record)
 
-    async def page(self, batches: StoredBatches, most_bytes: int, most_records: int) -> list[Record | LeftOut]:
+    async def page(self, batches: StoredBatches, max_bytes: int, max_records: int) -> list[Record | LeftOut]:
         """Returns the first visible records that fit into an answer. Raises `ProtocolError`."""
 
         def read() -> list[Record | LeftOut]:
-            budget = ReadBudget(self.most_bytes(most_bytes), most_records)
+            budget = ReadBudget(self.max_bytes(max_bytes), max_records)
             return list(map(detached, budget.fitting(self.visible(batches.records()))))
 
         return await self.run(read, is_short=batches.is_short)

@@ -57,7 +57,7 @@ _SETTINGS: Final = _ADDED | {
     "validateRules",
 }
 """Settings of a subject. Clients may send others."""
-_MOST_REFERENCES: Final = 1000
+_MAX_REFERENCES: Final = 1000
 _LARGEST: Final = 1_000_000
 """Bytes of a record that Kafka's producers and consumers take without further settings."""
 LATEST: Final = -1
@@ -243,8 +243,8 @@ class RegistryChanges:
                 if reference.name in begun:
                     continue
                 begun.add(reference.name)
-                if len(begun) > _MOST_REFERENCES:
-                    raise SchemaError(f"it refers to more than {_MOST_REFERENCES} other schemas")
+                if len(begun) > _MAX_REFERENCES:
+                    raise SchemaError(f"it refers to more than {_MAX_REFERENCES} other schemas")
                 target = self.version(SubjectName.of(subject).reference(reference.subject), reference.version)
                 if target is None:
                     place = f'{reference.subject}" with version {reference.version}'

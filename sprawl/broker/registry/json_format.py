@@ -142,7 +142,7 @@ class _JsonComparison:
         elif len(new.parts) < len(old.parts) and old.kind in _CHOICES:
             yield "SUM_TYPE_NARROWED", ()
         fitting = [[at for at, each in enumerate(new.parts) if not self.differences(each, part)] for part in old.parts]
-        if _most_pairs(fitting) < min(len(new.parts), len(old.parts)):
+        if _max_pairs(fitting) < min(len(new.parts), len(old.parts)):
             yield "COMBINED_TYPE_SUBSCHEMAS_CHANGED", ()
 
     def _limits(self, new: JsonShape, old: JsonShape) -> Iterator[Difference]:
@@ -357,7 +357,7 @@ def _matches(pattern: str, name: str) -> bool:
         return False
 
 
-def _most_pairs(fitting: Sequence[Sequence[int]]) -> int:
+def _max_pairs(fitting: Sequence[Sequence[int]]) -> int:
     """Returns how many can have one of their fitting partners, each partner being given once (Kuhn's algorithm)."""
     pairs: dict[int, int] = {}
 

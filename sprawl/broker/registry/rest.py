@@ -30,7 +30,7 @@ from sprawl.broker.registry.subject_name import DEFAULT_CONTEXT, EVERY_CONTEXT, 
 from sprawl.broker.registry.tags import tags_in
 from sprawl_protocol.text import InvalidFieldError, check_text
 
-_MOST_SCHEMAS: Final = 1000
+_MAX_SCHEMAS: Final = 1000
 """Schemas in one answer; clients ask for further ones with `offset`."""
 _LONG: Final = 64 * 1024
 _QUOTED_CHARACTERS: Final = 40
@@ -77,11 +77,11 @@ class RestCall:
     def flag(self, name: str) -> bool:
         return self.text(name).lower() == "true"
 
-    def page(self, found: Iterable[Any], most: int | None = None) -> list[Any]:
+    def page(self, found: Iterable[Any], maximum: int | None = None) -> list[Any]:
         """Returns the part of a list that `offset` and `limit` ask for."""
         offset, limit = _number(self.text("offset") or "0"), _number(self.text("limit") or "-1")
-        is_valid = limit > 0 and (most is None or limit <= most)
-        return list(found)[max(offset, 0) :][: limit if is_valid else most]
+        is_valid = limit > 0 and (maximum is None or limit <= maximum)
+        return list(found)[max(offset, 0) :][: limit if is_valid else maximum]
 
 
 RestOperation = Callable[["RegistryApi", RestCall], Any]
@@ -295,7 +295,7 @@ class RegistryApi:
             schemas = [schema for schema in schemas if rule in rule_types(schema.rules)]
         return [
             self._shown(schema, call) | ({"aliases": aliases[schema.subject]} if schema.subject in aliases else {})
-            for schema in call.page(schemas, _MOST_SCHEMAS)
+            for schema in call.page(schemas, _MAX_SCHEMAS)
         ]
 
     def _aliases(self) -> dict[str, list[str]]:

@@ -160,16 +160,16 @@ class NearestReplica:
         here = me is not None and me.rack == rack
         if here and not busy:
             return None
-        best, most = None, (False, offset - 1)
+        best, maximum = None, (False, offset - 1)
         for follower, state in sorted(insync.followers.items()):
             broker = brokers.get(follower)
             near = broker is not None and broker.active and broker.rack == rack
             if not near or follower not in insync.isr or state.end_offset < offset:
                 continue
             rank = not self._congested(follower), state.end_offset
-            if rank > most:
-                best, most = follower, rank
-        eased, _ = most
+            if rank > maximum:
+                best, maximum = follower, rank
+        eased, _ = maximum
         return best if eased or (busy and not here) else None
 
 
@@ -188,8 +188,8 @@ class Congestion:
         digest = self._digests().get(node)
         known = () if digest is None else ((digest.cpu, _BUSY_CPU), (digest.loop_lag_ms, _BUSY_LAG_MS))
         known_loads = [(value, marks) for value, marks in known if value is not None]
-        if any(value >= most for value, (_, most) in known_loads):
+        if any(value >= maximum for value, (_, maximum) in known_loads):
             self._congested.add(node)
-        elif all(value < least for value, (least, _) in known_loads):
+        elif all(value < minimum for value, (minimum, _) in known_loads):
             self._congested.discard(node)
         return node in self._congested

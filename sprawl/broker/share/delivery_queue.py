@@ -16,7 +16,7 @@ from zlib import crc32
 from sprawl.broker.share.key_order import KeyOrder
 from sprawl.broker.share.record_states import KeyOrderMode, QueueSettings, ReleasePause
 
-MOST_RUNS: Final = 100_000
+MAX_RUNS: Final = 100_000
 """Runs of neighbours in the backlogs of all keys (1.6 MB). Beyond that, the broker reads no further records."""
 _MANY_WAITING: Final = 9_000
 """Waiting records from which on a busy key is reported, as in `deploy/prometheus/rules.yaml`."""
@@ -55,7 +55,7 @@ class DeliveryQueue:
     @property
     def room(self) -> int:
         """Returns the number of further records that surely may wait for their keys."""
-        return MOST_RUNS - self.order.backlog_runs
+        return MAX_RUNS - self.order.backlog_runs
 
     @property
     def is_full(self) -> bool:

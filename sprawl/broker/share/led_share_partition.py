@@ -210,7 +210,9 @@ class LedSharePartition:
             records.log_start_moved(log_start)
         return records.next_offset()
 
-    async def waiting(self, most: int, masks: MaskRules, in_thread: InThread = without_thread) -> list[WaitingRecord]:
+    async def waiting(
+        self, maximum: int, masks: MaskRules, in_thread: InThread = without_thread
+    ) -> list[WaitingRecord]:
         """Returns the oldest records that wait for their keys, or pause. Raises `ApiError`."""
         if self._records is None or self._refusal is not None or not self.records.has_queue:
             return []
@@ -218,7 +220,7 @@ class LedSharePartition:
         records = self.queued()
         if records is None:
             return []
-        return await waiting_records(self.partition, records, most, self._now_ms(), masks, in_thread)
+        return await waiting_records(self.partition, records, maximum, self._now_ms(), masks, in_thread)
 
     def acquire(
         self, member_id: str, fetched: FetchedRecords, *, max_records: int, batch_size: int, exact: bool

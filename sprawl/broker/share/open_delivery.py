@@ -18,7 +18,7 @@ from sprawl.broker.share.transitions import RecordEvent, state_after
 from sprawl.storage.files.transactions import TransactionIndexEntry
 from sprawl_protocol.batches import BatchHeader
 
-_LEAST_THROTTLED: Final = 2
+_MIN_THROTTLED: Final = 2
 """Records that were delivered less often are never held back."""
 
 
@@ -59,19 +59,19 @@ class OpenDelivery:
         self._records = records
         self._fetched = fetched
         self._delivery = Delivery(member_id, began_ms=locked_until_ms - settings.lock_ms)
-        self._most = max_records
+        self._maximum = max_records
         self._exact = exact
         self._locked_until_ms = locked_until_ms
         self._max_locks = settings.max_locks
         self._limit = settings.delivery_limit
-        self._throttled_from = max(_LEAST_THROTTLED, (settings.delivery_limit + 1) // 2)
+        self._throttled_from = max(_MIN_THROTTLED, (settings.delivery_limit + 1) // 2)
         self._throttled = False
 
     def take(self, first: int, end: int) -> bool:
         """Takes available records from `first` up to `end`. Returns False if the delivery is complete."""
         known_until = self._records.end
         for run in list(self._records.between(first, end)):
-            if run.value.state is RecordState.AVAILABLE and not self._acquire(*run, self._most):
+            if run.value.state is RecordState.AVAILABLE and not self._acquire(*run, self._maximum):
                 return False
         if end <= known_until:
             return True
@@ -84,8 +84,8 @@ class OpenDelivery:
             return False
         self._throttled = throttled
         if throttled:
-            self._most = min(self._most, self._most_with(status))
-        room = min(room, self._most - self._delivery.size)
+            self._maximum = min(self._maximum, self._most_with(status))
+        room = min(room, self._maximum - self._delivery.size)
         if room <= 0:
             return False
         until = first + room
@@ -104,7 +104,7 @@ class OpenDelivery:
 
     def _most_with(self, status: RecordStatus) -> int:
         """Returns the greatest size of a delivery that has a throttled record."""
-        if status.last is None or (status.deliveries >= self._limit - 1 and self._limit > _LEAST_THROTTLED):
+        if status.last is None or (status.deliveries >= self._limit - 1 and self._limit > _MIN_THROTTLED):
             return 1
         return max(status.last.size // 2, 1)
 

@@ -50,9 +50,9 @@ _KEPT_BYTES: Final = 2 * 1024 * 1024
 _KEPT_RATIO: Final = 16
 """A batch that expands more is kept only as it is stored."""
 _COMPACTED_SECONDS: Final = 0.5
-_MOST_LAID_OUT: Final = 50_000
+_MAX_LAID_OUT: Final = 50_000
 """Records whose places are kept, also without their batches."""
-_MOST_READS: Final = 16
+_MAX_READS: Final = 16
 """Reads of forgotten batches for one answer."""
 _NOTHING: Final = memoryview(b"")
 
@@ -135,7 +135,7 @@ class KeptBatches:
             self._by_use[batch] = self._with_content[batch] = None
             self._bytes += batch.size
             self._records += batch.header.record_count
-        while self._records > _MOST_LAID_OUT and len(self._by_use) > 1:
+        while self._records > _MAX_LAID_OUT and len(self._by_use) > 1:
             self._forget(next(iter(self._by_use)))
         while self._bytes > _KEPT_BYTES and len(self._with_content) > 1:
             self._drop_content(next(iter(self._with_content)))
@@ -183,9 +183,9 @@ class QueueReader:
         proof = LeaderProof(share.partition.replica)
         self._watch_pauses()
         records = await self._learned(limits.max_records)
-        most_reads = _MOST_READS
+        max_reads = _MAX_READS
         while records is not None and (offsets := records.next_records(limits.max_records)):
-            delivered, reads = await self._gather(records, offsets, limits, most_reads)
+            delivered, reads = await self._gather(records, offsets, limits, max_reads)
             if delivered.size > limits.max_bytes and not limits.minimum_one:
                 break
             offsets = offsets[: delivered.records]
@@ -196,13 +196,13 @@ class QueueReader:
                 delivered.acquired = records.acquire(member_id, offsets)
                 share.arm()
                 return delivered
-            most_reads = 1  # records are lost, or other requests came first: do not give them as much time again
+            max_reads = 1  # records are lost, or other requests came first: do not give them as much time again
             await sleep(0)
             records = await self._learned(limits.max_records)
         return Delivered()
 
     async def _gather(
-        self, records: QueuedSharePartition, offsets: Sequence[int], limits: DeliveryLimits, most_reads: int
+        self, records: QueuedSharePartition, offsets: Sequence[int], limits: DeliveryLimits, max_reads: int
     ) -> tuple[Delivered, int]:
         """Returns batches with the first of these records, and the number of reads that this took. Raises `ApiError`.
 
@@ -213,7 +213,7 @@ class QueueReader:
         while delivered.records < len(offsets) and delivered.counted < limits.max_bytes:
             at = delivered.records
             batch = self._batch_with(records, offsets[at])
-            if batch is None and reads < most_reads:
+            if batch is None and reads < max_reads:
                 reads += 1
                 batch = await self._read_again(records, offsets[at])
             if batch is None:

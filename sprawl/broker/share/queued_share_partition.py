@@ -48,10 +48,10 @@ from sprawl.broker.share.transitions import (
 )
 from sprawl_protocol.errors import ApiError, ErrorCode
 
-MOST_STORED_RANGES: Final = 30_000
+MAX_STORED_RANGES: Final = 30_000
 """Ranges in the stored state, from which on only the oldest records are delivered. Finished records between waiting
 ones need a range each, of 20 bytes, and the whole state must fit into one batch of 1 MiB."""
-_LEAST_LEARNED: Final = 1_000
+_MIN_LEARNED: Final = 1_000
 """Records that a nearly full queue learns at once, because slicing the keys for each record would take long."""
 _ONLY_ACCEPTED: Final = frozenset({AcknowledgeType.ACCEPT})
 _NOTHING: Final = FetchedRecords(0, (), ())
@@ -200,7 +200,7 @@ class QueuedSharePartition:
 
     def _window_end(self) -> int:
         """Returns the offset from which on no record may go, because the stored state would grow too large."""
-        if self.stored_ranges < MOST_STORED_RANGES:
+        if self.stored_ranges < MAX_STORED_RANGES:
             return self.read_until
         return self.start_offset + self._settings().max_locks
 
@@ -254,7 +254,7 @@ class QueuedSharePartition:
             if first < self.read_until:
                 keys, first = keys[self.read_until - first :], self.read_until
             self._learn_gone(first)
-            room = max(self.queue.room, self._held_until - first, _LEAST_LEARNED)
+            room = max(self.queue.room, self._held_until - first, _MIN_LEARNED)
             if len(keys) > room:
                 self._read.appendleft(KeyedRun(first + room, keys[room:]))
                 keys = keys[:room]
@@ -337,10 +337,10 @@ class QueuedSharePartition:
         """Returns the records that may go to a member with one answer, in order: at most `count` of them."""
         settings = self._settings()
         self.queue.resume(self._now_ms())
-        most = min(count, settings.max_locks - len(self._held) - len(self.queue.pauses))
-        if most <= 0 or self.read_until < self._held_until:
+        maximum = min(count, settings.max_locks - len(self._held) - len(self.queue.pauses))
+        if maximum <= 0 or self.read_until < self._held_until:
             return []
-        offsets = self.queue.next(most, failed=self._delivered)
+        offsets = self.queue.next(maximum, failed=self._delivered)
         del offsets[bisect_left(offsets, self._window_end()) :]
         if not self._delivered or self._delivered.keys().isdisjoint(offsets):
             return offsets

@@ -57,15 +57,15 @@ class Delivered:
         return self.buffers[0] if len(self.buffers) == 1 else b"".join(self.buffers)
 
 
-def readable_bytes(share: LedSharePartition, most: int, *, read_committed: bool) -> int:
+def readable_bytes(share: LedSharePartition, maximum: int, *, read_committed: bool) -> int:
     """Estimates the size of the next delivery, up to about `most`, without locking records. Records that are no longer
     in memory count as `most`, and so do those that do not fit."""
     partition, offset = share.partition, share.next_offset()
     until = partition.readable_until(READ_COMMITTED if read_committed else 0)
     if offset is None or offset >= until:
         return 0
-    read = partition.read_now(offset, most, until, True, read_committed)
-    return most if read is None or read.next_offset < until else read.size
+    read = partition.read_now(offset, maximum, until, True, read_committed)
+    return maximum if read is None or read.next_offset < until else read.size
 
 
 async def deliver(

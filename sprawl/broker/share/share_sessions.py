@@ -42,8 +42,8 @@ class ShareSession:
 
 
 class ShareSessions:
-    def __init__(self, most: int) -> None:
-        self._most = most
+    def __init__(self, maximum: int) -> None:
+        self._maximum = maximum
         self._sessions: dict[ShareMember, ShareSession] = {}
         self._by_connection: dict[int, set[ShareMember]] = {}
 
@@ -57,10 +57,10 @@ class ShareSessions:
     def open(self, member: ShareMember, partitions: Iterable[TopicIdPartition], connection_id: int) -> ShareSession:
         """Replaces the member's session if there is one. Raises `ApiError` SHARE_SESSION_LIMIT_REACHED."""
         self._sessions.pop(member, None)
-        if len(self._sessions) >= self._most:
+        if len(self._sessions) >= self._maximum:
             raise ApiError(
                 ErrorCode.SHARE_SESSION_LIMIT_REACHED,
-                f"this node has {self._most} share sessions, which is group.share.max.share.sessions",
+                f"this node has {self._maximum} share sessions, which is group.share.max.share.sessions",
             )
         session = self._sessions[member] = ShareSession(connection_id, partitions=dict.fromkeys(partitions))
         self._by_connection.setdefault(connection_id, set()).add(member)

@@ -45,13 +45,18 @@ class _WaitingContent:
 
 
 async def waiting_records(
-    partition: Partition, records: QueuedSharePartition, most: int, now_ms: float, masks: MaskRules, in_thread: InThread
+    partition: Partition,
+    records: QueuedSharePartition,
+    maximum: int,
+    now_ms: float,
+    masks: MaskRules,
+    in_thread: InThread,
 ) -> list[WaitingRecord]:
     """Returns the oldest waiting records. Raises `ApiError`."""
     pauses = records.queue.pauses
     order = records.queue.order
     waiting: list[WaitingRecord] = []
-    for offset in nsmallest(most, {*order.waiting_records(), *pauses}):
+    for offset in nsmallest(maximum, {*order.waiting_records(), *pauses}):
         status = records.status_of(offset)
         behind = order.chain_of(offset)[0] if order.is_waiting(offset) else None
         holder = None if behind is None else records.status_of(behind)

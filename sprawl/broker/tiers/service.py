@@ -77,7 +77,7 @@ from sprawl_protocol.errors import ApiError, ErrorCode
 log = logging.getLogger("sprawl.tiers.service")
 
 _LAST_BACKUP_SECONDS: Final = 2.0
-_LEAST_BACKUP_SECONDS: Final = 0.25
+_MIN_BACKUP_SECONDS: Final = 0.25
 _LOST_MARKER_SECONDS: Final = 86_400.0
 _LOOKS_FOR_PAGES: Final = 5
 _MONTH: Final = 30 * 86_400
@@ -486,7 +486,7 @@ class TierService:
     def _backups(self, bucket: TierBucket, contents: BucketContents, ages: BackupAges | None = None) -> Backups:
         interval = self._config.sprawl_tier_backup_interval_ms / 1000
         if self._ages.target_seconds is not None:
-            interval = min(interval, max(self._ages.target_seconds / 4, _LEAST_BACKUP_SECONDS))
+            interval = min(interval, max(self._ages.target_seconds / 4, _MIN_BACKUP_SECONDS))
         return Backups(
             bucket,
             self._owned_partitions,

@@ -24,7 +24,7 @@ from sprawl.broker.transactions.shard import TransactionShard
 from sprawl_protocol.errors import ApiError, ErrorCode
 from sprawl_protocol.text import MAX_TEXT_BYTES
 
-_MOST_CLIENTS: Final = 10_000
+_MAX_CLIENTS: Final = 10_000
 
 
 @dataclass(frozen=True, slots=True)
@@ -135,7 +135,7 @@ class TransactionCoordinator:
     def note_client(self, transactional_id: str, client: str) -> None:
         self.clients.pop(transactional_id, None)
         self.clients[transactional_id] = client
-        if len(self.clients) > _MOST_CLIENTS:
+        if len(self.clients) > _MAX_CLIENTS:
             del self.clients[next(iter(self.clients))]
 
     def count_unfinished(self) -> int:

@@ -22,11 +22,11 @@ SendBatch = Callable[[int, str, list[ItemT]], Awaitable[None]]
 
 
 class NodeBatches(Generic[ItemT]):
-    def __init__(self, name: str, send: SendBatch[ItemT], most: int) -> None:
+    def __init__(self, name: str, send: SendBatch[ItemT], maximum: int) -> None:
         """`most` limits the items of a batch."""
         self._name = name
         self._send = send
-        self._most = most
+        self._maximum = maximum
         self._queues: dict[int, list[ItemT]] = {}
         self._workers: dict[tuple[int, int], asyncio.Task[None]] = {}
         """Worker tasks by node id and channel."""
@@ -48,8 +48,8 @@ class NodeBatches(Generic[ItemT]):
     async def _serve(self, node_id: int, channel: int) -> None:
         try:
             while queue := self._queues.pop(node_id, None):
-                if len(queue) > self._most:
-                    self._queues[node_id] = queue[self._most :]
-                await self._send(node_id, f"{self._name}-{channel}", queue[: self._most])
+                if len(queue) > self._maximum:
+                    self._queues[node_id] = queue[self._maximum :]
+                await self._send(node_id, f"{self._name}-{channel}", queue[: self._maximum])
         finally:
             del self._workers[node_id, channel]

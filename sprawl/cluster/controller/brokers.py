@@ -62,11 +62,11 @@ def register(image: MetadataImage, request: BrokerRegistration, rules_of: RulesO
             f"Broker {request.id} belongs to cluster {request.cluster_id}, this is cluster {image.cluster_id}.",
         )
     for name, level in image.features.items():
-        least, greatest = request.features.get(name, (0, 0))
-        if not least <= level <= greatest:
+        minimum, greatest = request.features.get(name, (0, 0))
+        if not minimum <= level <= greatest:
             raise ApiError(
                 ErrorCode.UNSUPPORTED_VERSION,
-                f"Broker {request.id} supports {name} from {least} to {greatest}, the cluster has it at {level}.",
+                f"Broker {request.id} supports {name} from {minimum} to {greatest}, the cluster has it at {level}.",
             )
     present = image.brokers.get(request.id)
     if (

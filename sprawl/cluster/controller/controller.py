@@ -90,7 +90,7 @@ class Controller:
             quorum,
             runtime.clock,
             grace=settings.static.sprawl_quorum_voter_grace_ms / 1000,
-            most=settings.static.sprawl_quorum_voters_max,
+            maximum=settings.static.sprawl_quorum_voters_max,
         )
         self.brokers.hand_over_vote = self.voters.hand_over
         self.periodic_tasks = PeriodicTasks(quorum, settings, runtime.clock, self.brokers, self.voters, self.handovers)

@@ -37,7 +37,7 @@ from sprawl_protocol.messages import (
 
 R = TypeVar("R", bound=Response)
 CHANNEL: Final = "controller"
-_LEAST_PAUSE: Final = 0.05
+_MIN_PAUSE: Final = 0.05
 _PAUSE_OF_SEARCH: Final = 1 / 8
 """Pause between attempts, as a part of the time that the search has taken. Elections last for seconds at times."""
 _ISR_TIMEOUT: Final = 3.0
@@ -87,7 +87,7 @@ class ControllerClient:
                 if not problem.not_done:
                     raise
                 why = str(problem)
-            await sleep(min(max(_LEAST_PAUSE, _PAUSE_OF_SEARCH * passed), left))
+            await sleep(min(max(_MIN_PAUSE, _PAUSE_OF_SEARCH * passed), left))
         raise ApiError(ErrorCode.REQUEST_TIMED_OUT, f"No controller within {search_timeout:g} s: {why}.")
 
     async def alter_partition(self, request: AlterPartitionRequest) -> AlterPartitionResponse:

@@ -35,8 +35,8 @@ def begin(image: MetadataImage, broker: int, census: ReplicaCensus, voters: int)
     host = hosts[broker]
     staying = hosts.keys() - host - departing(image).keys()
     machines = len({hosts[other] for other in staying})
-    if machines < (least := _FEWEST_VOTERS if voters >= _FEWEST_VOTERS else 1):
-        reason = f"the voters need {least} machines, and {machines} would stay: add machines again"
+    if machines < (minimum := _FEWEST_VOTERS if voters >= _FEWEST_VOTERS else 1):
+        reason = f"the voters need {minimum} machines, and {machines} would stay: add machines again"
         raise ApiError(ErrorCode.POLICY_VIOLATION, reason)
     homes = sum(weight_of(image, other) > 0 for other in staying)
     if homes < (widest := max(census.widest[member] for member in host)):

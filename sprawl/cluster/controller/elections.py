@@ -24,7 +24,7 @@ from sprawl.cluster.metadata.settings import ClusterSettings
 from sprawl_protocol.errors import ApiError, ErrorCode
 from sprawl_protocol.primitives import NO_ID
 
-MOST_AT_ONCE: Final = 1000
+MAX_CONCURRENT: Final = 1000
 """Leaders that return in one go, as in Kafka: each is a moment's pause for its clients."""
 HANDED_OVER_SECONDS: Final = 5.0
 """Time for which a leader that has handed a partition over does not count on its lease there."""
@@ -90,7 +90,7 @@ def relieve(image: MetadataImage, brokers: Set[int]) -> list[MetadataRecord]:
 
 
 def return_leaders(
-    image: MetadataImage, rules_of: RulesOf, limit: int = MOST_AT_ONCE, but: Set[int] = frozenset()
+    image: MetadataImage, rules_of: RulesOf, limit: int = MAX_CONCURRENT, but: Set[int] = frozenset()
 ) -> list[MetadataRecord]:
     """Returns leadership to preferred leaders that are in sync, except to the brokers in `but` and slow ones."""
     active, unfit = is_active(image), but | stepped_aside(image)

@@ -259,7 +259,7 @@ def is_active(image: MetadataImage, but: int = NO_LEADER) -> Active:
 
 
 def broker_gone(
-    image: MetadataImage, broker_id: int, rules_of: RulesOf, most: int | None = None
+    image: MetadataImage, broker_id: int, rules_of: RulesOf, maximum: int | None = None
 ) -> list[MetadataRecord]:
     """Moves leadership away from a broker that is fenced or shutting down, and removes it from in-sync sets.
 
@@ -273,7 +273,7 @@ def broker_gone(
         for topic, partition in all_partitions(image)
         if partition.leader == broker_id or broker_id in partition.isr
     )
-    return list(islice(filter(None, gone), most))
+    return list(islice(filter(None, gone), maximum))
 
 
 def disk_lost(image: MetadataImage, broker_id: int, rules_of: RulesOf) -> list[MetadataRecord]:
@@ -288,7 +288,7 @@ def disk_lost(image: MetadataImage, broker_id: int, rules_of: RulesOf) -> list[M
 
 
 def broker_back(
-    image: MetadataImage, broker: BrokerImage, rules_of: RulesOf, most: int | None = None
+    image: MetadataImage, broker: BrokerImage, rules_of: RulesOf, maximum: int | None = None
 ) -> list[MetadataRecord]:
     """Lets a returning broker lead partitions without a leader, each in a new leader epoch.
 
@@ -301,7 +301,7 @@ def broker_back(
 
     records: list[MetadataRecord] = []
     for topic, partition in all_partitions(image):
-        if len(records) == most:
+        if len(records) == maximum:
             break
         leaderless, is_replica = partition.leader == NO_LEADER, broker.id in partition.replicas
         if not leaderless and (not is_replica or broker.id in partition.isr):

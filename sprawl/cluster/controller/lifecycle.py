@@ -256,8 +256,8 @@ def _registration_request(registration: BrokerRegistration) -> BrokerRegistratio
             for each in registration.listeners
         ],
         features=[
-            Feature(name=name, min_supported_version=least, max_supported_version=greatest)
-            for name, (least, greatest) in registration.features.items()
+            Feature(name=name, min_supported_version=minimum, max_supported_version=greatest)
+            for name, (minimum, greatest) in registration.features.items()
         ],
         rack=registration.rack,
         log_dirs=list(registration.directories),

@@ -88,7 +88,7 @@ class CutJudge:
         return frozenset(cut_off)
 
 
-def work_around(image: MetadataImage, cuts: NetworkCuts, rules_of: RulesOf, most: int) -> list[MetadataRecord]:
+def work_around(image: MetadataImage, cuts: NetworkCuts, rules_of: RulesOf, maximum: int) -> list[MetadataRecord]:
     """Returns at most `most` changes of leaders and in-sync sets. The rest follows with the next call."""
     changes = (
         _new_leader(image, topic, partition, cuts, rules_of(topic))
@@ -96,7 +96,7 @@ def work_around(image: MetadataImage, cuts: NetworkCuts, rules_of: RulesOf, most
         for topic, partition in all_partitions(image)
         if not cuts.cut_off.isdisjoint(partition.isr)
     )
-    return list(islice(filter(None, changes), most))
+    return list(islice(filter(None, changes), maximum))
 
 
 def _new_leader(

@@ -20,7 +20,7 @@ from sprawl.base.runtime import Runtime
 from sprawl.base.runtime.turns import in_turns
 from sprawl.base.security.access import CLUSTER, Operation, ResourceType
 from sprawl.base.security.acl import ANY_HOST, AclEntry, AclFilter, Pattern, Permission
-from sprawl.base.security.scram import LEAST_ITERATIONS, MOST_ITERATIONS, DelegationToken, ScramMechanism, credential_of
+from sprawl.base.security.scram import MAX_ITERATIONS, MIN_ITERATIONS, DelegationToken, ScramMechanism, credential_of
 from sprawl.cluster.metadata.capabilities import Capability, require
 from sprawl.cluster.metadata.image import MetadataImage
 from sprawl.cluster.metadata.notes import Notes
@@ -40,10 +40,10 @@ _END_OF_TIME: Final = 2**63 - 1
 USER: Final = "user"
 CLIENT_ID: Final = "client-id"
 IP: Final = "ip"
-_RATE_MOST: Final = 2**63
+_MAX_RATE: Final = 2**63
 """Java's largest long as the float that clients send. Operators use it for "no limit"."""
-_CONNECTIONS_MOST: Final = 2**31 - 1
-ENTRIES_MOST: Final = 10_000
+_MAX_CONNECTIONS: Final = 2**31 - 1
+MAX_ENTRIES: Final = 10_000
 """Number of entries that one request may create or delete, as in Kafka."""
 _COMPARED_AT_ONCE: Final = 1000
 """Pairs of filter and entry that are compared in one turn of the event loop."""
@@ -71,9 +71,9 @@ def create_token(
 ) -> DelegationToken:
     """`wanted_ms` is the longest lifetime that the client asks for; without a positive one, the broker's applies."""
     longest = min(lifetimes.longest_ms, wanted_ms) if wanted_ms > 0 else lifetimes.longest_ms
-    most = _later(now_ms, longest)
+    maximum = _later(now_ms, longest)
     return DelegationToken(
-        token_id, owner, requester, renewers, now_ms, most, min(most, _later(now_ms, lifetimes.renewal_ms))
+        token_id, owner, requester, renewers, now_ms, maximum, min(maximum, _later(now_ms, lifetimes.renewal_ms))
     )
 
 
@@ -178,10 +178,10 @@ def _end_sessions(image: MetadataImage, user: str) -> list[MetadataRecord]:
 
 def _check_password(mechanism: ScramMechanism, password: SaltedPassword) -> None:
     """Raises `ApiError`."""
-    if not LEAST_ITERATIONS <= password.iterations <= MOST_ITERATIONS:
+    if not MIN_ITERATIONS <= password.iterations <= MAX_ITERATIONS:
         raise ApiError(
             ErrorCode.UNACCEPTABLE_CREDENTIAL,
-            f"{password.iterations} iterations are not allowed: use {LEAST_ITERATIONS} to {MOST_ITERATIONS}.",
+            f"{password.iterations} iterations are not allowed: use {MIN_ITERATIONS} to {MAX_ITERATIONS}.",
         )
     if not password.salt or not password.salted:  # of any length, as in Kafka: the keys are derived from it by HMAC
         raise ApiError(ErrorCode.UNACCEPTABLE_CREDENTIAL, f"{mechanism.sasl_name} needs a salt and a salted password.")
@@ -267,9 +267,9 @@ def _check_value(keys: Collection[str], key: str, value: float) -> None:
         raise _invalid(f"Quota {key} must be greater than 0, not {value}.")
     if key in _WHOLE and value % 1 > 1e-6:
         raise _invalid(f"Quota {key} must be a whole number, not {value}.")
-    most = _CONNECTIONS_MOST if key == QuotaKey.CONNECTIONS else _RATE_MOST
-    if key in _WHOLE and value > most:
-        raise _invalid(f"Quota {key} must be at most {most}, not {value}.")
+    maximum = _MAX_CONNECTIONS if key == QuotaKey.CONNECTIONS else _MAX_RATE
+    if key in _WHOLE and value > maximum:
+        raise _invalid(f"Quota {key} must be at most {maximum}, not {value}.")
 
 
 def _invalid(message: str) -> ApiError:
@@ -292,9 +292,9 @@ class AclChanges:
             each for each in image.security.acls.values() if each.name in names and each.principal in principals
         }
         missing = [each for each in dict.fromkeys(wanted) if each not in present]
-        if len(missing) > ENTRIES_MOST:
+        if len(missing) > MAX_ENTRIES:
             raise ApiError(
-                ErrorCode.POLICY_VIOLATION, f"{len(missing)} new ACLs in one request; the limit is {ENTRIES_MOST}."
+                ErrorCode.POLICY_VIOLATION, f"{len(missing)} new ACLs in one request; the limit is {MAX_ENTRIES}."
             )
         taken = image.security.acls
         await self._quorum.propose([acl_record(new_uuid(self._runtime.token_bytes, taken), each) for each in missing])
@@ -313,9 +313,9 @@ class AclChanges:
         left = self._quorum.proposed.security.acls
         found = [[id_ for id_ in ids if id_ in left] for ids in matching]
         doomed = dict.fromkeys(id_ for ids in found for id_ in ids)
-        if len(doomed) > ENTRIES_MOST:
+        if len(doomed) > MAX_ENTRIES:
             raise ApiError(
-                ErrorCode.INVALID_REQUEST, f"{len(doomed)} ACLs match; one request may delete {ENTRIES_MOST}."
+                ErrorCode.INVALID_REQUEST, f"{len(doomed)} ACLs match; one request may delete {MAX_ENTRIES}."
             )
         records: list[MetadataRecord] = [RemoveAccessControlEntryRecord(id=each) for each in doomed]
         await self._quorum.propose(records)

@@ -56,7 +56,7 @@ def without_slow(in_sync: Sequence[int], slow: Set[int], min_isr: int) -> tuple[
     return (*well, *needed)
 
 
-def step_aside(image: MetadataImage, rules_of: RulesOf, most: int) -> list[MetadataRecord]:
+def step_aside(image: MetadataImage, rules_of: RulesOf, maximum: int) -> list[MetadataRecord]:
     """Takes leaderships and places in in-sync sets from slow brokers.
 
     Returns at most `most` records. The rest follows with the next call.
@@ -67,7 +67,7 @@ def step_aside(image: MetadataImage, rules_of: RulesOf, most: int) -> list[Metad
         for topic, partition in all_partitions(image)
         if not slow.isdisjoint(partition.isr)
     )
-    return list(islice(filter(None, changes), most))
+    return list(islice(filter(None, changes), maximum))
 
 
 def _relieved(

@@ -149,7 +149,7 @@ class StopJudge:
     """Each `obstacle` method returns a reason to wait, or an empty string. No reason names a topic, because
     probes have no login."""
 
-    def __init__(self, census: ReplicaCensus, voters: Voters, controller: int, most_voters: int) -> None:
+    def __init__(self, census: ReplicaCensus, voters: Voters, controller: int, max_voters: int) -> None:
         image = self._image = census.image
         self._census = census
         self._running = {census.hosts[broker] for broker in census.active}
@@ -164,7 +164,7 @@ class StopJudge:
             voters.key_of(controller) or ReplicaKey(controller, NO_ID),
             caught_up=lambda _: True,
             gone=lambda _: False,
-            limit=most_voters,
+            limit=max_voters,
         )
         self._voters_will_change = wanted is not None
 

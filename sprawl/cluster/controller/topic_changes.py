@@ -46,7 +46,7 @@ DEFAULT: Final = -1
 MAX_NAME_LENGTH: Final = 249
 _PARTITIONS_PER_REQUEST: Final = 10_000
 """Kafka's limit: more cannot be written as one."""
-_PARTITIONS_MOST: Final = 1_000_000
+_MAX_PARTITIONS: Final = 1_000_000
 """Limit for the whole cluster."""
 _LEGAL: Final = re.compile(r"[a-zA-Z0-9._-]+", re.ASCII)
 
@@ -263,11 +263,11 @@ def _check_limits(context: DecisionContext, added: int) -> None:
             ErrorCode.POLICY_VIOLATION,
             f"{added} partitions exceed the limit of one request: add at most {_PARTITIONS_PER_REQUEST} at a time.",
         )
-    left = _PARTITIONS_MOST - context.image.partition_count
+    left = _MAX_PARTITIONS - context.image.partition_count
     if added > left:
         raise ApiError(
             ErrorCode.POLICY_VIOLATION,
-            f"{added} more partitions would exceed the cluster's limit of {_PARTITIONS_MOST}; {left} are left.",
+            f"{added} more partitions would exceed the cluster's limit of {_MAX_PARTITIONS}; {left} are left.",
         )
 
 

@@ -27,7 +27,7 @@ from sprawl.cluster.metadata.records import MetadataRecord, TopicRecord
 from sprawl.cluster.metadata.snapshots import partition_record
 from sprawl_protocol.errors import ApiError, ErrorCode
 
-_NAMED_MOST: Final = 5
+_MAX_NAMED: Final = 5
 """Missing partitions that a message describes."""
 
 Holdings = Mapping[int, Mapping[int, KeptLog]]
@@ -91,11 +91,9 @@ def missing_partitions(image: MetadataImage, deleted: DeletedTopic, holdings: Ho
         for index, partition in enumerate(deleted.partitions())
         if not _longest_logs(index, partition, holdings)
     ]
-    described = [
-        f"partition {index}: {_why_missing(partition, holdings)}" for index, partition in missing[:_NAMED_MOST]
-    ]
-    if len(missing) > _NAMED_MOST:
-        described.append(f"and {len(missing) - _NAMED_MOST} more partitions")
+    described = [f"partition {index}: {_why_missing(partition, holdings)}" for index, partition in missing[:_MAX_NAMED]]
+    if len(missing) > _MAX_NAMED:
+        described.append(f"and {len(missing) - _MAX_NAMED} more partitions")
     return "; ".join(described)
 
 

@@ -35,12 +35,12 @@ _FEWEST: Final = 3
 
 
 class VoterChanges:
-    def __init__(self, quorum: MetadataQuorum, clock: Clock, *, grace: float, most: int) -> None:
+    def __init__(self, quorum: MetadataQuorum, clock: Clock, *, grace: float, maximum: int) -> None:
         """`grace`: seconds that a voter is awaited. `most`: voters at most."""
         self._quorum = quorum
         self._clock = clock
         self._grace = grace
-        self._most = most
+        self._maximum = maximum
         self._away: dict[int, float] = {}
         """Time since which a node has been fenced or unknown to this controller."""
         self._wanted: set[ReplicaKey] = set()
@@ -128,7 +128,7 @@ class VoterChanges:
             quorum.me,
             caught_up=lambda key: key not in self._unwanted and caught_up(key),
             gone=lambda node_id: now - self._away.get(node_id, now) > self._grace,
-            limit=self._most,
+            limit=self._maximum,
             keep=self._wanted,
         )
 

@@ -246,11 +246,11 @@ def _with_topic(cluster: Bounds, topic: Sequence[float], present: Sequence[int])
     Each broker gets its share of the topic, rounded to whole replicas, because partitions exist to spread a topic's
     load. Only the remainder is used to even out other topics.
     """
-    least = [has + whole(share) for has, share in zip(present, topic, strict=True)]
-    most = [has + share for has, share in zip(present, bounds(topic).tight, strict=True)]
+    minimum = [has + whole(share) for has, share in zip(present, topic, strict=True)]
+    maximum = [has + share for has, share in zip(present, bounds(topic).tight, strict=True)]
 
     def within(limits: Sequence[T]) -> list[T | int]:
-        return [max(low, min(limit, high)) for low, limit, high in zip(least, limits, most, strict=True)]
+        return [max(low, min(limit, high)) for low, limit, high in zip(minimum, limits, maximum, strict=True)]
 
     return Bounds(within(cluster.fair), within(cluster.low), within(cluster.tight), within(cluster.high))
 

@@ -14,7 +14,7 @@ from sprawl_protocol.errors import ProtocolError
 from sprawl_protocol.message import Struct, array, field, int32, int64, uint16, uint32, uuid
 from sprawl_protocol.primitives import NO_ID, Buffer
 
-MOST_PARTITIONS: Final = 6
+MAX_PARTITIONS: Final = 6
 _VERSION: Final = 0
 _UNIT: Final = 1024
 _PARTS: Final = 10_000
@@ -22,8 +22,8 @@ _DISK_UNIT: Final = 1024 * 1024
 _SYNC_UNIT_MS: Final = 0.01
 _UNKNOWN_16: Final = 2**16 - 1
 _UNKNOWN_32: Final = 2**32 - 1
-_MOST_16: Final = _UNKNOWN_16 - 1
-_MOST_32: Final = _UNKNOWN_32 - 1
+_MAX_16: Final = _UNKNOWN_16 - 1
+_MAX_32: Final = _UNKNOWN_32 - 1
 _NO_TIME: Final = -1
 
 
@@ -49,7 +49,7 @@ class Digest:
     loop_lag_ms: float | None = None
     """The longest recent delay."""
     hottest: tuple[HotPartition, ...] = ()
-    """Hottest partition first; the encoded digest holds at most `MOST_PARTITIONS`."""
+    """Hottest partition first; the encoded digest holds at most `MAX_PARTITIONS`."""
     wall_ms: int | None = None
     """The node's wall clock when it made the digest; None from earlier versions."""
     sync_ms: float | None = None
@@ -78,21 +78,21 @@ def encode(digest: Digest) -> bytes:
     """Encodes rates in KiB, disk space in MiB and fractions in ten-thousandths, each clamped to its range."""
     data = _Digest(
         cpu=_packed(digest.cpu, 1 / _PARTS, _PARTS, _UNKNOWN_16),
-        net_in=_packed(digest.net_in, _UNIT, _MOST_32, _UNKNOWN_32),
-        net_out=_packed(digest.net_out, _UNIT, _MOST_32, _UNKNOWN_32),
-        disk_free=_packed(digest.disk_free, _DISK_UNIT, _MOST_32, _UNKNOWN_32),
-        disk_write=_packed(digest.disk_write, _UNIT, _MOST_32, _UNKNOWN_32),
-        loop_lag_ms=_packed(digest.loop_lag_ms, 1, _MOST_16, _UNKNOWN_16),
+        net_in=_packed(digest.net_in, _UNIT, _MAX_32, _UNKNOWN_32),
+        net_out=_packed(digest.net_out, _UNIT, _MAX_32, _UNKNOWN_32),
+        disk_free=_packed(digest.disk_free, _DISK_UNIT, _MAX_32, _UNKNOWN_32),
+        disk_write=_packed(digest.disk_write, _UNIT, _MAX_32, _UNKNOWN_32),
+        loop_lag_ms=_packed(digest.loop_lag_ms, 1, _MAX_16, _UNKNOWN_16),
         hottest=[
             _Hot(
                 topic_id=hot.topic_id,
                 partition=hot.partition,
-                rate=_packed(hot.bytes_per_s, _UNIT, _MOST_32, _UNKNOWN_32),
+                rate=_packed(hot.bytes_per_s, _UNIT, _MAX_32, _UNKNOWN_32),
             )
-            for hot in digest.hottest[:MOST_PARTITIONS]
+            for hot in digest.hottest[:MAX_PARTITIONS]
         ],
         wall_ms=_NO_TIME if digest.wall_ms is None else digest.wall_ms,
-        sync_time=_packed(digest.sync_ms, _SYNC_UNIT_MS, _MOST_32, _UNKNOWN_32),
+        sync_time=_packed(digest.sync_ms, _SYNC_UNIT_MS, _MAX_32, _UNKNOWN_32),
     ).encode(_VERSION)
     assert len(data) <= MAX_DIGEST_BYTES
     return data
@@ -116,11 +116,11 @@ def decode(data: Buffer) -> Digest:
     )
 
 
-def _packed(value: float | None, unit: float, most: int, unknown: int) -> int:
+def _packed(value: float | None, unit: float, maximum: int, unknown: int) -> int:
     """Rounds a value, and maps None and NaN to `unknown`."""
     if value is None or value != value:
         return unknown
-    return round(min(max(value / unit, 0.0), most))
+    return round(min(max(value / unit, 0.0), maximum))
 
 
 def _unpacked(number: int, unit: float, unknown: int) -> float | None:

@@ -43,7 +43,7 @@ OVERHEAD: Final = HEADER.size + 16
 MAX_BYTES: Final = 1400
 WINDOW: Final = 1024
 """Sequence numbers below the highest one may still arrive within this distance."""
-_MOST_SENDERS: Final = 8192
+_MAX_SENDERS: Final = 8192
 _SEQUENCES: Final = 1 << 48
 _LABEL: Final = b"sprawl gossip packets"
 KEY_BYTES: Final = 32
@@ -169,7 +169,7 @@ class Envelope:
         if reason is not None:
             raise PacketRefused(reason, sender_id)
         message = self._decrypted(packet, sender_id, life, sequence)
-        if sender_id not in self._senders and len(self._senders) >= _MOST_SENDERS:
+        if sender_id not in self._senders and len(self._senders) >= _MAX_SENDERS:
             raise PacketRefused(Reason.TOO_MANY_SENDERS, sender_id)
         sender.window.mark(sequence)
         self._senders[sender_id] = sender

@@ -42,7 +42,7 @@ class SwimSettings:
     """Time until a dead or departed member is forgotten."""
     digest_interval: float = 5.0
     """Time between versions of this node's digest; longer in clusters of more than a hundred nodes."""
-    most_members: int = 4096
+    max_members: int = 4096
     lifeguard: bool = True
     """False gives plain SWIM, for comparison only."""
 
@@ -52,8 +52,8 @@ class SwimSettings:
 
     def suspicion_times(self, nodes: int) -> tuple[float, float]:
         """Returns the minimum and maximum time that a suspicion waits for a refutation."""
-        least = self.suspicion_multiplier * max(1.0, log10(max(nodes, 1))) * self.probe_interval
-        return least, least * (self.suspicion_stretch if self.lifeguard else 1)
+        minimum = self.suspicion_multiplier * max(1.0, log10(max(nodes, 1))) * self.probe_interval
+        return minimum, minimum * (self.suspicion_stretch if self.lifeguard else 1)
 
     def sync_pause(self, nodes: int) -> float:
         return self.sync_interval * max(1, ceil(log(max(nodes, 1), 2)) - 4)
@@ -95,10 +95,10 @@ class LocalHealth:
 class Suspicion:
     """The timer of one suspicion. Each independent confirmation shortens it, logarithmically."""
 
-    __slots__ = ("_least", "_most", "_needed", "_start", "accusers")
+    __slots__ = ("_maximum", "_minimum", "_needed", "_start", "accusers")
 
     def __init__(self, settings: SwimSettings, nodes: int, by: int, now: float) -> None:
-        self._least, self._most = settings.suspicion_times(nodes)
+        self._minimum, self._maximum = settings.suspicion_times(nodes)
         others = nodes - 2  # possible confirmers: all but the suspect and the first accuser
         self._needed = settings.confirmations if others >= settings.confirmations else 0
         self._start = now
@@ -108,9 +108,9 @@ class Suspicion:
     def ends(self) -> float:
         confirmed = max(0, len(self.accusers) - 1)
         if confirmed >= self._needed:
-            return self._start + self._least
+            return self._start + self._minimum
         part = log(confirmed + 1) / log(self._needed + 1)
-        return self._start + self._most - (self._most - self._least) * part
+        return self._start + self._maximum - (self._maximum - self._minimum) * part
 
     def confirm(self, by: int) -> bool:
         """Adds an accuser. Returns True if it is new and still shortens the timer, so that it is worth gossiping."""

@@ -61,8 +61,8 @@ T = TypeVar("T")
 TlsTo = Callable[[str, int], Awaitable[ssl.SSLContext | None]]
 """Returns the TLS context for a listener; None if it speaks plain text. Push-pulls are encrypted in either case."""
 _REQUEST_TIMEOUT: Final = 5.0
-_MOST_OUTGOING: Final = 16
-_MOST_ADDRESSES: Final = 8192
+_MAX_OUTGOING: Final = 16
+_MAX_ADDRESSES: Final = 8192
 _HANDSHAKE_VERSION: Final = 1
 _AUTHENTICATE_VERSION: Final = 2
 _TAG_BYTES: Final = 16
@@ -133,7 +133,7 @@ class Exchanges:
         return IncomingPushPull(self._mine, self._welcome, self._merged, refused)
 
     def _start(self, host: str, port: int, work: Coroutine[Any, Any, None]) -> None:
-        if (host, port) in self._outgoing or len(self._outgoing) >= _MOST_OUTGOING:
+        if (host, port) in self._outgoing or len(self._outgoing) >= _MAX_OUTGOING:
             work.close()
             return
         self._outgoing.add((host, port))
@@ -245,14 +245,14 @@ class Addresses:
         return host if is_literal(host) else self._found.get(host)
 
     def learn(self, host: str, address: str) -> None:
-        if address and not is_literal(host) and (host in self._found or len(self._found) < _MOST_ADDRESSES):
+        if address and not is_literal(host) and (host in self._found or len(self._found) < _MAX_ADDRESSES):
             self._found[host] = address
 
     def forget(self, host: str) -> None:
         self._found.pop(host, None)
 
 
-@lru_cache(maxsize=_MOST_ADDRESSES)
+@lru_cache(maxsize=_MAX_ADDRESSES)
 def is_literal(host: str) -> bool:
     try:
         ip_address(host)

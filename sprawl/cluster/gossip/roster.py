@@ -106,7 +106,7 @@ class Roster:
 
     def _meet(self, rumour: Rumour, now: float) -> bool:
         """Adds a new member unless it is dead, because push-pulls would otherwise keep dead members around forever."""
-        if rumour.member is None or not rumour.state.present or len(self.entries) >= self._settings.most_members:
+        if rumour.member is None or not rumour.state.present or len(self.entries) >= self._settings.max_members:
             return False
         self.entries[rumour.node_id] = RosterEntry(rumour.member, rumour.state, now, rumour.by)
         self._settle(rumour, None, now)

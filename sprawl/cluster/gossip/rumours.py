@@ -17,7 +17,7 @@ from sprawl.cluster.gossip.packets import DigestNote, digest_bytes
 
 T = TypeVar("T")
 
-_MOST_TIMES: Final = 64
+_MAX_TIMES: Final = 64
 _MISFITS: Final = 3
 """Number of items that do not fit before the packet counts as full."""
 _MULTIPLIER: Final = 1
@@ -28,7 +28,7 @@ def retransmit_limit(multiplier: int, nodes: int) -> int:
 
     If all members send it k times to random peers, a member misses it with probability exp(-k).
     """
-    return min(_MOST_TIMES, ceil(multiplier * (1 + log10(nodes))))
+    return min(_MAX_TIMES, ceil(multiplier * (1 + log10(nodes))))
 
 
 class GossipQueue(Generic[T]):
@@ -119,7 +119,7 @@ class LatestDigests:
         """
         for note in notes:
             held = self._latest.get(note.node_id)
-            if held is None and len(self._latest) >= self._settings.most_members:
+            if held is None and len(self._latest) >= self._settings.max_members:
                 continue
             if held is None or (note.life, note.version) > (held.life, held.version):
                 self._latest[note.node_id] = note

@@ -51,10 +51,10 @@ from sprawl.cluster.gossip.rumours import GossipQueue, LatestDigests, retransmit
 MESSAGE_BYTES: Final = MAX_PACKET_BYTES - 64
 """Largest message; the rest of the packet is for the envelope."""
 _NEVER: Final = float("inf")
-_MOST_INCARNATIONS: Final = 2**31 - 2
+_MAX_INCARNATIONS: Final = 2**31 - 2
 _FAREWELLS: Final = 8
 _URGENT_RECEIVERS: Final = 32
-_MOST_RELAYED: Final = 256
+_MAX_RELAYED: Final = 256
 _NACK_AFTER: Final = 0.8
 _UDP_BLOCKED_AFTER: Final = 3
 """Probes in a row that a member answers over TCP only. A busy node may be late for one or two."""
@@ -330,7 +330,7 @@ class Swim:
         if other is not None and other.directory_id != self.me.directory_id and rumour.state.present:
             self._roster.events.append(MemberEvent(MemberChange.CONFLICT, other))
             return
-        if rumour.life > self.me.life or rumour.incarnation >= _MOST_INCARNATIONS:
+        if rumour.life > self.me.life or rumour.incarnation >= _MAX_INCARNATIONS:
             life = life_after(rumour.life, self._rng.getrandbits(20))
             self.me = replace(self.me, life=life, incarnation=0)
         else:
@@ -427,7 +427,7 @@ class Relays:
 
     def take(self, own: int, asker: Peer, number: int, subject: int, now: float) -> bool:
         """Adds a relayed ping. Returns False if there are too many."""
-        if len(self._open) >= _MOST_RELAYED:
+        if len(self._open) >= _MAX_RELAYED:
             return False
         self._open[own] = Relayed(asker, number, subject, now + self._nack_after, now + self._kept)
         return True

@@ -88,8 +88,8 @@ def initial_levels(release: str, given: Mapping[str, int]) -> dict[str, int]:
     """Returns the levels of a new cluster that is formatted for a release of Kafka, such as 3.9 or 3.9-IV0. `given`
     levels have priority. Raises `ConfigError`."""
     for name, level in given.items():
-        least, greatest = SUPPORTED.get(name, (1, 0))
-        if not least <= level <= greatest:
+        minimum, greatest = SUPPORTED.get(name, (1, 0))
+        if not minimum <= level <= greatest:
             known = ", ".join(f"{each} from {lowest} to {highest}" for each, (lowest, highest) in SUPPORTED.items())
             raise ConfigError(name, str(level), f"is unknown. The features and their levels are: {known}.")
     wanted = ".".join((release or _RELEASES[-1]).split(".")[:2])  # 3.9.1 has the levels of 3.9
@@ -109,9 +109,9 @@ class FeatureError(ApiError):
 def check_features(finalized: Mapping[str, int]) -> None:
     """Raises `FeatureError`."""
     for name, level in finalized.items():
-        least, greatest = REGISTERED.get(name, (0, 0))
-        if not least <= level <= greatest:
-            known = f"knows levels {least} to {greatest}" if name in REGISTERED else "does not know it"
+        minimum, greatest = REGISTERED.get(name, (0, 0))
+        if not minimum <= level <= greatest:
+            known = f"knows levels {minimum} to {greatest}" if name in REGISTERED else "does not know it"
             raise FeatureError(
                 ErrorCode.UNSUPPORTED_VERSION,
                 f"the cluster has {name} at level {level}, and this version of Sprawl {known}: start a newer version",
@@ -159,9 +159,9 @@ def _update(image: MetadataImage, change: FeatureChange) -> Iterator[MetadataRec
         return
     if change.name in ALWAYS_ON:
         raise _refused(f"{change.name} is always at level {present}, and cannot be changed to {change.level}")
-    least = max((each for each in _NEW_RECORDS if each <= present), default=0)
-    if change.name == METADATA_VERSION and change.level < least:
-        raise _refused(f"{METADATA_VERSION} cannot be lowered below {least}, whose records older nodes cannot read")
+    minimum = max((each for each in _NEW_RECORDS if each <= present), default=0)
+    if change.name == METADATA_VERSION and change.level < minimum:
+        raise _refused(f"{METADATA_VERSION} cannot be lowered below {minimum}, whose records older nodes cannot read")
     if change.level > present and change.downgrade:
         raise _refused(f"{change.name} is at level {present}: use an upgrade to raise it to {change.level}")
     if change.level < present and not change.downgrade:
@@ -173,9 +173,9 @@ def _update(image: MetadataImage, change: FeatureChange) -> Iterator[MetadataRec
 
 
 def _check_supported(name: str, level: int, node: str, supported: tuple[int, int]) -> None:
-    least, greatest = supported
-    if not least <= level <= greatest:
-        raise _refused(f"{node} supports {name} from level {least} to {greatest}, not {level}: upgrade it first")
+    minimum, greatest = supported
+    if not minimum <= level <= greatest:
+        raise _refused(f"{node} supports {name} from level {minimum} to {greatest}, not {level}: upgrade it first")
 
 
 def _refused(message: str) -> ApiError:

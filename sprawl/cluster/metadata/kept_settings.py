@@ -36,7 +36,7 @@ def _common(policies: Sequence[tuple[str, ...]]) -> tuple[str, ...]:
     return tuple(word for word in policies[0] if all(word in policy for policy in policies))
 
 
-_KEEPS_MOST: Final[Mapping[str, Callable[[Sequence[Any]], Any]]] = {
+_MAX_KEEPS: Final[Mapping[str, Callable[[Sequence[Any]], Any]]] = {
     "log.cleanup.policy": _common,
     "log.retention.ms": _longest,
     "log.retention.bytes": _longest,
@@ -50,7 +50,7 @@ _KEEPS_MOST: Final[Mapping[str, Callable[[Sequence[Any]], Any]]] = {
     "sprawl.tier.trash.ms": max,
 }
 """Each default, with the function that chooses among the values of several nodes."""
-_NAMES: Final = (*_KEEPS_MOST, "log.retention.minutes", "log.retention.hours")
+_NAMES: Final = (*_MAX_KEEPS, "log.retention.minutes", "log.retention.hours")
 _ONLY_AT_START: Final = ("log.cleaner.enable", "offsets.retention.minutes")
 
 
@@ -116,7 +116,7 @@ def _values(texts: tuple[tuple[str, str], ...]) -> Mapping[str, Any]:
         if text or name == "log.cleanup.policy"
     }
     config = BrokerConfig(**given)
-    values = {name: getattr(config, attribute(name)) for name in _KEEPS_MOST}
+    values = {name: getattr(config, attribute(name)) for name in _MAX_KEEPS}
     return values | {"log.retention.ms": config.topic_defaults["retention_ms"]}
 
 
@@ -125,7 +125,7 @@ def cluster_defaults(image: MetadataImage) -> dict[str, str] | None:
     nodes = defaults_by_broker(image).values()
     if not nodes or len(nodes) < len(image.brokers):
         return None
-    return {name: text_of(choose([node[name] for node in nodes])) or "" for name, choose in _KEEPS_MOST.items()}
+    return {name: text_of(choose([node[name] for node in nodes])) or "" for name, choose in _MAX_KEEPS.items()}
 
 
 def differing_settings(image: MetadataImage) -> dict[str, dict[int, str]]:
@@ -165,7 +165,7 @@ class InheritedDefaults:
         changes: dict[str, str] = {}
         report: list[str] = []
         for name, text in former.items():
-            if name not in _KEEPS_MOST or all(text_of(start[name]) == text for start in starts):
+            if name not in _MAX_KEEPS or all(text_of(start[name]) == text for start in starts):
                 continue
             if name in _ONLY_AT_START:
                 report.append(f"The cluster had {name}={text}: start each node with this setting")

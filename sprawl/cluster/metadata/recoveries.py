@@ -92,5 +92,5 @@ def above_lost_schemas(highest_known: int, recovery_id: str = "0") -> int:
     return min(floor, (highest_known + _LARGEST_SCHEMA_ID) // 2)
 
 
-def _at_random(least: int, recovery_id: str) -> int:
-    return least + int(recovery_id, 16) % least
+def _at_random(minimum: int, recovery_id: str) -> int:
+    return minimum + int(recovery_id, 16) % minimum

@@ -126,8 +126,8 @@ def broker_record(broker: BrokerImage) -> RegisterBrokerRecord:
             for each in broker.listeners
         ],
         features=[
-            BrokerFeature(name=name, min_supported_version=least, max_supported_version=greatest)
-            for name, (least, greatest) in broker.features.items()
+            BrokerFeature(name=name, min_supported_version=minimum, max_supported_version=greatest)
+            for name, (minimum, greatest) in broker.features.items()
         ],
         rack=broker.rack,
         fenced=broker.fenced,

@@ -21,7 +21,7 @@ log = logging.getLogger("sprawl.raft.last_contact")
 
 _FILE: Final = "last-contact"
 _SECONDS: Final = 5.0
-_MOST_BYTES: Final = 4000
+_MAX_BYTES: Final = 4000
 _DIGITS: Final = 16
 
 
@@ -50,7 +50,7 @@ def last_contact_ms(files: FileSystem, directory: str) -> int:
 
 def _append(files: FileSystem, path: str, time_ms: int) -> None:
     with closing(files.open(path, create=True)) as file:
-        if file.size > _MOST_BYTES:
+        if file.size > _MAX_BYTES:
             file.truncate(0)
         file.append([_line(b"%0*d" % (_DIGITS, time_ms))])
 

@@ -31,7 +31,7 @@ log = logging.getLogger("sprawl.quorum.metadata_log")
 _READ_BYTES: Final = 4 * 1024 * 1024
 _DAMAGED: Final = ".damaged"
 _ACKNOWLEDGED: Final = "acknowledged"
-_ACKNOWLEDGED_MOST_BYTES: Final = 64 * 1024
+_MAX_ACKNOWLEDGED_BYTES: Final = 64 * 1024
 
 
 class MetadataLogError(OSError):
@@ -359,7 +359,7 @@ class Acknowledged:
         try:
             if self._file is None:
                 self._file = self._files.open(self.path, create=True)
-            if self._file.size > _ACKNOWLEDGED_MOST_BYTES:
+            if self._file.size > _MAX_ACKNOWLEDGED_BYTES:
                 self._file.truncate(0)
             self._file.append([_line(b"%020d" % offset)])
             self._noted = offset

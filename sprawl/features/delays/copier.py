@@ -222,7 +222,7 @@ class DelayCopier:
     async def _deliver(self, partition: Partition, plan: CopyPlan, now_ms: int) -> bool:
         """Copies the next records that are due. Returns False if there are none. Raises `ApiError`, `ClientError`."""
         target, config = self._target()
-        copies = plan.next(now_ms, _most_bytes(config, partition.config))
+        copies = plan.next(now_ms, _max_bytes(config, partition.config))
         if copies is not None:
             async with self._transaction(partition, plan, copies):
                 await self._copy(partition, plan, copies.records, now_ms, target, config)
@@ -237,7 +237,7 @@ class DelayCopier:
         offset, read = await self._piece(partition, plan.start(), plan.early_until)
         after_ms = partition.config.sprawl_deliver_after_ms
         records = await self._runtime.in_thread(partial(delayed_in, read, offset, after_ms))
-        if copies := plan.clear(records, read.next_offset, _most_bytes(config, partition.config)):
+        if copies := plan.clear(records, read.next_offset, _max_bytes(config, partition.config)):
             async with self._transaction(partition, plan, copies):
                 await self._copy(partition, plan, copies.records, now_ms, target, config)
         return True
@@ -250,7 +250,7 @@ class DelayCopier:
         offset, read = await self._piece(partition, plan.start(), self._move_until)
         after_ms = partition.config.sprawl_deliver_after_ms
         waiting = await self._runtime.in_thread(partial(waiting_in, read, offset, after_ms, plan.progress.place))
-        if copies := plan.clear([delayed for delayed, _ in waiting], read.next_offset, _most_bytes(partition.config)):
+        if copies := plan.clear([delayed for delayed, _ in waiting], read.next_offset, _max_bytes(partition.config)):
             moved = [record for _, record in waiting[: len(copies.records)]]
             async with self._transaction(partition, plan, copies):
                 await self._producer.write(self._source(), partial(moved_batch, moved, copies.records[0].codec))
@@ -389,7 +389,7 @@ class DelayCopier:
             self._log_start = partition.delete_records(plan.start())
 
 
-def _most_bytes(*topics: TopicConfig) -> int:
+def _max_bytes(*topics: TopicConfig) -> int:
     """Returns a size of batches that all these topics take."""
     return min(_BATCH_BYTES, *(topic.max_batch_bytes // 2 for topic in topics))
 

@@ -19,8 +19,8 @@ from typing import Final, Self
 
 from sprawl.features.delays.delay_index import DelayedRecord, DelayIndex, DuePlace, hour_of
 
-_MOST_RECORDS: Final = 1000
-_MOST_OVERDUE_BYTES: Final = 1024 * 1024
+_MAX_RECORDS: Final = 1000
+_MAX_OVERDUE_BYTES: Final = 1024 * 1024
 _NEVER_MS: Final = 2**62
 _SPARSE: Final = 10
 
@@ -85,7 +85,7 @@ class CopyPlan:
     def may_read(self) -> bool:
         """Returns False while enough overdue records wait in memory."""
         overdue = self._overdue
-        return len(overdue) < _MOST_RECORDS and sum(len(record.rest) for record in overdue) < _MOST_OVERDUE_BYTES
+        return len(overdue) < _MAX_RECORDS and sum(len(record.rest) for record in overdue) < _MAX_OVERDUE_BYTES
 
     def __len__(self) -> int:
         return len(self.waiting) + len(self._overdue)
@@ -115,10 +115,10 @@ class CopyPlan:
         self.waiting.add(new)
         self.read_until = next_offset
 
-    def next(self, now_ms: int, most_bytes: int) -> Copies | None:
+    def next(self, now_ms: int, max_bytes: int) -> Copies | None:
         """Returns the next transaction; None if nothing is due. All committed records must be known by `learn`, unless
         `may_read` is False."""
-        overdue = _fitting(self._overdue, most_bytes)
+        overdue = _fitting(self._overdue, max_bytes)
         start = self.start()
         if len(overdue) < len(self._overdue):
             progress = self._progress(start, self._overdue[len(overdue)].offset, self.progress.place)
@@ -128,7 +128,7 @@ class CopyPlan:
         due: list[DelayedRecord] = []
         for record in self.waiting.due(self.progress.place, now_ms):
             size += record.size
-            is_full = len(overdue) + len(due) >= _MOST_RECORDS or size > most_bytes
+            is_full = len(overdue) + len(due) >= _MAX_RECORDS or size > max_bytes
             if is_full and (overdue or due) and record.place != place:
                 break
             due.append(record)
@@ -167,7 +167,7 @@ class CopyPlan:
         """Returns True if records before an offset may wait, and the index has all of them."""
         return not self._overdue and self.progress.read <= self.read_until and self.start() < until <= self.read_until
 
-    def clear(self, records: Iterable[DelayedRecord], next_offset: int, most_bytes: int) -> Copies | None:
+    def clear(self, records: Iterable[DelayedRecord], next_offset: int, max_bytes: int) -> Copies | None:
         """Returns a transaction with the first waiting records, in log order; None if none of `records` waits.
 
         `records`: all from `start()` up to `next_offset`, for which `may_clear` holds."""
@@ -178,7 +178,7 @@ class CopyPlan:
         if not waiting:
             self._cleared = next_offset
             return None
-        first = _fitting(waiting, most_bytes)
+        first = _fitting(waiting, max_bytes)
         start = next_offset if len(first) == len(waiting) else waiting[len(first)].offset
         return Copies(first, 0, first, self._progress(start, self.read_until, place))
 
@@ -196,11 +196,11 @@ class CopyPlan:
         return CopyProgress(start, read, place, early=self.early_until)
 
 
-def _fitting(records: list[DelayedRecord], most_bytes: int) -> list[DelayedRecord]:
+def _fitting(records: list[DelayedRecord], max_bytes: int) -> list[DelayedRecord]:
     """Returns the first records that fit into a transaction, and at least one."""
     size = 0
     for count, record in enumerate(records):
         size += record.size
-        if count and (count == _MOST_RECORDS or size > most_bytes):
+        if count and (count == _MAX_RECORDS or size > max_bytes):
             return records[:count]
     return records[:]

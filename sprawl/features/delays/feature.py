@@ -45,7 +45,7 @@ class DelaysFeature(OptionalFeature):
         delivered at once. Raises `ApiError`."""
         name, now = query.topic, query.now
         check_access(self._authorizer, requester, Operation.ALTER if now else Operation.DESCRIBE, topic(name))
-        partitions = [] if self.service is None else await self.service.due(name, query.most, now=now)
+        partitions = [] if self.service is None else await self.service.due(name, query.maximum, now=now)
         if now and (done := [f"{name}-{row.id}" for row in partitions if not row.problem]):
             self._audit.done(requester, "records-delivered", done)
         return partitions

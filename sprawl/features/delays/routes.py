@@ -34,7 +34,7 @@ class DelayRoutes(HttpRoutes):
         """Deliver all waiting records of a delay topic at once. Returns what was waiting."""
         return await self._due(call, topic, _HOURS, now=True)
 
-    async def _due(self, call: ApiCall, topic: str, most: int, *, now: bool) -> DueRecords:
+    async def _due(self, call: ApiCall, topic: str, maximum: int, *, now: bool) -> DueRecords:
         cluster = self._cluster
         count = len(cluster.visible.one(call.caller, topic).topic.partitions)
         target = topic_settings(cluster.services.image(), topic).delivers_to
@@ -42,18 +42,18 @@ class DelayRoutes(HttpRoutes):
             raise Problem(409, f"{topic} is no delay topic: it has no setting {DELIVER_TO}")
         until = cluster.runtime.clock.monotonic() + _SECONDS
         while True:  # a new topic or a new leader needs a moment
-            answers = await cluster.calls.ask(DUE, DueQuery(topic, most, now=False), call.caller)
+            answers = await cluster.calls.ask(DUE, DueQuery(topic, maximum, now=False), call.caller)
             counted = {partition.id for partition in answers.rows() if partition.records is not None}
             if len(counted) == count or answers.silent or cluster.runtime.clock.monotonic() >= until:
                 break
             await sleep(_PAUSE)
         if now:
-            answers = await cluster.calls.ask(DUE, DueQuery(topic, most, now=True), call.caller)
+            answers = await cluster.calls.ask(DUE, DueQuery(topic, maximum, now=True), call.caller)
         call.silent.update(answers.silent)
-        return summed(target, {partition.id: partition for partition in answers.rows()}, count, most)
+        return summed(target, {partition.id: partition for partition in answers.rows()}, count, maximum)
 
 
-def summed(target: str, partitions: Mapping[int, DuePartition], count: int, most: int) -> DueRecords:
+def summed(target: str, partitions: Mapping[int, DuePartition], count: int, maximum: int) -> DueRecords:
     """Joins the answers of the leaders. The topic has `count` partitions."""
     hours = Counter[int]()
     records = 0
@@ -69,7 +69,7 @@ def summed(target: str, partitions: Mapping[int, DuePartition], count: int, most
             hours.update(dict(partition.hours))
             if problem := partition.problem or partition.refused:
                 problems.append(DueProblem(index, problem))
-    first = [DueHour(start, number) for start, number in sorted(hours.items())[:most]]
+    first = [DueHour(start, number) for start, number in sorted(hours.items())[:maximum]]
     late = [partition.late_seconds for partition in partitions.values() if partition.late_seconds is not None]
     latest = max(late) if len(late) == count or any(late) else None
     return DueRecords(target, records, first, records - sum(hour.records for hour in first), latest, problems)

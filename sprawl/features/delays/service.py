@@ -80,7 +80,7 @@ class DelayService:
             await self._follow(frozenset())
             await self._close_store()
 
-    async def due(self, topic: str, most: int, *, now: bool) -> list[DuePartition]:
+    async def due(self, topic: str, maximum: int, *, now: bool) -> list[DuePartition]:
         """Describes the partitions of a topic that this node leads, each with its first `most` hours. With `now`, it
         then has their records delivered at once."""
         copiers = {led.partition: copier for led, copier in self.copiers.items() if led.topic == topic}
@@ -88,7 +88,7 @@ class DelayService:
             DuePartition(
                 id=index,
                 records=copier.records,
-                hours=nsmallest(most, copier.hours().items()),
+                hours=nsmallest(maximum, copier.hours().items()),
                 late_seconds=copier.late_seconds,
                 problem=copier.problem,
                 refused=copier.refused,

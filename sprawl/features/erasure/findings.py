@@ -21,8 +21,8 @@ from sprawl.storage.cleanup.walking import whole_batches
 from sprawl_protocol.errors import ProtocolError
 from sprawl_protocol.records import Record, check_crc, headers
 
-_MOST_LISTINGS: Final = 6
-_MOST_GAPS: Final = 20
+_MAX_LISTINGS: Final = 6
+_MAX_GAPS: Final = 20
 _MASKED_KEYS: Final = (
     "records with masked keys were not searched: run the check as a user who may alter the topics that the dead "
     "letters came from"
@@ -62,7 +62,7 @@ class KeyFindings:
         return KeyInFiles(list(self._values.values()), [*self._gaps, *masked, *self._key.doubts()])
 
     def note_gap(self, reason: str) -> None:
-        if len(self._gaps) < _MOST_GAPS:
+        if len(self._gaps) < _MAX_GAPS:
             self._gaps.append(f"node {self._node_id}: {reason}")
 
     async def search_each(
@@ -72,7 +72,7 @@ class KeyFindings:
 
         Goes backwards, because compaction moves the records of segments into the first one."""
         seen: set[str] = set()
-        for attempt in range(_MOST_LISTINGS):
+        for attempt in range(_MAX_LISTINGS):
             vanished = ""
             for name in sorted(set(await listing()) - seen, reverse=True):
                 seen.add(name)

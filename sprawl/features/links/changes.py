@@ -133,8 +133,8 @@ def promote_topic(
     if follows and not lost:
         records.append(remember_retention(mirror.link, image.topics[topic].id, canonical(TOPIC_DEFINITIONS, taken)))
     present = image.topics[topic]
-    least = {(present.id, partition.index): partition.leader_epoch + 1 for partition in present.partitions}
-    return replace(admission, records=records + raise_epochs(image, least))
+    minimum = {(present.id, partition.index): partition.leader_epoch + 1 for partition in present.partitions}
+    return replace(admission, records=records + raise_epochs(image, minimum))
 
 
 def _has_promoted(image: MetadataImage, link: str) -> bool:
@@ -317,10 +317,10 @@ def mark_stale(image: MetadataImage, topic: str, reason: str) -> list[MetadataRe
     return _store(image, topic, replace(mirror, stale=reason)) if mirror.is_mirror and not mirror.stale else []
 
 
-def raise_epochs(image: MetadataImage, least: Mapping[TopicIdPartition, int]) -> list[MetadataRecord]:
+def raise_epochs(image: MetadataImage, minimum: Mapping[TopicIdPartition, int]) -> list[MetadataRecord]:
     """Begins a new leader epoch of the same leader, where the present one is below `least`."""
     records: list[MetadataRecord] = []
-    for (topic_id, index), epoch in least.items():
+    for (topic_id, index), epoch in minimum.items():
         partition = image.partition(topic_id, index)
         if partition is not None and partition.leader_epoch < epoch:
             raised = _ahead_of(epoch)

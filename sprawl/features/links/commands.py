@@ -462,5 +462,5 @@ def link_delete(
         show_rows(link.topics, output)
         click.echo("the link is still there; --yes deletes it", err=True)
         return
-    ask(where, "DELETE", f"{path}?force=true" if force else path, least_seconds=2 * _PATIENCE, answer=object)
+    ask(where, "DELETE", f"{path}?force=true" if force else path, min_seconds=2 * _PATIENCE, answer=object)
     report(f"deleted the link {name}; its topics stay as read-only copies", [LinkName(name)], output)

@@ -14,10 +14,10 @@ from sprawl.base.contract import link_calls
 from sprawl.base.contract.calls import A, NodeCall, NoQuery, Q
 from sprawl.base.contract.link_calls import (
     GapReport,
-    LeastEpochs,
     LinkProgress,
     LinkQuery,
     LowProducer,
+    MinEpochs,
     MirrorGap,
     MirrorProblem,
     NewLinkOrder,
@@ -335,8 +335,8 @@ class LinksFeature(OptionalFeature):
         finally:
             self._asking.remove((node, channel))
 
-    async def _raise_epochs(self, least: Mapping[TopicIdPartition, int]) -> None:
-        epochs = LeastEpochs([(topic_id, index, epoch) for (topic_id, index), epoch in least.items()])
+    async def _raise_epochs(self, minimum: Mapping[TopicIdPartition, int]) -> None:
+        epochs = MinEpochs([(topic_id, index, epoch) for (topic_id, index), epoch in minimum.items()])
         await self._metadata.calls.ask_controller(link_calls.RAISE_EPOCHS, epochs)
 
     async def _mark(self, call: NodeCall[MirrorProblem, None], event: str, partition: Partition, reason: str) -> None:

@@ -144,7 +144,7 @@ class MirrorFetcher:
         self._events = events
         self._clock = clock
         pace = FetchPace(
-            _WAIT_MS, max_bytes=rate.most_bytes(_MAX_BYTES), partition_max_bytes=rate.most_bytes(_PARTITION_MAX_BYTES)
+            _WAIT_MS, max_bytes=rate.max_bytes(_MAX_BYTES), partition_max_bytes=rate.max_bytes(_PARTITION_MAX_BYTES)
         )
         self._requests = FetchRequests(-1, pace)
         self._followed = FollowedPartitions[MirrorPartition](self._requests, clock, _BACKOFF)

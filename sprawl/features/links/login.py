@@ -29,7 +29,7 @@ _CLIENT: Final = "sasl.oauthbearer.client.credentials.client"
 EXTENSION: Final = "extension_"
 """Prefix of options in `sasl.jaas.config` that are sent with the token."""
 _SECONDS: Final = 10.0
-_MOST_BYTES: Final = 64 * 1024
+_MAX_BYTES: Final = 64 * 1024
 _USED_PART: Final = 0.5
 """Part of a token's life in which logins use it."""
 
@@ -140,7 +140,7 @@ class LinkLogin:
                     "POST",
                     urlsplit(grant.url),
                     urlencode(form).encode(),
-                    most_bytes=_MOST_BYTES,
+                    max_bytes=_MAX_BYTES,
                     headers=[("Authorization", f"Basic {basic}")],
                     content_type="application/x-www-form-urlencoded",
                 )

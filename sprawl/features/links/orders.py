@@ -12,8 +12,8 @@ from sprawl.base.contract.link_calls import (
     AlterLinkOrder,
     HomeOrder,
     KnownLink,
-    LeastEpochs,
     LinkQuery,
+    MinEpochs,
     MirrorProblem,
     NewLinkOrder,
 )
@@ -216,6 +216,6 @@ class LinkOrders:
             lambda context: changes.stop_mirror(context.image, report.topic, MirrorState.DIVERGED, report.reason)
         )
 
-    async def raise_epochs(self, order: LeastEpochs) -> None:
-        least = {(topic_id, index): epoch for topic_id, index, epoch in order.epochs}
-        await self._controller.commit(lambda context: changes.raise_epochs(context.image, least))
+    async def raise_epochs(self, order: MinEpochs) -> None:
+        minimum = {(topic_id, index): epoch for topic_id, index, epoch in order.epochs}
+        await self._controller.commit(lambda context: changes.raise_epochs(context.image, minimum))

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from typing import Final
 
-_LEAST_BYTES: Final = 64 * 1024
+_MIN_BYTES: Final = 64 * 1024
 
 
 class LinkRate:
@@ -20,9 +20,9 @@ class LinkRate:
         """Bytes that were copied here."""
         self._paid_at = 0.0
 
-    def most_bytes(self, usual: int) -> int:
+    def max_bytes(self, usual: int) -> int:
         """Returns the size of an answer that costs no more than half a second."""
-        return usual if self._limit < 0 else max(min(usual, self._limit // 2), _LEAST_BYTES)
+        return usual if self._limit < 0 else max(min(usual, self._limit // 2), _MIN_BYTES)
 
     def spend(self, size: int, now: float) -> float:
         """Notes copied bytes. Returns the seconds for which no others may be asked for."""

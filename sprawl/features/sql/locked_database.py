@@ -77,7 +77,7 @@ class LockedDatabase:
             view = _LATEST_ROWS.format(rows=content, places=quoted_name(places)) if name[0] == LATEST else content
             self._connection.execute(f"CREATE VIEW {'.'.join(map(quoted_name, name))} AS {view}")
 
-    def run(self, query: str, *, seconds: float, rows: int, most_bytes: int) -> Result:
+    def run(self, query: str, *, seconds: float, rows: int, max_bytes: int) -> Result:
         """Raises `duckdb.Error`."""
         paths = ", ".join(map(quoted_text, self._files))
         self._connection.execute(f"SET allowed_paths = [{paths}]")
@@ -85,7 +85,7 @@ class LockedDatabase:
         timer = Timer(seconds, self._connection.interrupt)
         timer.start()
         try:
-            return result_of(self._connection, query, rows, most_bytes)
+            return result_of(self._connection, query, rows, max_bytes)
         finally:
             timer.cancel()
 

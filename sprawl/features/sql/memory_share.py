@@ -7,9 +7,9 @@ from pathlib import Path
 from typing import Final
 
 _MIB: Final = 1024 * 1024
-_LEAST: Final = 256 * _MIB
+_MINIMUM: Final = 256 * _MIB
 """Python, Arrow and DuckDB take 100 MB before the first record."""
-_MOST: Final = 1024 * _MIB
+_MAXIMUM: Final = 1024 * _MIB
 _SHARE: Final = 4
 RESERVED_BYTES: Final = 1024 * _MIB
 """Address space that threads and allocators may reserve without using it."""
@@ -18,7 +18,7 @@ RESERVED_BYTES: Final = 1024 * _MIB
 def memory_share(root: str = "") -> int:
     """Returns a quarter of what this machine or container has, within limits. `root` replaces the root directory in
     tests."""
-    return min(max(min(_limits(root), default=_MOST) // _SHARE, _LEAST), _MOST)
+    return min(max(min(_limits(root), default=_MAXIMUM) // _SHARE, _MINIMUM), _MAXIMUM)
 
 
 def record_bytes(share: int) -> int:
@@ -28,7 +28,7 @@ def record_bytes(share: int) -> int:
 
 def queries_at_once(root: str = "") -> int:
     """Returns 1 where the least memory of two queries would be more than half of all."""
-    return 2 if min(_limits(root), default=_MOST) >= _LEAST * _SHARE else 1
+    return 2 if min(_limits(root), default=_MAXIMUM) >= _MINIMUM * _SHARE else 1
 
 
 def _limits(root: str) -> Iterator[int]:

@@ -151,7 +151,7 @@ class TopicSize:
 
     bytes: int
     """Memory that the records of all topics take."""
-    most: int
+    maximum: int
     """Memory that they may take."""
     answer: Buffer
     """A message of `sprawl.features.tables.conversion`."""

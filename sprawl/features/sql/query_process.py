@@ -118,7 +118,7 @@ class QueryProcess:
         try:
             for topic in self._topics:
                 topic.add_to(database)
-            result = database.run(self._query, seconds=request.seconds, rows=request.rows, most_bytes=request.bytes)
+            result = database.run(self._query, seconds=request.seconds, rows=request.rows, max_bytes=request.bytes)
         finally:
             database.close()
             self._forget()

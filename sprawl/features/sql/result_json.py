@@ -39,15 +39,15 @@ class Result:
     is_cut: bool
 
 
-def result_of(connection: duckdb.DuckDBPyConnection, query: str, most_rows: int, most_bytes: int) -> Result:
+def result_of(connection: duckdb.DuckDBPyConnection, query: str, max_rows: int, max_bytes: int) -> Result:
     """Raises `duckdb.Error`."""
     try:
         relation = connection.sql(query)
         columns = [(name, str(kind)) for name, kind in zip(relation.columns, relation.types, strict=True)]
         casts = [f"#{at}::{_readable(kind)} AS c{at}" for at, kind in enumerate(relation.types, 1)]
-        connection.register(_RESULT, relation.project(", ".join(casts)).limit(most_rows + 1))
+        connection.register(_RESULT, relation.project(", ".join(casts)).limit(max_rows + 1))
         connection.execute(f"FROM {quoted_name(_RESULT)}")
-        return _read(connection, columns, relation.types, most_rows, most_bytes)
+        return _read(connection, columns, relation.types, max_rows, max_bytes)
     except (duckdb.InterruptException, duckdb.OutOfMemoryException):
         raise
     except duckdb.Error:
@@ -59,8 +59,8 @@ def _read(
     connection: duckdb.DuckDBPyConnection,
     columns: list[tuple[str, str]],
     types: Sequence[Any],
-    most_rows: int,
-    most_bytes: int,
+    max_rows: int,
+    max_bytes: int,
 ) -> Result:
     """Fetches few rows at a time, because DuckDB's limit does not count the objects of Python."""
     rows: list[str] = []
@@ -73,7 +73,7 @@ def _read(
             ]
             text = json.dumps(list(map(_value, cells)), ensure_ascii=False)
             size += len(text)
-            if rows and (len(rows) == most_rows or size > most_bytes):
+            if rows and (len(rows) == max_rows or size > max_bytes):
                 return Result(columns, rows, is_cut=True)
             rows.append(text)
     return Result(columns, rows, is_cut=False)

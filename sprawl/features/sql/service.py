@@ -70,8 +70,8 @@ class SqlService:
         user: Requester,
         query: str,
         access: TopicAccess,
-        most_rows: int,
-        most_records: int | None,
+        max_rows: int,
+        max_records: int | None,
         quota: ReadQuota | None = None,
     ) -> QueryAnswer:
         """Raises `QueryError`, `QuotaUsedUp`, `ApiError`, and what `access` raises."""
@@ -84,9 +84,9 @@ class SqlService:
             schemas = self._schemas()
             file_bytes = record_bytes(self._processes.memory_bytes)
             sources = QuerySources(
-                self._cluster, self._runtime.clock, schemas, await self._tables(), most_records, file_bytes, quota
+                self._cluster, self._runtime.clock, schemas, await self._tables(), max_records, file_bytes, quota
             )
-            rows, topics = await run_query(query, sources, process, access, most_rows)
+            rows, topics = await run_query(query, sources, process, access, max_rows)
         if quota is not None:
             quota.charge_answer(len(rows.rows))
         return QueryAnswer(rows, topics, self._runtime.clock.monotonic() - began)
@@ -100,7 +100,7 @@ async def run_query(
     sources: QuerySources,
     process: Conversation,
     access: TopicAccess,
-    most_rows: int,
+    max_rows: int,
     *,
     samples: bool = False,
 ) -> tuple[QueryRows, list[QueriedTopic]]:
@@ -120,7 +120,7 @@ async def run_query(
         names = [use.name for use in uses[topic]]
         wanted = WantedRecords(names) if others else WantedRecords(names, first.since_ms, first.keys)
         is_latest = all(use.is_latest for use in uses[topic])
-        limit = sources.most_records or (_ANY_NUMBER if is_latest else _RECORDS)  # an old record may be a key's newest
+        limit = sources.max_records or (_ANY_NUMBER if is_latest else _RECORDS)  # an old record may be a key's newest
         report = await TopicReading(sources, process, access, topic, settings[topic], limit).read(wanted)
         is_joined = len(uses) > 1 and not any(use.is_latest for use in uses[topic])
         report.has_old_versions = is_joined and settings[topic].compacts
@@ -131,11 +131,11 @@ async def run_query(
                 sample = TopicReading(sources, process, access, topic, settings[topic], min(limit, _SAMPLE_RECORDS))
                 await sample.read(WantedRecords())
     try:
-        run = RunQuery(_QUERY_SECONDS, most_rows, _ANSWER_BYTES)
+        run = RunQuery(_QUERY_SECONDS, max_rows, _ANSWER_BYTES)
         return await process.ask(run, QueryRows, _QUERY_SECONDS + _GRACE), reports
     except QueryError as problem:
         if problem.is_unknown_name and is_bounded and not samples:
-            return await run_query(query, sources, process, access, most_rows, samples=True)
+            return await run_query(query, sources, process, access, max_rows, samples=True)
         raise QueryError(_explained(problem, reports, access), is_limit=problem.is_limit) from None
 
 

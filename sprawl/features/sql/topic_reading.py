@@ -69,8 +69,8 @@ _ENCODED_KEY: Final = "00"
 _SAMPLE: Final = 100
 """Records that tell how many others have a place in the memory."""
 _FIRST_RECORDS: Final = 100_000
-_LEAST_RECORDS: Final = 100
-_LEAST_PART: Final = 0.05
+_MIN_RECORDS: Final = 100
+_MIN_PART: Final = 0.05
 """Part of the limit that is worth another look for the time since which so many records exist."""
 _SECONDS: Final = 15.0
 """Time after which a query reads no further back. It reads the first records also on a busy machine."""
@@ -85,9 +85,9 @@ class QuerySources:
     clock: Clock
     schemas: CompiledSchemas
     tables: NodeTables | None
-    most_records: int | None
+    max_records: int | None
     """The user's limit for the records that are read directly from a topic."""
-    most_file_bytes: int
+    max_file_bytes: int
     """Limit of the files that are read from a bucket."""
     quota: ReadQuota | None = None
 
@@ -110,9 +110,9 @@ class TopicReading:
         access: TopicAccess,
         topic: str,
         config: TopicConfig,
-        most_records: int,
+        max_records: int,
     ) -> None:
-        self._most_records = most_records
+        self._max_records = max_records
         self._sources = sources
         self._process = process
         self._clock = sources.clock
@@ -129,7 +129,7 @@ class TopicReading:
         self._report = QueriedTopic(topic)
         self._invalid_in_table = 0
         self._bytes = 0
-        self._most_bytes = 0
+        self._max_bytes = 0
         self._schema: int | None = None
         """Id of the schema that all values have; None if each names its own."""
 
@@ -161,7 +161,7 @@ class TopicReading:
     async def _read_newest(self) -> None:
         records = self._records
         if records.left:
-            await records.sample(min(_SAMPLE, self._most_records), self._take)
+            await records.sample(min(_SAMPLE, self._max_records), self._take)
         deadline = self._clock.monotonic() + _SECONDS
         count = self._next_count(_FIRST_RECORDS)
         while records.left and count:
@@ -263,7 +263,7 @@ class TopicReading:
         size = 0
         for file in reversed(files):
             size += file.size
-            if size > self._sources.most_file_bytes:
+            if size > self._sources.max_file_bytes:
                 break
             await self._process.ask(AddFile(await table.rows.read(file)), Done)
             loaded.append(file)
@@ -281,9 +281,9 @@ class TopicReading:
         read = self._report.records
         if not read:
             return wanted
-        fitting = (self._most_bytes - self._bytes) * read // max(self._bytes, 1)
-        allowed = self._most_records - read
-        is_full = fitting < _LEAST_RECORDS or allowed < self._most_records * _LEAST_PART
+        fitting = (self._max_bytes - self._bytes) * read // max(self._bytes, 1)
+        allowed = self._max_records - read
+        is_full = fitting < _MIN_RECORDS or allowed < self._max_records * _MIN_PART
         return 0 if is_full else min(wanted, allowed, fitting)
 
     async def _take(self, fetched: Fetched, end: int) -> int:
@@ -309,7 +309,7 @@ class TopicReading:
         answer = await self._say(ForTopic(b"".join(pack(message))))
         assert isinstance(answer, TopicSize), "the process answers messages for a topic"
         self._bytes = answer.bytes
-        self._most_bytes = answer.most
+        self._max_bytes = answer.maximum
         return unpack(bytes(answer.answer))
 
     async def _say(self, message: QueryMessage, *, needs_schemas: bool = True) -> QueryMessage:

@@ -82,7 +82,7 @@ class TopicRecords:
         await asyncio.gather(*(self._open(group, known, since_ms) for group in self._groups))
 
     def _reader(self, partitions: Iterable[int]) -> TopicReader:
-        room = _TURN_BYTES if self._quota is None else self._quota.most_bytes(_TURN_BYTES)
+        room = _TURN_BYTES if self._quota is None else self._quota.max_bytes(_TURN_BYTES)
         return TopicReader(_SomePartitions(self._cluster, partitions), self._topic, room, self._find_in_file)
 
     async def _open(self, group: _Group, known: Mapping[int, int], since_ms: int | None) -> None:

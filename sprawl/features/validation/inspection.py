@@ -16,7 +16,7 @@ from sprawl.broker.reading.left_out import LeftOut
 from sprawl_protocol.records import Record
 
 _LONGEST_REASON: Final = 500
-_MOST_FAULTS: Final = 100_000
+_MAX_FAULTS: Final = 100_000
 """Wrong records, and unknown ids, after which an inspection ends. A small batch may have millions."""
 
 
@@ -97,7 +97,7 @@ def inspect_records(
             if fault := _fault_of(record, topic, rule, verdicts, inspection):
                 inspection.faults.append(RecordFault(index, rule.part, *fault))
                 break
-        if inspection.is_slow or len(inspection.faults) + len(inspection.in_doubt) >= _MOST_FAULTS:
+        if inspection.is_slow or len(inspection.faults) + len(inspection.in_doubt) >= _MAX_FAULTS:
             break
     return inspection
 

@@ -9,8 +9,8 @@ from sprawl.base.contract.fields import with_fields
 from sprawl.base.contract.topic_activity import NodeSchemaRefusal, SchemaRefusal
 
 _REASONS_OF_TOPIC: Final = 20
-_MOST_TOPICS: Final = 1000
-_MOST_COUNTERS: Final = 1000
+_MAX_TOPICS: Final = 1000
+_MAX_COUNTERS: Final = 1000
 _OTHER: Final = ("other", "other")
 _WITHHELD: Final = "the reason may quote the record, and is shown once the refusing node is upgraded"
 
@@ -29,14 +29,14 @@ class SchemaRefusals:
     def note(self, topic: str, refusal: SchemaRefusal) -> None:
         """Adds the refusal to an earlier one of the same client with the same reason."""
         labels = (topic, refusal.client_id)
-        self.counts[labels if labels in self.counts or len(self.counts) < _MOST_COUNTERS else _OTHER] += refusal.records
+        self.counts[labels if labels in self.counts or len(self.counts) < _MAX_COUNTERS else _OTHER] += refusal.records
         reasons = self._latest.pop(topic, OrderedDict())
         self._latest[topic] = reasons
         cause = with_fields(refusal, records=0, latest=0)
         reasons[cause] = with_fields(refusal, records=reasons.pop(cause, cause).records + refusal.records)
         if len(reasons) > _REASONS_OF_TOPIC:
             reasons.popitem(last=False)
-        if len(self._latest) > _MOST_TOPICS:
+        if len(self._latest) > _MAX_TOPICS:
             self._latest.popitem(last=False)
 
     def of(self, topic: str) -> list[SchemaRefusal]:

@@ -39,9 +39,9 @@ _COMPRESSED_AT_ONCE: Final = 256 * 1024
 """Size of records that the slowest codec decompresses in about a millisecond."""
 _RECORDS_AT_ONCE: Final = 12_000
 """Records whose ids are read before other requests get a turn: about 2 ms in large batches."""
-_MOST_REFUSED_IDS: Final = 8
+_MAX_REFUSED_IDS: Final = 8
 """Wrong ids of a batch about which the registry is asked. Binary data without ids can look like thousands."""
-_MOST_REASONS: Final = 1000
+_MAX_REASONS: Final = 1000
 """Wrong records of a batch that get a message of their own."""
 
 
@@ -122,7 +122,7 @@ class SchemaValidator:
         """Adds the verdicts. Raises `RegistryError`."""
         refused = 0
         for use in sorted(uses, key=str):
-            if refused < _MOST_REFUSED_IDS:
+            if refused < _MAX_REFUSED_IDS:
                 verdicts[use] = await self._ask(use)
                 refused += bool(verdicts[use].refusal)
             else:
@@ -152,7 +152,7 @@ class SchemaValidator:
         )
         self._refusals.note(topic, refusal)
         self._warn(topic, client, public.message)
-        reasons = {fault.batch_index: fault.message for fault in faults[:_MOST_REASONS]}
+        reasons = {fault.batch_index: fault.message for fault in faults[:_MAX_REASONS]}
         return RecordsRefused(
             ErrorCode.INVALID_RECORD, first.message, tuple(fault.batch_index for fault in faults), reasons
         )

@@ -20,7 +20,7 @@ from sprawl_protocol.errors import ApiError, ErrorCode
 MOVED: Final = "balance"
 OUTCOME: Final = "balance-outcome"
 CHECKED: Final = "balance-check"
-_MOST: Final = 1000
+_MAXIMUM: Final = 1000
 _REPORTED_MINUTES: Final = 2
 """Time until nodes have reported a whole minute after a move."""
 
@@ -149,7 +149,7 @@ class MoveJournal:
 
     def add(self, made: BalancerMove) -> None:
         self._made[made.id] = made
-        while len(self._made) > _MOST:
+        while len(self._made) > _MAXIMUM:
             del self._made[next(iter(self._made))]
 
     def came(self, id_: str, used: tuple[float, float]) -> None:

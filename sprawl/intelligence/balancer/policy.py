@@ -39,7 +39,7 @@ _SOURCES: Final = 3
 _NOTHING: Final = 1e-9
 _EMPTIER: Final = 1e-4
 """Among moves with the same gain, this prefers the emptier target."""
-_LEAST_RELIEF: Final = 0.03
+_MIN_RELIEF: Final = 0.03
 _LEADER_GAIN: Final = 0.003
 """Least gain in pressure (`projection`) for which a leader moves. A node at a tenth of its capacity above the limit, at
 one horizon, counts 0.1."""
@@ -166,21 +166,21 @@ class BalancingPolicy:
                 return True
         return False
 
-    def _ease(self, draft: _PlanDraft, goal: Goal, find: Finder, least_gain: float) -> bool:
+    def _ease(self, draft: _PlanDraft, goal: Goal, find: Finder, min_gain: float) -> bool:
         """Makes the move with the greatest relief. Returns False if no move gains enough without worsening
         earlier goals."""
         projection = draft.projections[goal]
         pressure = projection.pressure()
         best: tuple[float, Candidates, int, int] | None = None
         for source in np.argsort(-pressure)[:_SOURCES]:
-            if pressure[source] <= least_gain:
+            if pressure[source] <= min_gain:
                 break
             found = self._allowed(draft, find(draft.cluster, int(source)))
             if not len(found.partitions):
                 continue
             gains = self._gains(draft, goal, int(source), found)
             first = int((gains - _EMPTIER * projection.fullness().max(axis=0)[found.targets]).argmax())
-            if gains[first] > (best[0] if best else least_gain):
+            if gains[first] > (best[0] if best else min_gain):
                 best = gains[first], found, int(source), first
         if best is None:
             return False
@@ -232,7 +232,7 @@ class BalancingPolicy:
 def _only_shifts_overload(move: PlannedMove) -> bool:
     """Returns True if the plan leaves the move's target about as overloaded as its source was."""
     is_for_load = move.goal in (Goal.CPU, Goal.NETWORK)
-    return is_for_load and move.target_after > max(1.0, move.before - _LEAST_RELIEF)
+    return is_for_load and move.target_after > max(1.0, move.before - _MIN_RELIEF)
 
 
 def _size(draft: _PlanDraft, one: Candidates) -> float:

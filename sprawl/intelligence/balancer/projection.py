@@ -37,9 +37,9 @@ _UNIT: Final = 10.0
 """Scales pressure, so that a tenth of a node's capacity above the limit gives 0.1."""
 _TAIL: Final = float(np.log(5))
 """Distance between the median and the .9 quantile of Laplace's distribution, in mean deviations."""
-_LEAST_SPREADS: Final = 0.3
+_MIN_SPREADS: Final = 0.3
 """Lower bound of the margin, because some uncertainty remains even after good forecasts."""
-_LEAST_DEVIATION: Final = 0.015
+_MIN_DEVIATION: Final = 0.015
 """Part of a node by which reports and costs are wrong, even if the traffic is known."""
 _NOTHING: Final = 1e-6
 _OVERLOADED: Final = 0.98
@@ -48,8 +48,8 @@ _RELIEVED: Final = 0.8
 _GATHERING: Final = (0.6, 0.9)
 """Load of a node at which its fetches begin to take several batches, and at which they save all that they can."""
 _MARGIN_PACE: Final = 0.05
-_MARGIN_LEAST: Final = -1.0
-_MARGIN_MOST: Final = 4.0
+_MIN_MARGIN: Final = -1.0
+_MAX_MARGIN: Final = 4.0
 
 
 @dataclass(frozen=True, slots=True)
@@ -197,7 +197,7 @@ class Projection:
         capacity = self._capacity[nodes]
         limit = self._leader_limits if what is MoveKind.LEADER else self._limit
         room = limit - self._fixed[nodes] - sums.median / capacity
-        mean = np.maximum(np.maximum(self._margin, _LEAST_SPREADS) * sums.spread() / capacity / _TAIL, _LEAST_DEVIATION)
+        mean = np.maximum(np.maximum(self._margin, _MIN_SPREADS) * sums.spread() / capacity / _TAIL, _MIN_DEVIATION)
         tail = mean**2 * np.exp(-np.abs(room) / mean)
         beyond = np.where(room > 0, tail, room**2 + 2 * mean**2 - tail)
         return np.asarray((self._weights * beyond).sum(axis=0) * _UNIT)
@@ -242,7 +242,7 @@ class Margin:
             if busy.any():
                 above = np.mean(carried[busy] > median[busy] + self.doubts[number] * spread[busy])
                 self.doubts[number] += _MARGIN_PACE * (above - (1 - UPPER))
-        self.doubts = np.clip(self.doubts, _MARGIN_LEAST, _MARGIN_MOST)
+        self.doubts = np.clip(self.doubts, _MIN_MARGIN, _MAX_MARGIN)
         self._past.append(expected)
 
 

@@ -51,7 +51,7 @@ class ClusterSurvey:
     """Partitions whose replicas are being moved."""
     settled: bool
     """True if no node is being drained or given its share."""
-    most_replicas: int
+    max_replicas: int
     """Highest replication factor of a user's topic."""
     cost_parts: Array | None = None
     """[bytes, batches, reads; partition]: the parts of a leader's CPU usage. None: not measured."""
@@ -105,8 +105,8 @@ def survey(
     )
     resources = _resources(outlook, partitions, nodes, capacities)
     cost_parts = _cost_parts(outlook, partitions)
-    most_replicas = max((len(Move.of(each).original) for topic, each in found if not topic.internal), default=1)
-    return ClusterSurvey(nodes, partitions, names, cluster, resources, moving, settled, most_replicas, cost_parts)
+    max_replicas = max((len(Move.of(each).original) for topic, each in found if not topic.internal), default=1)
+    return ClusterSurvey(nodes, partitions, names, cluster, resources, moving, settled, max_replicas, cost_parts)
 
 
 def _placed(partitions: list[PartitionImage], number: Mapping[int, int]) -> tuple[Integers, Integers, Mask]:

@@ -10,7 +10,14 @@ from typing import Final
 
 import numpy as np
 
-from sprawl.base.contract.hotspots import LEAST_HOT, ForecastStep, HotspotSource, LoadCourse, LoadMeasure, LoadRise
+from sprawl.base.contract.hotspots import (
+    MIN_HOT_TRAFFIC,
+    ForecastStep,
+    HotspotSource,
+    LoadCourse,
+    LoadMeasure,
+    LoadRise,
+)
 from sprawl.cluster.metadata.image import TopicIdPartition
 from sprawl.intelligence.forecast import hotspots
 from sprawl.intelligence.forecast.grid import HORIZON_MINUTES, MAIN_HORIZONS, Array, Grid
@@ -18,7 +25,7 @@ from sprawl.intelligence.forecast.judge import ForecastSource, LoadForecast
 from sprawl.intelligence.forecast.messages import Expectation, NotedPartition
 
 SHOWN_STEPS: Final = 36
-_MOST: Final = 30
+_MAXIMUM: Final = 30
 """Limit of each kind of noted partition. The node chooses among them, because it knows topics and leaders."""
 _SAID: Final = HORIZON_MINUTES.index(15)
 """The main horizon whose earlier forecasts are shown."""
@@ -54,14 +61,14 @@ class PartitionCourses:
         self._earlier.append((expected.at_ms, rows, expected.median[_SAID]))
         by_traffic = np.argsort(-week[:, -1], kind="stable").tolist()
         firsts_of_topics = {expected.partitions[row][0]: row for row in reversed(by_traffic)}.values()
-        rises = dict(nlargest(_MOST, self._rises(expected, forecast, week), key=lambda pair: pair[1].peak))
-        shown = [*by_traffic[:_MOST], *nlargest(_MOST, firsts_of_topics, key=lambda row: week[row, -1]), *rises]
+        rises = dict(nlargest(_MAXIMUM, self._rises(expected, forecast, week), key=lambda pair: pair[1].peak))
+        shown = [*by_traffic[:_MAXIMUM], *nlargest(_MAXIMUM, firsts_of_topics, key=lambda row: week[row, -1]), *rises]
         courses = {row: self._course(expected, forecast, row, actual[row]) for row in dict.fromkeys(shown)}
         return [NotedPartition(expected.partitions[row], course, rises.get(row)) for row, course in courses.items()]
 
     def _rises(self, expected: Expectation, forecast: LoadForecast, week: Array) -> Iterator[tuple[int, LoadRise]]:
-        grid, least = self._grid, LEAST_HOT[self._measure]
-        hot = hotspots.hot_now(week, grid, least)
+        grid, minimum = self._grid, MIN_HOT_TRAFFIC[self._measure]
+        hot = hotspots.hot_now(week, grid, minimum)
         for row in np.flatnonzero(hot).tolist():
             rise = LoadRise(
                 at=expected.at_ms - self._step_ms,
@@ -71,7 +78,7 @@ class PartitionCourses:
                 peak=_rate(week[row, -1]),
             )
             yield row, rise
-        by_horizon = hotspots.chances(week, forecast.median, forecast.upper, grid, least)
+        by_horizon = hotspots.chances(week, forecast.median, forecast.upper, grid, minimum)
         chance = hotspots.chance_soon(by_horizon)
         for row in np.flatnonzero(~hot & (chance >= hotspots.WARNING_CHANCE)).tolist():
             steps, reason = hotspots.onset(week[row], by_horizon[:, row], grid)

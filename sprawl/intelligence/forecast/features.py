@@ -20,7 +20,7 @@ _MEDIANS: Final = (5, 15)
 _LINES: Final = (4, 8, 16)
 _DAYS: Final = (1, 2, 3, 7)
 _SPIKE: Final = 40.0
-_LEAST: Final = 12
+_MINIMUM: Final = 12
 """Number of latest columns that must be known."""
 
 
@@ -140,7 +140,7 @@ def names(simple: int) -> list[str]:
 
 
 def usable(window: Array) -> Mask:
-    usable: Mask = np.all(~np.isnan(window[:, -_LEAST:]), axis=1)
+    usable: Mask = np.all(~np.isnan(window[:, -_MINIMUM:]), axis=1)
     return usable
 
 

@@ -80,8 +80,8 @@ class Forecaster:
                 return messages.pack(self._learn())
 
     def _begin(self, begin: Begin) -> messages.Lesson:
-        self._bytes = MeasureForecaster(self._grid, begin.most, _BYTES)
-        self._batches = MeasureForecaster(self._grid, begin.most, _BATCHES)
+        self._bytes = MeasureForecaster(self._grid, begin.maximum, _BYTES)
+        self._batches = MeasureForecaster(self._grid, begin.maximum, _BATCHES)
         try:
             self._bytes.shipped = self._batches.shipped = shipped.load()
             self._trees = Trees.from_text(begin.trees) if begin.trees else None
@@ -154,12 +154,12 @@ class Forecaster:
 class MeasureForecaster:
     """Forecasts one measure of all partitions from its history."""
 
-    def __init__(self, grid: Grid, most: int, measure: LoadMeasure) -> None:
+    def __init__(self, grid: Grid, maximum: int, measure: LoadMeasure) -> None:
         self._grid = grid
         self._courses = PartitionCourses(grid, measure)
         self.noted: list[NotedPartition] = []
         """`PartitionCourses.noted` for the latest forecast."""
-        self.history = History(grid, most, measure)
+        self.history = History(grid, maximum, measure)
         self.shipped: Trees | None = None
         self.online: Online | None = None
         self.looked_at = -1
@@ -232,11 +232,11 @@ class History:
     `generation` changes. Then there are more rows, or the partitions with the least traffic were dropped for others.
     """
 
-    def __init__(self, grid: Grid, most: int, measure: LoadMeasure = _BYTES) -> None:
+    def __init__(self, grid: Grid, maximum: int, measure: LoadMeasure = _BYTES) -> None:
         """`most` is the limit of rows."""
         self._measure = _LOAD_ROWS[measure]
         self._grid = grid
-        self._most = most
+        self._maximum = maximum
         self._minutes = grid.step_seconds // 60
         self.keys: list[TopicIdPartition] = []
         """The partition of each row."""
@@ -336,13 +336,13 @@ class History:
         """Adds rows up to the limit. Beyond it, drops the half with the least recent traffic."""
         if len(self.keys) + wanted <= self.room:
             return
-        if self.room < self._most:
+        if self.room < self._maximum:
             kept = np.arange(len(self.keys))
-            room = min(self._most, max(2 * self.room, len(self.keys) + wanted))
+            room = min(self._maximum, max(2 * self.room, len(self.keys) + wanted))
         else:
             busy = self._sums[: len(self.keys)].sum(axis=1)
             kept = np.sort(np.argsort(busy)[len(busy) // 2 :])
-            room = self._most
+            room = self._maximum
         self.keys = [self.keys[row] for row in kept]
         self._rows = {key: row for row, key in enumerate(self.keys)}
         leader, sums, known = self._leader[kept], self._sums[kept], self._known[kept]

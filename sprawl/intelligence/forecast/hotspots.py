@@ -12,7 +12,7 @@ from typing import Final
 
 import numpy as np
 
-from sprawl.base.contract.hotspots import MOST_HOT, HotspotReason, HotspotRecord
+from sprawl.base.contract.hotspots import MAX_HOTSPOTS, HotspotReason, HotspotRecord
 from sprawl.intelligence.forecast.grid import Array, Grid, Mask
 
 RISE: Final = 1.25
@@ -31,19 +31,19 @@ _SAME_HOTSPOT_MS: Final = 15 * 60_000
 
 
 def busiest(partitions: int) -> int:
-    return min(MOST_HOT, max(1, partitions // 5))
+    return min(MAX_HOTSPOTS, max(1, partitions // 5))
 
 
-def hot_now(past: Array, grid: Grid, least: float = 0.0) -> Mask:
+def hot_now(past: Array, grid: Grid, minimum: float = 0.0) -> Mask:
     """Returns the rows that are hotspots in the last step.
 
     `past` is `[row, step]` with more than an hour of steps, NaN before a series began. Load below `least` is never hot.
     """
     now = past[:, -1]
-    return np.asarray(now >= np.maximum(np.maximum(_edge(now), least), RISE * usual(past[:, :-1], grid)))
+    return np.asarray(now >= np.maximum(np.maximum(_edge(now), minimum), RISE * usual(past[:, :-1], grid)))
 
 
-def chances(past: Array, median: Array, upper: Array, grid: Grid, least: float = 0.0) -> Array:
+def chances(past: Array, median: Array, upper: Array, grid: Grid, minimum: float = 0.0) -> Array:
     """Returns `[horizon, row]`: the probability of a hotspot in the step at each horizon.
 
     The mean of the hour before that step includes the expected load until then. A horizon at which the median does not
@@ -53,7 +53,7 @@ def chances(past: Array, median: Array, upper: Array, grid: Grid, least: float =
     _, each_step = np.unique(grid.horizons, return_index=True)  # horizons share the steps of a coarse trace
     course = np.hstack([np.where(np.isnan(hour), usual(past, grid)[:, None], hour), median[each_step].T])
     before = np.stack([course[:, horizon - 1 : horizon - 1 + grid.hour].mean(axis=1) for horizon in grid.horizons])
-    needed = np.maximum(np.maximum(np.stack([_edge(loads) for loads in median]), least), RISE * before)
+    needed = np.maximum(np.maximum(np.stack([_edge(loads) for loads in median]), minimum), RISE * before)
     deviations = (median - needed) * _TAIL / np.maximum(upper - median, 1e-9)
     tail = 0.5 * np.exp(-np.abs(deviations))
     is_expected = median >= _WARNED_RISE * before

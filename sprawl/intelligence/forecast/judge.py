@@ -23,12 +23,12 @@ _HALF_LIFE_DAYS: Final = 1.5
 _CREDIT_DAYS: Final = 0.5
 _CREDIT: Final = (0.95, 1.0, 0.96, 0.95, 0.9)
 """Assumed error of each `ForecastSource` before its own errors are known, relative to the best baseline."""
-_ERROR_MOST: Final = 100.0
+_MAX_ERROR: Final = 100.0
 """Limit of a single error, in usual errors. With a lower limit, forecasts of periodic bursts would get no credit."""
-_ERROR_LEAST: Final = 0.005
+_MIN_ERROR: Final = 0.005
 """Errors below this part of the load count as equal, so that steady load does not choose its source by chance."""
 _MISSES: Final = 2
-_LEAST_MISS: Final = 0.02
+_MIN_MISS: Final = 0.02
 """Smallest error that is a miss, as a part of the traffic."""
 _USUAL_ERRORS: Final = 3.0
 """An error of this many usual ones is a miss, however wide the bounds were."""
@@ -119,7 +119,7 @@ class Judge:
             is_shipped = np.isnan(answers.model) | (source == ForecastSource.SHIPPED)
             spread = np.where(is_shipped, answers.shipped_spread, spread)
         spread = spread + self._calibration.offset * answers.scale
-        upper = median + np.maximum(spread, np.minimum(self._surprises.least_spread(), 2 * median))
+        upper = median + np.maximum(spread, np.minimum(self._surprises.min_spread(), 2 * median))
         return LoadForecast(median, np.maximum(upper, 0.0), source, best)
 
 
@@ -143,7 +143,7 @@ class Surprises:
         """`offers` is `[source, series]`, and `proven` the choice of `Selection`."""
         error = came - np.take_along_axis(offers, proven[None], axis=0)[0]
         bound = np.minimum(promised.upper[0] - promised.median[0], _USUAL_ERRORS * usual_error)
-        direction = np.where(np.abs(error) > np.maximum(bound, _LEAST_MISS * came), np.sign(error), 0.0)
+        direction = np.where(np.abs(error) > np.maximum(bound, _MIN_MISS * came), np.sign(error), 0.0)
         self._misses = direction + np.where(direction * self._misses > 0, self._misses, 0.0)
         self._steps_left = np.where(np.abs(self._misses) >= _MISSES, _TAKEOVER_STEPS, self._steps_left - 1)
         self._errors = self._errors / 2 + np.nan_to_num(np.abs(np.where(np.isnan(offers), error, came - offers)))
@@ -155,7 +155,7 @@ class Surprises:
         self._widening[horizon] = np.maximum(_WIDENING_KEPT * self._widening[horizon], repeated)
         self._bound_error[horizon] = error
 
-    def least_spread(self) -> Array:
+    def min_spread(self) -> Array:
         """Returns `[horizon, series]`. The error of a horizon counts for the later ones too, as in a random walk."""
         steps = np.sqrt(np.arange(1, len(self._widening) + 1))[:, None]
         return np.asarray(np.maximum.accumulate(self._widening / steps) * steps)
@@ -206,7 +206,7 @@ class Selection:
 
     Errors fade with a half-life. A model that a change has made worse than the baseline is therefore replaced within
     hours, and can return. An unexpected burst says little about the quality of a source, but could decide for days.
-    Each error is therefore limited to `_ERROR_MOST` usual ones.
+    Each error is therefore limited to `_MAX_ERROR` usual ones.
 
     If a series has only had whole numbers, its forecasts are rounded. Its median is a whole number, and other values
     have larger errors.
@@ -239,13 +239,13 @@ class Selection:
         """
         self._whole &= np.isnan(came) | (came == np.rint(came))
         known = ~(np.isnan(came) | np.isnan(baselines).any(axis=0))
-        errors = np.maximum(np.abs(self.offers(horizon, baselines, model, summed, shipped) - came), _ERROR_LEAST * came)
+        errors = np.maximum(np.abs(self.offers(horizon, baselines, model, summed, shipped) - came), _MIN_ERROR * came)
         judged = known & ~np.isnan(errors)
         mean = np.where(judged, errors, 0.0).sum(axis=0) / np.maximum(judged.sum(axis=0), 1)
         self._fade(self._baselines[horizon], np.abs(baselines - came), known)
         self._fade(self._usual[horizon], np.sqrt(mean), known)
         self._fade(self._steps[horizon], np.ones(len(came)), judged)
-        errors = np.minimum(errors, _ERROR_MOST * self.usual_error(horizon))
+        errors = np.minimum(errors, _MAX_ERROR * self.usual_error(horizon))
         self._fade(self._sources[horizon], errors, judged)
         self._fade(self._rival[horizon], errors[ForecastSource.BASELINE], judged)
 

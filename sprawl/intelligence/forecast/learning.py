@@ -22,9 +22,9 @@ GAP: Final = 12
 """Steps between the last target used for learning and the origin."""
 _SUMMED: Final = 5
 """The weighted sum learns from one row in this many, because it has few weights."""
-LEAST_ROWS: Final = 500
+MIN_ROWS: Final = 500
 """Minimum number of rows. With fewer, nothing is learned and the baselines are used."""
-_SERIES_MOST: Final = 512
+_MAX_SERIES: Final = 512
 _AT_ONCE: Final = 32
 """Number of series processed together; their past takes about 25 MB."""
 ROWS: Final = 60_000
@@ -103,7 +103,7 @@ def topics_past(held: Array, topics: Integers) -> Array:
     return np.stack([topic_context(ends[:, step], topics) for step in range(held.shape[1])], axis=1)
 
 
-def rows(past: Past, tuning: Tuning, origin: int, most: int, rng: np.random.Generator) -> list[list[trees.TreeRows]]:
+def rows(past: Past, tuning: Tuning, origin: int, maximum: int, rng: np.random.Generator) -> list[list[trees.TreeRows]]:
     """Returns at most `most` rows per series for each main horizon. All targets lie a gap before `origin`."""
     grid = past.trace.grid
     tables: list[list[trees.TreeRows]] = [[] for _ in MAIN_HORIZONS]
@@ -113,7 +113,7 @@ def rows(past: Past, tuning: Tuning, origin: int, most: int, rng: np.random.Gene
         known = known[grid.hour * 3 :]
         if not known.size:
             continue
-        steps = np.sort(rng.choice(known, min(len(known), most), replace=False))
+        steps = np.sort(rng.choice(known, min(len(known), maximum), replace=False))
         recent = past.look_back(each, steps)
         logs = sums.look_back(recent.at(slice(None, None, _SUMMED)), grid)
         for parts, number in zip(tables, MAIN_HORIZONS, strict=True):
@@ -146,7 +146,7 @@ def _summed(logs: sums.Logs, times: Array, horizon: int, grid: Grid, actual: Arr
 def joined(tables: Iterable[Sequence[trees.TreeRows]]) -> list[trees.TreeRows] | None:
     """Joins the rows of each horizon. Returns None if there are too few."""
     tables = list(tables)
-    if sum(len(part.target) for part in tables[-1]) < LEAST_ROWS:
+    if sum(len(part.target) for part in tables[-1]) < MIN_ROWS:
         return None
     return [
         trees.TreeRows(
@@ -188,7 +188,7 @@ class TrainingRun:
         steps = values.shape[1]
         rng = np.random.default_rng(steps)
         busy = np.flatnonzero(np.nansum(values, axis=1) > 0)
-        taught = np.sort(rng.choice(busy, min(len(busy), _SERIES_MOST), replace=False))
+        taught = np.sort(rng.choice(busy, min(len(busy), _MAX_SERIES), replace=False))
         if not taught.size:
             return
         context = topics_past(filled(values), topics)[taught]

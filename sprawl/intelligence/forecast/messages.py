@@ -23,7 +23,7 @@ from sprawl.intelligence.forecast.grid import Array
 
 @dataclass(frozen=True, slots=True)
 class Begin:
-    most: int
+    maximum: int
     """Limit of partitions."""
     trees: str = ""
 

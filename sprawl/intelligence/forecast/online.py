@@ -129,7 +129,7 @@ class Online:
     def known(self) -> Mask:
         """Returns the series that can be forecast: those with two steps of history, or an hour without the shipped
         model."""
-        steps = self._grid.hour if self._shipped is None else shipped.LEAST_STEPS
+        steps = self._grid.hour if self._shipped is None else shipped.MIN_STEPS
         return usable(self._rings.window(steps)) & ~self._rings.silent(self._grid.hour * 2)
 
     def week(self) -> Array:

@@ -24,11 +24,11 @@ GRID: Final = Grid()
 """The only grid that the model knows."""
 WINDOW: Final = 2 * (GRID.day + GRID.hour)
 """Steps that the features use."""
-LEAST_STEPS: Final = 2
+MIN_STEPS: Final = 2
 _AHEAD: Final = np.array(GRID.horizons)[:, None]
 _FLOOR: Final = 0.05
 """Added before taking logarithms, as a part of the mean traffic, so that 0 has one."""
-_LEAST_UNIT: Final = 0.003
+_MIN_UNIT: Final = 0.003
 _FARTHEST: Final = 10.0
 """Limit of a forecast's distance from the present, as an exponent of e."""
 _WIDEST: Final = 2.5
@@ -48,11 +48,11 @@ class ShapeFeatures:
 
     @classmethod
     def of(cls, window: Array) -> ShapeFeatures:
-        """`window` is `[row, WINDOW]`, with gaps filled, and at least `LEAST_STEPS` known steps at its end."""
+        """`window` is `[row, WINDOW]`, with gaps filled, and at least `MIN_STEPS` known steps at its end."""
         now, floor = window[:, -1], _FLOOR * np.nanmean(window, axis=1) + 1e-9
         logs = np.log((window + floor[:, None]) / (now + floor)[:, None], dtype=np.float32)
         changes = np.diff(logs[:, -37:], axis=1)
-        noise = np.nanmean(np.sqrt(np.abs(changes)), axis=1) ** 2 + _LEAST_UNIT
+        noise = np.nanmean(np.sqrt(np.abs(changes)), axis=1) ** 2 + _MIN_UNIT
         levels = [_median(logs[:, -width:]) for width in (3, 6, 12, 36, GRID.day)]
         levels += [np.nanmean(logs[:, -width:], axis=1) for width in (3, 6, 12, 36)]
         levels += [edge(logs[:, -width:], axis=1) for width in (12, WINDOW) for edge in (np.nanmin, np.nanmax)]
@@ -90,7 +90,7 @@ def _periods(logs: Array) -> tuple[Integers, Array, Array]:
     jumps = np.nan_to_num(logs[:, 3:] - (logs[:, 1:-2] + logs[:, :-3]) / 2)
     spectrum = np.fft.rfft(jumps, _SPECTRUM)
     products = np.fft.irfft(spectrum.real**2 + spectrum.imag**2)[:, : GRID.day + 1]
-    fits = np.round(products / (products[:, :1] + _LEAST_UNIT**2), 6)
+    fits = np.round(products / (products[:, :1] + _MIN_UNIT**2), 6)
     shortest = GRID.horizons[-1]
     return fits[:, shortest:].argmax(axis=1) + shortest, fits[:, shortest:].max(axis=1), fits[:, -1]
 
@@ -118,7 +118,7 @@ def _steadiness(changes: Array) -> list[Array]:
     measures = [np.cumprod(changes[:, ::-1] > 0, axis=1).sum(axis=1)]
     for width in (2, 3, 6, 12):
         latest = changes[:, -width:]
-        measures.append(np.nanmean(latest, axis=1) / (np.nanstd(latest, axis=1) + _LEAST_UNIT))
+        measures.append(np.nanmean(latest, axis=1) / (np.nanstd(latest, axis=1) + _MIN_UNIT))
     return measures
 
 
@@ -126,7 +126,7 @@ def _straightness(gains: Array, floor: Array) -> Array:
     """Returns the typical gain of a step, as a multiple of its deviation. One odd step changes little."""
     typical = _median(gains)
     deviation = np.nanmean(np.sqrt(np.abs(gains - typical[:, None])), axis=1) ** 2
-    return np.where(np.isnan(gains[:, -2]), 0.0, typical / (deviation + _LEAST_UNIT * floor))
+    return np.where(np.isnan(gains[:, -2]), 0.0, typical / (deviation + _MIN_UNIT * floor))
 
 
 def _median(values: Array) -> Array:
@@ -161,7 +161,7 @@ def forecast(trees: Trees, window: Array) -> tuple[Array, Array]:
     """
     median = np.full((len(GRID.horizons), len(window)), np.nan)
     spread = np.zeros(median.shape)
-    rows = np.flatnonzero(~np.isnan(window[:, -LEAST_STEPS]))
+    rows = np.flatnonzero(~np.isnan(window[:, -MIN_STEPS]))
     if rows.size:
         features = ShapeFeatures.of(window[rows])
         middle, upper = map(features.traffic, trees.quantiles(0, features.table))

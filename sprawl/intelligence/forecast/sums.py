@@ -26,8 +26,8 @@ _DAYS: Final = (1, 2, 3, 7)
 _HOURS: Final = (1, 2, 3)
 _WAVES: Final = (1, 2, 3)
 _ADDED: Final = 0.3
-_LEAST_UNIT: Final = 0.002
-_MOST_UNITS: Final = 200.0
+_MIN_UNIT: Final = 0.002
+_MAX_UNITS: Final = 200.0
 """Limit of a value in units. After a day without load, a series is too far from its level to learn from."""
 _FARTHEST: Final = 5.0
 """Limit of the distance between forecast and level, as an exponent of e."""
@@ -53,7 +53,7 @@ class Logs:
     def of(self, values: Array) -> Array:
         """Converts values to units relative to the level."""
         units = (np.log(values + self.added) - self.level) / self.unit
-        return np.asarray(np.clip(units, -_MOST_UNITS, _MOST_UNITS))
+        return np.asarray(np.clip(units, -_MAX_UNITS, _MAX_UNITS))
 
     def back(self, units: Array) -> Array:
         far = np.clip(units * self.unit, -_FARTHEST, _FARTHEST)
@@ -78,7 +78,7 @@ def look_back(past: Recent, grid: Grid) -> Logs:
     fading = np.array([(1 - alpha) ** np.arange(grid.day - 1.0, -1.0, -1.0) for alpha in _ALPHAS])
     level, *means = np.einsum("ks,rs->kr", fading / fading.sum(axis=1, keepdims=True), logs)
     changes = np.diff(logs, axis=1)
-    unit = np.abs(changes, out=changes).mean(axis=1) + _LEAST_UNIT
+    unit = np.abs(changes, out=changes).mean(axis=1) + _MIN_UNIT
     recent = np.stack([*(logs[:, -1 - lag] for lag in range(_LAGS)), *means], axis=1)
     return Logs(past.window, added, level, unit, (recent - level[:, None]) / unit[:, None])
 

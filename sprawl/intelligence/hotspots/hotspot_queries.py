@@ -11,7 +11,7 @@ from sprawl.base.contract.balancer import RowLimit
 from sprawl.base.contract.calls import NoQuery
 from sprawl.base.contract.fields import with_fields
 from sprawl.base.contract.hotspots import (
-    MOST_HOT,
+    MAX_HOTSPOTS,
     ClusterHotspots,
     CourseOfPartition,
     EndedWarning,
@@ -64,9 +64,9 @@ class HotspotQueries:
         problem = "" if monitor.forecasting is None else monitor.forecasting.problem
         answer = ClusterHotspots(
             texts.no_forecast(monitor.traffic.busy_minutes, problem),
-            hotspots=await self._described(requester, ranking[:MOST_HOT]) if ranking else [],
+            hotspots=await self._described(requester, ranking[:MAX_HOTSPOTS]) if ranking else [],
             note=self._config().sprawl_forecast_note,
-            unlisted=len(ranking[MOST_HOT:]),
+            unlisted=len(ranking[MAX_HOTSPOTS:]),
         )
         if expected is not None and expected.findings is not None:
             answer.at = expected.at_ms
@@ -111,7 +111,7 @@ def _add_findings(answer: ClusterHotspots, findings: HotspotFindings, image: Met
     answer.busiest = courses[0] if courses else None
     answer.summary = texts.calm((answer.busiest or findings.courses[0]).course.source)
     answer.record = findings.record
-    answer.heat = sorted(courses, key=lambda row: places.get(row.name, MOST_HOT))[:_HEAT_ROWS]
+    answer.heat = sorted(courses, key=lambda row: places.get(row.name, MAX_HOTSPOTS))[:_HEAT_ROWS]
     answer.ended = [
         EndedWarning(topic.name, partition, due, "passed" if due < ended_ms else "withdrawn")
         for (topic_id, partition), due, ended_ms in findings.ended

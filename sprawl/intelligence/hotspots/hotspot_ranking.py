@@ -15,7 +15,15 @@ from uuid import UUID
 
 import numpy as np
 
-from sprawl.base.contract.hotspots import LEAST_HOT, Hotspot, HotspotSource, LoadCourse, LoadMeasure, LoadRise, NodePeak
+from sprawl.base.contract.hotspots import (
+    MIN_HOT_TRAFFIC,
+    Hotspot,
+    HotspotSource,
+    LoadCourse,
+    LoadMeasure,
+    LoadRise,
+    NodePeak,
+)
 from sprawl.cluster.controller.brokers import setting_of
 from sprawl.cluster.metadata.image import BrokerImage, MetadataImage, TopicIdPartition
 from sprawl.intelligence.balancer.moves import Goal
@@ -48,7 +56,7 @@ def ranked(
     if outlook is not None:
         for measure, traffic in zip(LoadMeasure, _traffic(outlook), strict=True):
             rates[measure] = dict(zip(outlook.partitions, traffic.round(1).tolist(), strict=True))
-            for key, share in far_above(rates[measure], LEAST_HOT[measure]):
+            for key, share in far_above(rates[measure], MIN_HOT_TRAFFIC[measure]):
                 shares[key, measure] = round(share, 2)
                 course = courses.get((key, measure))
                 noted.setdefault(key, _without_rise(key, measure, rates[measure][key], outlook.at_ms, course))
@@ -72,22 +80,22 @@ def ranked(
             peak_at=step.at if step is not None and rises_on else None,
             topic_share=shares.get((key, row.course.measure)),
         )
-        most = {measure: by_key.get(key, 0.0) for measure, by_key in rates.items()}
+        maximum = {measure: by_key.get(key, 0.0) for measure, by_key in rates.items()}
         likely = max(rise.peak, 0.0 if step is None else step.median) * (rise.chance or 1.0)
-        most[row.course.measure] = max(most[row.course.measure], likely)
-        work = float(work_of(np.array(most[LoadMeasure.BYTES]), np.array(most[LoadMeasure.BATCHES])))
+        maximum[row.course.measure] = max(maximum[row.course.measure], likely)
+        work = float(work_of(np.array(maximum[LoadMeasure.BYTES]), np.array(maximum[LoadMeasure.BATCHES])))
         by_harm.append(((has_room(hotspot.leader_peak), -work), hotspot))
     return [hotspot for _, hotspot in sorted(by_harm, key=lambda pair: pair[0])]
 
 
-def far_above(rates: _Rates, least: float) -> Iterator[tuple[TopicIdPartition, float]]:
+def far_above(rates: _Rates, minimum: float) -> Iterator[tuple[TopicIdPartition, float]]:
     """Yields the partitions that are far above the others of their topic, each with its share of the topic."""
     topics: defaultdict[UUID, _Rates] = defaultdict(dict)
     for key, rate in rates.items():
         topics[key[0]][key] = rate
     for topic in topics.values():
         if len(topic) > 1:
-            needed, total = max(least, _FAR_ABOVE * median(sorted(topic.values())[:-1])), sum(topic.values())
+            needed, total = max(minimum, _FAR_ABOVE * median(sorted(topic.values())[:-1])), sum(topic.values())
             yield from ((key, rate / total) for key, rate in topic.items() if rate >= needed)
 
 

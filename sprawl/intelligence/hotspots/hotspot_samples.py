@@ -12,7 +12,7 @@ from asyncio.tasks import sleep
 from collections.abc import Callable
 from typing import Final
 
-from sprawl.base.contract.hotspots import MOST_HOT, PartitionSample, SamplesQuery
+from sprawl.base.contract.hotspots import MAX_HOTSPOTS, PartitionSample, SamplesQuery
 from sprawl.base.runtime import Runtime
 from sprawl.base.security.access import CLUSTER, Authorizer, Operation, Requester, check_access
 from sprawl.broker.partitions.client_tally import PartitionTally
@@ -38,7 +38,7 @@ class HotspotSampler:
         """Returns None for a partition that this node does not lead, or cannot read. Raises `ApiError`."""
         check_access(self._authorizer, requester, Operation.CLUSTER_ACTION, CLUSTER)
         async with self._sampling:
-            return await asyncio.gather(*(self._sample(self._find(*name)) for name in query.partitions[:MOST_HOT]))
+            return await asyncio.gather(*(self._sample(self._find(*name)) for name in query.partitions[:MAX_HOTSPOTS]))
 
     async def _sample(self, partition: Partition | None) -> PartitionSample | None:
         if partition is None or not partition.leading:

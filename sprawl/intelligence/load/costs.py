@@ -48,18 +48,18 @@ _NOISE: Final = 0.03
 _RECENT_REPORTS: Final = 8
 _SURPRISE: Final = 0.12
 """Deviation of a report from the recent ones of its node from which it counts whole."""
-_LEAST_PART: Final = 0.05
+_MIN_PART: Final = 0.05
 """No fitted value falls below this part of its usual one."""
 _FADING: Final = 0.5 ** (1 / 1440)
 """Weight that history keeps with each further report of its node: half after a day."""
-_MOST_REPORTS: Final = 60.0
+_MAX_REPORTS: Final = 60.0
 """Weight of a node's whole history. Its minutes repeat each other's errors, so more of them prove no more."""
 _TELLING_WORK: Final = 0.4
 """Below this work, a node's deviation from the model counts rather as fixed than as the price of its traffic."""
 _REACH: Final = 4.0
 """Multiple of the most traffic so far up to which the prices are trusted."""
 _QUEUE_GROWTH: Final = 5.0
-_MOST_FULL: Final = 2.0
+_MAX_FULL: Final = 2.0
 _BEHIND_WORK: Final = 1.15
 _BEHIND_WEIGHT: Final = 1e-4
 """Weight of a past report from `_BEHIND_WORK` on. A node that falls behind cannot tell how much work it has."""
@@ -77,7 +77,7 @@ def work_from(full: float) -> float:
 
 def fullness_from(work: Array) -> Array:
     """Returns the fullness that a node with this work reports."""
-    return np.minimum(np.maximum(work, 1 + (work - 1) * _QUEUE_GROWTH), _MOST_FULL)
+    return np.minimum(np.maximum(work, 1 + (work - 1) * _QUEUE_GROWTH), _MAX_FULL)
 
 
 @dataclass(frozen=True, slots=True)
@@ -197,18 +197,18 @@ class _Moments:
     """The sums of least squares over a node's reports. A row is 1, the traffic at its usual prices, and the work."""
 
     sums: Array
-    most: float
+    maximum: float
     """Most traffic in a minute, at its usual prices."""
 
     def plus(self, minute: NodeMinute, weight: float = 1.0) -> _Moments:
         usual = minute.traffic * _USUAL_PRICES
         row = np.hstack([1.0, usual, minute.work])
         return _Moments(
-            _FADING * self.sums + weight * np.outer(row, row), max(_FADING**0.1 * self.most, float(usual.sum()))
+            _FADING * self.sums + weight * np.outer(row, row), max(_FADING**0.1 * self.maximum, float(usual.sum()))
         )
 
     def weighted(self) -> Array:
-        return np.asarray(self.sums * min(1.0, _MOST_REPORTS / self.sums[0, 0]) / _NOISE**2)
+        return np.asarray(self.sums * min(1.0, _MAX_REPORTS / self.sums[0, 0]) / _NOISE**2)
 
 
 _NO_REPORTS: Final = _Moments(np.zeros((KINDS + 2, KINDS + 2)), 0.0)
@@ -257,7 +257,7 @@ class CostModel:
         for node, moments in known.items():
             own = _fitted(_at_prices(moments.weighted(), multiples), [fixed, 1.0], [_NODE_FIXED_DOUBT, _NODE_DOUBT])
             nodes[node] = NodeCost(*own.tolist())
-        return CostFit(nodes, prices, _REACH * factor * max(moments.most for moments in known.values()))
+        return CostFit(nodes, prices, _REACH * factor * max(moments.maximum for moments in known.values()))
 
 
 def _at_prices(sums: Array, multiples: Array) -> Array:
@@ -269,16 +269,16 @@ def _at_prices(sums: Array, multiples: Array) -> Array:
 
 def _fitted(sums: Array, usual: list[float], doubts: list[float]) -> Array:
     """Solves least squares with a normal prior. A value that gets too small is fixed, and the rest solved again."""
-    trust, least = 1 / np.array(doubts) ** 2, _LEAST_PART * np.array(usual)
+    trust, minimum = 1 / np.array(doubts) ** 2, _MIN_PART * np.array(usual)
     matrix, target = sums[:-1, :-1] + np.diag(trust), sums[:-1, -1] + trust * usual
-    values, free = least.copy(), np.ones(len(usual), np.bool_)
+    values, free = minimum.copy(), np.ones(len(usual), np.bool_)
     while free.any():
-        rest = target[free] - matrix[np.ix_(free, ~free)] @ least[~free]
+        rest = target[free] - matrix[np.ix_(free, ~free)] @ minimum[~free]
         values[free] = np.linalg.solve(matrix[np.ix_(free, free)], rest)
-        if (values >= least).all():
+        if (values >= minimum).all():
             break
-        free &= values >= least
-        values[~free] = least[~free]
+        free &= values >= minimum
+        values[~free] = minimum[~free]
     return np.asarray(values)
 
 
@@ -286,5 +286,5 @@ def _matching(cost: NodeCost, priced: float, work: float) -> NodeCost:
     """Changes a node's costs so that they give `work` for traffic that is `priced` at the cluster's prices."""
     modelled = cost.factor * priced
     factor = cost.factor * (1 + (work - cost.fixed - modelled) * modelled / (modelled**2 + _TELLING_WORK**2))
-    factor = max(min(factor, work / priced if priced else factor), _LEAST_PART)
+    factor = max(min(factor, work / priced if priced else factor), _MIN_PART)
     return NodeCost(work - factor * priced, factor)

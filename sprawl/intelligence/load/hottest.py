@@ -20,7 +20,7 @@ _OFF: Final = "forecasts are disabled: sprawl.forecast.enable=false"
 _TOO_EARLY: Final = "no load is known yet: nodes report it every minute, once there are topics"
 
 
-def hottest(outlook: Outlook, image: MetadataImage, most: int) -> list[ForeseenPartition]:
+def hottest(outlook: Outlook, image: MetadataImage, maximum: int) -> list[ForeseenPartition]:
     """Returns the partitions ordered by their highest load within half an hour. Batches count as well as bytes."""
     from sprawl.intelligence.balancer.moves import Goal
 
@@ -52,7 +52,7 @@ def hottest(outlook: Outlook, image: MetadataImage, most: int) -> list[ForeseenP
                     batches=UNSET if batches is None else [round(rate, 1) for rate in batches[row].tolist()],
                 )
             )
-        if len(rows) == most:
+        if len(rows) == maximum:
             break
     return rows
 

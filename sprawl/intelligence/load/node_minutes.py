@@ -19,7 +19,7 @@ from sprawl.intelligence.load.report import LoadReport
 
 _OPEN_MINUTES: Final = 2
 """Minutes for which further reports may still arrive."""
-_MOST_MINUTES: Final = 250
+_MAX_MINUTES: Final = 250
 """Limit of the minutes that wait. A new controller reads about so many of the last day."""
 _REPORTS_AT_ONCE: Final = 100
 """Limit of the reports that one call learns from, so that it takes only milliseconds."""
@@ -33,7 +33,7 @@ class NodeMinutes:
 
     def take(self, report: LoadReport) -> None:
         self._waiting.setdefault(report.minute, {})[report.node] = report
-        if len(self._waiting) > _MOST_MINUTES:
+        if len(self._waiting) > _MAX_MINUTES:
             del self._waiting[min(self._waiting)]
 
     def fit(self, image: MetadataImage, latest: Mapping[int, LoadReport]) -> CostFit:

@@ -24,15 +24,15 @@ if TYPE_CHECKING:
 
 
 VERSION: Final = 2
-MOST_ENTRIES: Final = 50_000
+MAX_ENTRIES: Final = 50_000
 """Limit of entries per report, because a record must stay below 1 MB. The busiest partitions are kept."""
-MOST_LAGS: Final = 20_000
+MAX_LAGS: Final = 20_000
 """Limit of lags per report, for the same reason. The longest are kept."""
 MINUTE_MS: Final = 60_000
 _HEAD: Final = struct.Struct("<BiIfHII")
 _ENTRY_BYTES: Final = 14
 _LAG_BYTES: Final = 8
-_MOST_HALF: Final = 65_504.0
+_MAX_HALF: Final = 65_504.0
 _BYTES_UNIT: Final = 65_536.0
 _REQUESTS_UNIT: Final = 16.0
 """Units of the half floats. They distinguish 0.004 bytes per second from 0, and 4 GB from 8 GB."""
@@ -47,10 +47,10 @@ HOUR: Final = 60
 def pack(node: int, minute: int, span: Span) -> bytes:
     """`minute` is counted from 1970."""
     chosen, lags = span.partitions, span.lags
-    if len(chosen) > MOST_ENTRIES:
-        chosen = dict(nlargest(MOST_ENTRIES, chosen.items(), key=lambda item: item[1].bytes_in + item[1].bytes_out))
-    if len(lags) > MOST_LAGS:
-        lags = dict(nlargest(MOST_LAGS, lags.items(), key=lambda item: math.inf if item[1] is None else item[1]))
+    if len(chosen) > MAX_ENTRIES:
+        chosen = dict(nlargest(MAX_ENTRIES, chosen.items(), key=lambda item: item[1].bytes_in + item[1].bytes_out))
+    if len(lags) > MAX_LAGS:
+        lags = dict(nlargest(MAX_LAGS, lags.items(), key=lambda item: math.inf if item[1] is None else item[1]))
     topics = {topic: number for number, topic in enumerate(sorted({topic for topic, _ in (*chosen, *lags)}))}
     entries = sorted(chosen, key=lambda key: (topics[key[0]], key[1]))
     carried = [chosen[key] for key in entries]
@@ -66,14 +66,14 @@ def pack(node: int, minute: int, span: Span) -> bytes:
                 *(2 * partition + each.leads for (_, partition), each in zip(entries, carried, strict=True)),
             ),
             *(
-                struct.pack(f"<{count}e", *(min(each[column] / seconds / unit, _MOST_HALF) for each in carried))
+                struct.pack(f"<{count}e", *(min(each[column] / seconds / unit, _MAX_HALF) for each in carried))
                 for column, unit in enumerate((_BYTES_UNIT, _BYTES_UNIT, _REQUESTS_UNIT, _REQUESTS_UNIT))
             ),
             struct.pack(f"<{len(lags)}H", *(topics[topic] for topic, _ in lags)),
             struct.pack(f"<{len(lags)}I", *(partition for _, partition in lags)),
             struct.pack(
                 f"<{len(lags)}e",
-                *(math.nan if lag is None else min(lag / _LAG_UNIT, _MOST_HALF) for lag in lags.values()),
+                *(math.nan if lag is None else min(lag / _LAG_UNIT, _MAX_HALF) for lag in lags.values()),
             ),
         )
     )
@@ -110,7 +110,7 @@ def parse(data: bytes) -> LoadReport:
     _, node, minute, cpu, topics, count, lags = _HEAD.unpack_from(data)
     entries = _HEAD.size + 16 * topics
     begin = entries + _ENTRY_BYTES * count
-    if count > MOST_ENTRIES or lags > MOST_LAGS or len(data) != begin + _LAG_BYTES * lags:
+    if count > MAX_ENTRIES or lags > MAX_LAGS or len(data) != begin + _LAG_BYTES * lags:
         raise ValueError(
             f"load report of {len(data)} bytes does not match {topics} topics, {count} entries, {lags} lags"
         )

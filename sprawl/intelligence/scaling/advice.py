@@ -78,8 +78,8 @@ class Demand:
 class ScalingRules:
     """The operator's settings."""
 
-    least: int = 1
-    most: int = 100
+    minimum: int = 1
+    maximum: int = 100
     calm_seconds: float = 3600.0
     """Time for which one node fewer must have been enough before one is removed."""
 
@@ -119,18 +119,18 @@ class Sizing:
             return None
 
         away = 1 if demand.replicas > 1 else 0
-        least = min(max(demand.replicas, rules.least), rules.most)
+        minimum = min(max(demand.replicas, rules.minimum), rules.maximum)
 
         def enough(use: Use, amount: float, full: float = FULL) -> int:
-            return min(max(use.nodes_for(amount, full, away), least), rules.most)
+            return min(max(use.nodes_for(amount, full, away), minimum), rules.maximum)
 
         ahead = {hour: _in_hours(hour, demand, past) for hour in HOURS}
         hours = {hour: max(map(enough, demand.uses.values(), uses)) for hour, uses in ahead.items() if uses}
         before = self._advice
         current = before.nodes if before is not None and before.stands(demand.nodes) else demand.nodes
-        current = max(current, min(demand.replicas, rules.most))
+        current = max(current, min(demand.replicas, rules.maximum))
         wanted, which = max((use.nodes_for(use.soon, FULL, away), name) for name, use in demand.uses.items())
-        needed = min(max(wanted, least), rules.most)
+        needed = min(max(wanted, minimum), rules.maximum)
         spare = max(enough(use, use.guess or use.soon, SPARE) for use in demand.uses.values())
         later = max((hours[hour] for hour in HOURS[:2] if hour in hours), default=0)
         self._rising = self._rising + is_regular if needed > current else 0
@@ -181,8 +181,8 @@ def _why(demand: Demand, rules: ScalingRules, current: int, wanted: int, which: 
         reason = (
             f"the {which} of {use.soon + use.fixed * demand.nodes:.1f} nodes may be in use within half an hour{away}"
         )
-        if wanted > rules.most:
-            reason += f"; that needs {wanted} nodes, but sprawl.autoscale.nodes.max is {rules.most}"
+        if wanted > rules.maximum:
+            reason += f"; that needs {wanted} nodes, but sprawl.autoscale.nodes.max is {rules.maximum}"
         elif wanted > current:
             reason += f"; {wanted} nodes will be advised if that lasts"
         return f"{reason}. Before you add nodes, {demand.remedy}" if demand.remedy and which == _CPU else reason
@@ -190,14 +190,14 @@ def _why(demand: Demand, rules: ScalingRules, current: int, wanted: int, which: 
         if current <= demand.replicas:
             down = f", and {_counted(demand.down)} down" if demand.down else ""
             return f"partitions have {demand.replicas} replicas{down}"
-        if current <= rules.least:
-            return f"there are to be at least {rules.least}"
+        if current <= rules.minimum:
+            return f"there are to be at least {rules.minimum}"
         return f"{current} nodes were needed not long ago"
     if not demand.known:
         return f"{_counted(current)} enough for the disks; the load is not known yet"
     guesses = (use.nodes_for(use.guess, FULL, int(demand.replicas > 1)) for use in demand.uses.values() if use.guess)
-    if (most := max(guesses, default=0)) > current:
-        return f"{current} to {most} nodes are needed: the expected traffic is far beyond any that was measured"
+    if (maximum := max(guesses, default=0)) > current:
+        return f"{current} to {maximum} nodes are needed: the expected traffic is far beyond any that was measured"
     if demand.fullest > FULL:
         return f"{_counted(current)} enough only with an even load: one has a load of {demand.fullest:.0%}"
     return f"{_counted(current)} enough"
@@ -216,7 +216,7 @@ def demand_of(survey: ClusterSurvey) -> Demand:
         uses[Goal.DISK.name.lower()] = Use(disks, disks)
     fullest = max((part for goal in survey.resources for part in survey.used(goal).values()), default=0.0)
     down = int((~alive[np.unique(cluster.replicas[cluster.replicas != NOBODY])]).sum())
-    return Demand(int(alive.sum()), survey.most_replicas, uses, known, fullest, down, remedy_for(survey))
+    return Demand(int(alive.sum()), survey.max_replicas, uses, known, fullest, down, remedy_for(survey))
 
 
 def _use_of(cluster: ClusterArrays, resource: NodeResource) -> Use:

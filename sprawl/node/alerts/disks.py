@@ -9,7 +9,7 @@ from sprawl.base.reporting.alerts import ActiveCondition
 from sprawl.base.reporting.slow_disk import sync_time_text
 from sprawl.node.alerts.rule import AlertKind, Conditions, WatchedNode
 
-_LEAST_FREE_PART: Final = 0.05
+_MIN_FREE_PART: Final = 0.05
 _FILLING_DAYS: Final = 3
 _SOON_HOURS: Final = 6
 _SLOW_SYNC_SECONDS: Final = 0.25
@@ -36,7 +36,7 @@ def disk_full(watch: WatchedNode) -> Conditions:
     Level.WARNING,
     headline="Disk is nearly full",
     after=60,
-    expr=f"sprawl_disk_free_bytes < {_LEAST_FREE_PART} * sprawl_disk_total_bytes",
+    expr=f"sprawl_disk_free_bytes < {_MIN_FREE_PART} * sprawl_disk_total_bytes",
     summary="{{ $value | humanize1024 }}B are free on the disk of $instance. Free up or add disk space before "
     "writes are rejected.",
     check=DoctorCheck.DISK,
@@ -45,7 +45,7 @@ def disk_nearly_full(watch: WatchedNode) -> Conditions:
     """Less than 5% of the disk is free. [Free up space](operations.md#a-disk-is-full) before the broker rejects
     writes."""
     free, total = watch.free_bytes(), watch.total_bytes()
-    if free is not None and total and free < _LEAST_FREE_PART * total:
+    if free is not None and total and free < _MIN_FREE_PART * total:
         step = "free up or add disk space before writes are rejected"
         yield ActiveCondition(THIS_NODE, free / total, f"only {free / total:.1%} of the disk is free", step)
 

@@ -18,8 +18,8 @@ from sprawl.base.reporting.metrics import Counter, Described, Family, Gauge, Reg
 from sprawl.broker.client_metrics.otlp import Attributes, MetricKind, PushedMetric
 from sprawl.broker.client_metrics.service import ClientPush
 
-MOST_CLIENTS: Final = 1000
-MOST_LABELS: Final = 16
+MAX_CLIENTS: Final = 1000
+MAX_LABELS: Final = 16
 LONGEST_LABEL: Final = 256
 """Characters of a label's name or value. Names of topics have up to 249."""
 _KEPT_INTERVALS: Final = 3
@@ -71,11 +71,11 @@ class _ClientSeries:
 
 class ClientMetrics:
     def __init__(
-        self, registry: Registry, now: Callable[[], float], most_series: int, left_out: Family[Counter]
+        self, registry: Registry, now: Callable[[], float], max_series: int, left_out: Family[Counter]
     ) -> None:
-        """`most_series`: of all clients together."""
+        """`max_series`: of all clients together."""
         self._now = now
-        self._most_series = most_series
+        self._max_series = max_series
         self._series = 0
         self._clients: dict[UUID, _ClientSeries] = {}
         self._by_name: dict[str, _Series] = {}
@@ -89,7 +89,7 @@ class ClientMetrics:
         self._leave_out("kind", push.metrics.unsupported)
         client = self._clients.get(push.instance_id)
         if client is None:
-            if len(self._clients) >= MOST_CLIENTS:
+            if len(self._clients) >= MAX_CLIENTS:
                 self._leave_out("clients", points)
                 return
             client = self._clients[push.instance_id] = _ClientSeries((), 0.0)
@@ -117,7 +117,7 @@ class ClientMetrics:
                 self._leave_out("labels", 1)
             elif metric.kind is MetricKind.DELTA and not isfinite(point.value):
                 self._leave_out("value", 1)
-            elif (name, labels) in client.series or self._series < self._most_series:
+            elif (name, labels) in client.series or self._series < self._max_series:
                 if series is None:
                     series = self._by_name[name] = _Series(kind)
                 before = series.values.get(labels, 0.0) if metric.kind is MetricKind.DELTA else 0.0
@@ -153,7 +153,7 @@ class ClientMetrics:
 
 def _labels(info: tuple[str, ...], attributes: Attributes) -> str | None:
     """Returns None if there are too many labels, or one is too long."""
-    if len(attributes) > MOST_LABELS:
+    if len(attributes) > MAX_LABELS:
         return None
     named = dict(zip(_INFO_LABELS[:2], info, strict=False))
     for name, value in sorted(attributes.items()):

@@ -22,7 +22,7 @@ from sprawl.node.collectors.otel import new_exporter
 
 log: Final = logging.getLogger("sprawl.monitoring.client_metrics_export")
 
-MOST_WAITING: Final = 50_000
+MAX_WAITING: Final = 50_000
 """Points in memory, of about 500 bytes each."""
 _GATHERING_SECONDS: Final = 1.0
 _SERVICE: Final = "kafka-client"
@@ -42,7 +42,7 @@ class ClientMetricsExport:
 
     def receive(self, push: ClientPush) -> None:
         points = sum(len(metric.points) for metric in push.metrics.metrics)
-        if self._points + points > MOST_WAITING:
+        if self._points + points > MAX_WAITING:
             self._left_out.of("export queue full").add(points)
             return
         self._waiting.append(push)

@@ -126,10 +126,10 @@ def _leaderless(image: MetadataImage) -> list[PartitionImage]:
 def _too_few_replicas(image: MetadataImage) -> dict[str, tuple[int, int]]:
     found: dict[str, tuple[int, int]] = {}
     for topic, own in topics_that_set(image, "min.insync.replicas"):
-        least = own.min_insync_replicas or 1
-        width = min((len(partition.replicas) for partition in topic.partitions), default=least)
-        if least > width:
-            found[topic.name] = least, width
+        minimum = own.min_insync_replicas or 1
+        width = min((len(partition.replicas) for partition in topic.partitions), default=minimum)
+        if minimum > width:
+            found[topic.name] = minimum, width
     return found
 
 

@@ -15,7 +15,7 @@ from sprawl.broker.groups.offsets import TopicNamePartition
 from sprawl.cluster.metadata.image import MetadataImage
 from sprawl_protocol.errors import ApiError
 
-_LISTED_MOST: Final = 1000
+_MAX_LISTED: Final = 1000
 _REMEMBERED_GROUPS: Final = 200
 _EVENTS: Final = {
     LossReason.RESET: RECORDS_SKIPPED,
@@ -39,7 +39,7 @@ class GroupLosses:
             alike = [loss for loss in losses if loss.reason is reason]
             offsets = [
                 {"topic": loss.topic, "partition": loss.partition, "first": loss.first, "last": loss.last}
-                for loss in alike[:_LISTED_MOST]
+                for loss in alike[:_MAX_LISTED]
             ]
             kind = _EVENTS.get(reason, UNREAD_DELETED)
             self._events.note(kind, f"group {group}", reason.sentence(alike), offsets=offsets)
@@ -73,7 +73,7 @@ class GroupLosses:
 
     def _remember(self, group: str, expired: list[UnreadLoss]) -> None:
         if expired:
-            self._expired[group] = (self._expired.pop(group, []) + expired)[:_LISTED_MOST]
+            self._expired[group] = (self._expired.pop(group, []) + expired)[:_MAX_LISTED]
         if len(self._expired) > _REMEMBERED_GROUPS:
             del self._expired[next(iter(self._expired))]
 

@@ -27,7 +27,7 @@ _PROTOCOLS: Final = {"http/protobuf": "http", "grpc": "grpc"}
 _TEMPORALITY: Final = "OTEL_EXPORTER_OTLP_METRICS_TEMPORALITY_PREFERENCE"
 _GROWING: Final = (Counter.KIND, Histogram.KIND)
 _INTERVAL_MS: Final = 60_000
-_LEAST_MS: Final = 1000
+_MIN_MS: Final = 1000
 _LABEL: Final = re.compile(r'(\w+)="((?:[^"\\]|\\.)*)"')
 _BOUND: Final = re.compile(r',?\ble="([^"]*)"$')
 _ESCAPED: Final = {"\\n": "\n", '\\"': '"', "\\\\": "\\"}
@@ -45,7 +45,7 @@ def wanted(environment: Mapping[str, str]) -> bool:
 def interval(environment: Mapping[str, str]) -> float:
     """Returns the export interval in seconds."""
     given = environment.get("OTEL_METRIC_EXPORT_INTERVAL", "")
-    return max(int(given) if given.isdigit() else _INTERVAL_MS, _LEAST_MS) / 1000
+    return max(int(given) if given.isdigit() else _INTERVAL_MS, _MIN_MS) / 1000
 
 
 def protocol(environment: Mapping[str, str]) -> str:

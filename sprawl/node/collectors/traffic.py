@@ -243,7 +243,7 @@ def _register(registry: Registry, traffic: Traffic) -> None:
     )
 
 
-_MOST: Final = 100
+_MAXIMUM: Final = 100
 """Clients choose their ids, so only the fullest quotas have metrics."""
 _KAFKAS: Final = (
     (QuotaKey.PRODUCED_BYTES, "produce", "byte_rate", "Bytes per second from producers with quotas."),
@@ -277,7 +277,7 @@ class QuotaMetrics:
 
     async def measure(self) -> None:
         uses = [each async for each in in_turns(self._quotas.uses(self._now()))]
-        self._fullest = nlargest(_MOST, uses, key=_fullness)
+        self._fullest = nlargest(_MAXIMUM, uses, key=_fullness)
         self.throttled = {str(each): each.throttled_for for each in uses if each.throttled_for}
 
     def _rows(self, value: Callable[[QuotaUse], float], key: QuotaKey | None = None) -> Rows:

@@ -42,7 +42,7 @@ _SAMPLE_SECONDS: Final = 120.0
 _NEW_SECONDS: Final = 600.0
 """Age that an answer has in the line before the first question."""
 _URGENCY: Final = 100
-_MOST_PUT_ASIDE: Final = 100_000
+_MAX_PUT_ASIDE: Final = 100_000
 
 
 class UnreadPart(NamedTuple):
@@ -94,7 +94,7 @@ class UnreadRecords:
         self._answers = {part: self._put_aside.pop(part, _UnreadAnswer()) async for part in in_turns(ends)}
         if not keeps_others:
             self._put_aside.clear()
-        while len(self._put_aside) > _MOST_PUT_ASIDE:
+        while len(self._put_aside) > _MAX_PUT_ASIDE:
             self._put_aside.popitem(last=False)
         self._keys = {key: sample for key, sample in self._keys.items() if key in self.wanted_keys}
         questions = self._questions(ends, now, urgent)

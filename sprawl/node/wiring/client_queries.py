@@ -19,7 +19,7 @@ from sprawl.broker.partitions.fetch_sessions import FetchSession
 from sprawl.node.wiring.metadata_feature import MetadataFeature
 from sprawl.node.wiring.records_feature import RecordsFeature
 
-_MOST_POSITIONS: Final = 20_000
+_MAX_POSITIONS: Final = 20_000
 _REPEATED: Final = 3
 _RETRY_SECONDS: Final = 90.0
 
@@ -43,7 +43,7 @@ class ClientQueries:
         load = self._history.load
         return NodeClientFacts(
             self._metadata.client_journal.facts(),
-            [position async for position in in_turns(islice(positions, _MOST_POSITIONS))],
+            [position async for position in in_turns(islice(positions, _MAX_POSITIONS))],
             load is not None and is_overloaded(load),
         )
 

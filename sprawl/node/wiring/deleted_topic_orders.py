@@ -68,7 +68,7 @@ from sprawl_protocol.errors import ApiError, ErrorCode
 
 log = logging.getLogger("sprawl.handlers.deleted_topics")
 
-_MOST_KEPT: Final = 10_000
+_MAX_KEPT: Final = 10_000
 """Deleted topics in the metadata. With more, the oldest go before their time."""
 _TEND_SECONDS: Final = 2.0
 _DESCRIBED_AT_ONCE: Final = 16
@@ -304,7 +304,7 @@ class DeletedTopicOrders:
                 continue
             if deleted.returning:
                 await self._controller.commit(partial(_mark, deleted.id, None))
-            elif deleted.deleted_ms <= oldest_ms or number < len(all_deleted) - _MOST_KEPT:
+            elif deleted.deleted_ms <= oldest_ms or number < len(all_deleted) - _MAX_KEPT:
                 await self._controller.commit(partial(_purge, deleted.id))
                 log.info("topic %s: can no longer be undeleted", deleted.name)
         self._idle_notes = None if any(deleted.returning for deleted in all_deleted) else all_notes(image)

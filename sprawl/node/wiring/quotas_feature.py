@@ -24,7 +24,7 @@ from sprawl.node.wiring.records_feature import RecordsFeature
 
 log = logging.getLogger("sprawl.node.quotas_feature")
 
-_QUOTAS_MOST: Final = 500
+_MAX_QUOTAS: Final = 500
 
 
 class QuotasFeature(NodeFeature):
@@ -55,7 +55,7 @@ class QuotasFeature(NodeFeature):
                 throttle_seconds=round(use.throttle_seconds, 3),
                 throttled_for=round(use.throttled_for, 3),
             )
-            for use in nlargest(_QUOTAS_MOST, uses, key=lambda use: (use.throttled_for > 0, use.used / use.limit))
+            for use in nlargest(_MAX_QUOTAS, uses, key=lambda use: (use.throttled_for > 0, use.used / use.limit))
         ]
 
     def handlers(self) -> Iterable[ApiHandlers]:

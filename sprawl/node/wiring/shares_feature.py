@@ -114,7 +114,7 @@ class SharesFeature(NodeFeature):
         for share in self.partitions.of_group(query.group):
             check_access(self._access, requester, Operation.READ, topic(share.partition.topic))
             self._old_rights.check(requester, share.partition)
-            records += await share.waiting(query.most, masks, partial(self._budget.in_thread, requester))
+            records += await share.waiting(query.maximum, masks, partial(self._budget.in_thread, requester))
         return records
 
     def run_until_stop(self, work: Coroutine[Any, Any, None], name: str) -> None:

@@ -26,7 +26,7 @@ _SAMPLE_MS: Final = 10_000
 """Nodes take samples this often."""
 _KEPT_MS: Final = 3_600_000
 _KEEP_SECONDS: Final = 30.0
-_MOST_TOPICS: Final = 8
+_MAX_TOPICS: Final = 8
 
 
 class TrafficSums:
@@ -64,7 +64,7 @@ class TrafficSums:
 
     def note_shown(self, topic: str) -> None:
         self._kept[topic] = self._kept.pop(topic, {})
-        for oldest in [name for name in self._kept if name is not None][:-_MOST_TOPICS]:
+        for oldest in [name for name in self._kept if name is not None][:-_MAX_TOPICS]:
             del self._kept[oldest]
 
     async def run(self) -> None:

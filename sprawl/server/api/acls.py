@@ -15,7 +15,7 @@ from sprawl.base.contract.quotas import QUOTA_USE, ListedQuota, NodeQuotaUse, Qu
 from sprawl.base.runtime.turns import in_turns
 from sprawl.base.security.access import Operation, ResourceType, word
 from sprawl.base.security.acl import AclEntry, Pattern, Permission
-from sprawl.base.security.scram import LEAST_ITERATIONS
+from sprawl.base.security.scram import MIN_ITERATIONS
 
 _TYPES: Final = {word(kind): kind for kind in ResourceType if kind is not ResourceType.ANY}
 _PATTERNS: Final = {word(pattern): pattern for pattern in (Pattern.LITERAL, Pattern.PREFIXED)}
@@ -103,7 +103,7 @@ class QuotaRoutes(HttpRoutes):
         rules = [] if body.grant is UNSET else _grant(body.grant).rules(f"User:{body.name}")  # refuses before a change
         mechanism = None if body.mechanism is UNSET else body.mechanism
         await set_password(
-            cluster, body.name, body.password, mechanism, LEAST_ITERATIONS, new=body.new, end_sessions=body.end_sessions
+            cluster, body.name, body.password, mechanism, MIN_ITERATIONS, new=body.new, end_sessions=body.end_sessions
         )
         if rules:
             await create_acls(cluster, rules)

@@ -63,7 +63,7 @@ class DiagnosisRoutes(HttpRoutes):
             return await facts_of(self._cluster.of(caller), placed, settings=settings, quick=is_quick)
 
         facts = await (self._quick if is_quick else self._facts).of(caller, collect)
-        judge = partial(diagnose, facts, most_lag=max_lag)  # takes 10 ms for 10,000 partitions
+        judge = partial(diagnose, facts, max_lag=max_lag)  # takes 10 ms for 10,000 partitions
         return await self._cluster.budget.in_thread(caller, judge)
 
     async def _placed(self, caller: Caller) -> list[Placed]:

@@ -311,7 +311,7 @@ def _refusal(reason: str, challenge: str = _CHALLENGE) -> Problem:
 
 LIFETIME_MS: Final = 12 * 3_600_000
 IDLE_MS: Final = 3_600_000
-_MOST_CLOSED: Final = 10_000
+_MAX_CLOSED: Final = 10_000
 _BEARER: Final = b"bearer "
 """Distinguishes the signatures of tokens from those of cookies, whose content is a JSON array."""
 
@@ -378,7 +378,7 @@ class HttpSessions:
 
     def close(self, session: HttpSession) -> None:
         self._closed[session.id] = None
-        if len(self._closed) > _MOST_CLOSED:
+        if len(self._closed) > _MAX_CLOSED:
             self._closed.popitem(last=False)
 
     def _is_signed(self, signature: bytes, user: str, content: bytes) -> bool:

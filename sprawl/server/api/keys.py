@@ -9,13 +9,13 @@ from sprawl.admin.http.key_parameters import KEY_SEARCH_SECONDS, KeyEncoding, re
 from sprawl.admin.operations.records.key_search import KeySearch
 from sprawl.admin.operations.records.record_reading import refusal_for
 from sprawl.base.contract.fields import Spec
-from sprawl.base.contract.records import MOST_MATCHES, RecordsOfKey
+from sprawl.base.contract.records import MAX_MATCHES, RecordsOfKey
 from sprawl.broker.quotas.long_requests import WorkKind
 from sprawl.broker.reading.left_out import LeftOut
 from sprawl.server.api.record_search import answer_with
 from sprawl.server.api.records import PAGE_BYTES
 
-_MOST_BYTES: Final = 4 * PAGE_BYTES
+_MAX_BYTES: Final = 4 * PAGE_BYTES
 
 
 class KeyRoutes(HttpRoutes):
@@ -26,15 +26,13 @@ class KeyRoutes(HttpRoutes):
         topic: str,
         key: str,
         history: Annotated[bool, "true: also older records, of all partitions."] = False,
-        limit: Annotated[int, "Most records of the history.", Spec(1, MOST_MATCHES)] = 100,
+        limit: Annotated[int, "Most records of the history.", Spec(1, MAX_MATCHES)] = 100,
         encoding: KeyEncoding = "text",
     ) -> EncodedAnswer[RecordsOfKey]:
         """Get the newest record of a key, or its history, the newest first. A null value has deleted the key."""
         cluster = self._cluster
         reader, key_bytes = reader_and_key(self._cluster, call.caller, topic, key, encoding)
-        search = KeySearch(
-            cluster.of(call.caller), reader, key_bytes, KEY_SEARCH_SECONDS, reader.most_bytes(_MOST_BYTES)
-        )
+        search = KeySearch(cluster.of(call.caller), reader, key_bytes, KEY_SEARCH_SECONDS, reader.max_bytes(_MAX_BYTES))
         result = await (search.history(limit) if history else search.newest())
         for partition, newest in result.records[:1]:
             if isinstance(newest, LeftOut) and not history:

@@ -44,7 +44,7 @@ _FETCH_SECONDS: Final = 3.0
 """Time for a leader's answer. It does not wait for records, but for up to a second for a state that it loads."""
 _SILENT_SECONDS: Final = 3.0
 """Time for which a leader that did not answer is left out, so that it holds up no records of the others."""
-_MOST_BYTES: Final = 2 * LARGEST_RECORD
+_MAX_BYTES: Final = 2 * LARGEST_RECORD
 """Leaders lock about as many decompressed bytes as were asked for. Those of earlier versions count stored bytes."""
 _CHANNELS: Final = range(-116, -100)
 """Numbers of the connections to each leader. No client connection has them."""
@@ -62,7 +62,7 @@ class LockedRecords:
     records: list[LockedRecord] = field(default_factory=list)
     size: int = 0
     """Bytes of the batches, as quotas count them."""
-    budget: ReadBudget = field(default_factory=lambda: ReadBudget(_MOST_BYTES))
+    budget: ReadBudget = field(default_factory=lambda: ReadBudget(_MAX_BYTES))
     """Decompressed bytes of the records."""
     surplus: list[Receipt] = field(default_factory=list)
     """Locked records beyond the budget."""
@@ -86,15 +86,15 @@ class QueueLeaders:
         """Registration of each broker whose version is known to take receipts."""
 
     async def take(
-        self, caller: Caller, group_id: str, topics: Sequence[TopicImage], most: int, most_bytes: int
+        self, caller: Caller, group_id: str, topics: Sequence[TopicImage], maximum: int, max_bytes: int
     ) -> LockedRecords:
         """Locks the records that may go now. Asks one leader after another, and begins with another one each time."""
         locked = LockedRecords()
         names = {topic.id: topic.name for topic in topics}
         member = self._runtime.token_bytes(MEMBER_BYTES)
         for node, partitions in self._by_leader(topics):
-            room = most - len(locked.records)
-            free_bytes = most_bytes - max(locked.size, locked.budget.bytes)
+            room = maximum - len(locked.records)
+            free_bytes = max_bytes - max(locked.size, locked.budget.bytes)
             if room <= 0 or free_bytes <= 0:
                 break
             request = _fetch_request(group_id, member, partitions, room, free_bytes)
@@ -250,7 +250,7 @@ class QueueLeaders:
 
 
 def _fetch_request(
-    group_id: str, member: bytes, partitions: Iterable[TopicIdPartition], most: int, most_bytes: int
+    group_id: str, member: bytes, partitions: Iterable[TopicIdPartition], maximum: int, max_bytes: int
 ) -> ShareFetchRequest:
     wanted = ((partition, ShareFetchRequestFetchPartition(partition_index=partition[1])) for partition in partitions)
     return ShareFetchRequest(
@@ -258,9 +258,9 @@ def _fetch_request(
         member_id=member_id_of(member),
         share_session_epoch=SESSIONLESS,
         min_bytes=1,
-        max_bytes=most_bytes,
-        max_records=most,
-        batch_size=most,
+        max_bytes=max_bytes,
+        max_records=maximum,
+        batch_size=maximum,
         share_acquire_mode=EXACT,
         topics=by_topic(ShareFetchRequestFetchTopic, wanted),
     )

@@ -31,11 +31,11 @@ from sprawl.base.contract.queues import (
     ReceiveRequest,
     UnavailablePartition,
 )
-from sprawl.base.contract.records import MOST_RECORDS, DecodedParts
+from sprawl.base.contract.records import MAX_RECORDS, DecodedParts
 from sprawl.base.runtime.turns import in_turns
 from sprawl.base.security.access import Operation, check_access, group, topic
 from sprawl.broker.quotas.long_requests import WorkKind
-from sprawl.broker.quotas.request_throttle import REQUEST_TIME_MOST, TimedWork
+from sprawl.broker.quotas.request_throttle import MAX_REQUEST_TIME, TimedWork
 from sprawl.broker.reading.budget import LARGEST_RECORD, ReadBudget
 from sprawl.broker.reading.left_out import LeftOut
 from sprawl.broker.reading.quota import ReadQuota
@@ -95,7 +95,7 @@ class QueueRoutes(HttpRoutes):
         try:
             return await timed
         finally:
-            quota.charge(QuotaKey.REQUEST_TIME, 100 * timed.seconds, REQUEST_TIME_MOST)
+            quota.charge(QuotaKey.REQUEST_TIME, 100 * timed.seconds, MAX_REQUEST_TIME)
 
     async def _receive(self, receiver: _Receiver) -> EncodedAnswer[QueueRecords]:
         self._cluster.services.shares.partitions.check_served()
@@ -122,13 +122,13 @@ class QueueRoutes(HttpRoutes):
         """Locks records as soon as the caller's quotas allow. Raises `Problem`, `ApiError`."""
         await receiver.quota.admit(QuotaKey.REQUEST_TIME)
         await receiver.quota.admit(QuotaKey.FETCHED_BYTES)
-        most = receiver.request.max
-        most_bytes = receiver.quota.most_bytes(PAGE_BYTES)
+        maximum = receiver.request.max
+        max_bytes = receiver.quota.max_bytes(PAGE_BYTES)
         while True:
             topics = self._readable_topics(receiver)
             if member.is_paused:
                 return LockedRecords()
-            locked = await self._leaders.take(receiver.call.caller, receiver.group, topics, most, most_bytes)
+            locked = await self._leaders.take(receiver.call.caller, receiver.group, topics, maximum, max_bytes)
             receiver.quota.charge_fetch(locked.size)
             if locked.records or not locked.gaps:
                 return locked
@@ -187,7 +187,7 @@ class QueueRoutes(HttpRoutes):
         try:
             return await self._charged(quota, self._acknowledge(call, group, body))
         finally:  # a quota delays only the answer, because locks would expire
-            if seconds := min(quota.wait(QuotaKey.REQUEST_TIME), REQUEST_TIME_MOST):
+            if seconds := min(quota.wait(QuotaKey.REQUEST_TIME), MAX_REQUEST_TIME):
                 await sleep(seconds)
 
     async def _acknowledge(self, call: ApiCall, group_id: str, lists: ReceiptLists) -> AcknowledgedCount:
@@ -238,8 +238,8 @@ def _types_of(lists: ReceiptLists) -> dict[str, AcknowledgeType]:
             if (other := types.setdefault(signed, kind)) is not kind:
                 both = f"in {other.name.lower()} and in {kind.name.lower()}"
                 raise Problem(400, f"a receipt is both {both}: {signed[:100]}")
-    if len(types) > MOST_RECORDS:
-        raise Problem(400, f"the request has {len(types)} receipts, but at most {MOST_RECORDS} are allowed")
+    if len(types) > MAX_RECORDS:
+        raise Problem(400, f"the request has {len(types)} receipts, but at most {MAX_RECORDS} are allowed")
     return types
 
 

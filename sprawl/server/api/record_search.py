@@ -36,7 +36,7 @@ from sprawl.admin.operations.records.record_reading import search_cursor
 from sprawl.base.client.topic_client import LED_ELSEWHERE
 from sprawl.base.contract.fields import or_none
 from sprawl.base.contract.records import (
-    MOST_SEARCHED_PARTITIONS,
+    MAX_SEARCHED_PARTITIONS,
     FoundRecords,
     SearchOrder,
     SearchPosition,
@@ -67,13 +67,13 @@ _ROUND: Final = 2000
 """Records of all partitions that the first round takes."""
 _ROUND_BYTES: Final = 4 * 1024 * 1024
 """Bytes of all partitions that the first round takes, if it reads onwards."""
-_READ_LEAST: Final = 64 * 1024
-_READ_MOST: Final = 1024 * 1024
+_MIN_READ: Final = 64 * 1024
+_MAX_READ: Final = 1024 * 1024
 """Bytes of one partition that a round takes. It takes one batch at least."""
 _SLICE_BYTES: Final = 4 * 1024 * 1024
 """Decompressed bytes of the matches that a search keeps."""
 _FITS: Final = 0.8
-"""Part of `_READ_MOST` that the estimate of the next batches may fill."""
+"""Part of `_MAX_READ` that the estimate of the next batches may fill."""
 _TO_END: Final = 2**53 - 1
 """Offset that stands for the end of a partition. Programs in JavaScript know no larger whole number."""
 
@@ -155,7 +155,7 @@ def slice_of(
     reader: RecordReader,
     batches: StoredBatches,
     partition: int,
-    most: int,
+    maximum: int,
     matcher: RecordMatcher,
     *,
     newest: bool = False,
@@ -176,10 +176,10 @@ def slice_of(
             match = record if isinstance(record, LeftOut) else matcher.match(record, partition)
             if match is not None:
                 size += size_of(match)
-                if matches and not newest and (len(matches) == most or size > _SLICE_BYTES):
+                if matches and not newest and (len(matches) == maximum or size > _SLICE_BYTES):
                     return RecordSlice(list(matches), scanned, begin, record.offset, first, last)
                 matches.append(detached(match))
-                while newest and (len(matches) > most or (size > _SLICE_BYTES and len(matches) > 1)):
+                while newest and (len(matches) > maximum or (size > _SLICE_BYTES and len(matches) > 1)):
                     oldest = matches.popleft()
                     size -= size_of(oldest)
                     begin, first = _behind(oldest), matches[0].timestamp
@@ -254,11 +254,11 @@ def _in_order(
 
 
 def take(
-    searched: Sequence[SearchedPartition], order: SearchOrder, limit: int, most_bytes: int = PAGE_BYTES
+    searched: Sequence[SearchedPartition], order: SearchOrder, limit: int, max_bytes: int = PAGE_BYTES
 ) -> tuple[list[tuple[int, Record | LeftOut]], bool]:
     """Returns the first matches, and True if the answer is full. Stops where a partition may have the next match."""
     taken: list[tuple[int, Record | LeftOut]] = []
-    budget = ReadBudget(most_bytes, limit)
+    budget = ReadBudget(max_bytes, limit)
     for partition, record in _in_order(searched, order):
         if record is None:
             return taken, False
@@ -300,7 +300,7 @@ class _Search:
     matcher: RecordMatcher
     partitions: Sequence[SearchedPartition]
     order: SearchOrder
-    most: int
+    maximum: int
     """Matches that one read keeps."""
 
 
@@ -318,18 +318,18 @@ class SearchRoutes(HttpRoutes):
         searched = await self._begin(call, wanted, body, positions)
         scanned = 0
         deadline = self._cluster.runtime.clock.monotonic() + _SECONDS
-        most = limit if matcher.takes_all else _ROUND
+        maximum = limit if matcher.takes_all else _ROUND
         for each in searched:
-            each.span = min(most, max(_ROUND // len(searched), 20))
+            each.span = min(maximum, max(_ROUND // len(searched), 20))
         room = _ROUND_BYTES // max(len(searched), 1)
         search = _Search(
-            search_cursor(self._cluster.of(call.caller), wanted, quota), reader, matcher, searched, order, most
+            search_cursor(self._cluster.of(call.caller), wanted, quota), reader, matcher, searched, order, maximum
         )
         records: list[tuple[int, Record | LeftOut]] = []
         while slow := behind(searched, order):
-            room = min(max(room, _READ_LEAST), _READ_MOST)
+            room = min(max(room, _MIN_READ), _MAX_READ)
             scanned += sum(await asyncio.gather(*(self._read(search, each, room) for each in slow)))
-            records, full = take(searched, order, limit, reader.most_bytes(PAGE_BYTES))
+            records, full = take(searched, order, limit, reader.max_bytes(PAGE_BYTES))
             if full or self._cluster.runtime.clock.monotonic() > deadline:
                 break
             room *= 2
@@ -364,7 +364,7 @@ class SearchRoutes(HttpRoutes):
     def _partitions(self, call: ApiCall, name: str, named: set[int]) -> dict[Partition, int]:
         """Returns the partitions to search with their leaders. Raises `Problem`."""
         leaders = self._cluster.leaders(call.caller, name)
-        wanted = sorted(named or range(min(len(leaders), MOST_SEARCHED_PARTITIONS)))
+        wanted = sorted(named or range(min(len(leaders), MAX_SEARCHED_PARTITIONS)))
         for each in wanted:
             if (name, each) not in leaders:
                 raise Problem(404, f"topic {name!r} has no partition {each}", "UNKNOWN_TOPIC_OR_PARTITION")
@@ -430,7 +430,7 @@ class SearchRoutes(HttpRoutes):
         high = searched.high
         while True:
             wanted = max(searched.low, high - max(int(searched.span), 1))
-            data = await self._batches(search, searched, wanted, _READ_MOST)
+            data = await self._batches(search, searched, wanted, _MAX_READ)
             if data is None:
                 return 0
             following = search.reader.batches(data, wanted).next_offset
@@ -446,7 +446,7 @@ class SearchRoutes(HttpRoutes):
             searched.add(found.matches[::-1])
             searched.high = found.begin
             searched.reached = searched.reached if found.first_time is None else found.first_time
-            room = search.reader.most_bytes(_READ_MOST)
+            room = search.reader.max_bytes(_MAX_READ)
             searched.span = min(4 * searched.span, _FITS * room * (following - begin) / size)
             forget_late_matches(search.partitions, search.order)
         return found.scanned
@@ -470,5 +470,7 @@ class SearchRoutes(HttpRoutes):
 
     async def _slice(self, search: _Search, searched: SearchedPartition, batches: StoredBatches) -> RecordSlice:
         newest = search.order is SearchOrder.NEWEST
-        work = partial(slice_of, search.reader, batches, searched.partition, search.most, search.matcher, newest=newest)
+        work = partial(
+            slice_of, search.reader, batches, searched.partition, search.maximum, search.matcher, newest=newest
+        )
         return await search.reader.run(work, is_short=batches.is_short)

@@ -27,7 +27,7 @@ from sprawl.admin.operations.records.record_writing import Writer
 from sprawl.base.contract.deliveries import ChosenLetters, ReturnedLetter
 from sprawl.base.contract.fields import INT64, Spec, or_none
 from sprawl.base.contract.records import (
-    MOST_RECORDS,
+    MAX_RECORDS,
     JsonBySchema,
     NewContent,
     PlainJson,
@@ -124,7 +124,7 @@ class RecordRoutes(HttpRoutes):
         topic: str,
         partition: PathNumber,
         offset: Annotated[str, "First offset: a number, `earliest` or `latest`.", _OFFSET] = "earliest",
-        limit: Annotated[int, "Most records per response.", Spec(1, MOST_RECORDS)] = 100,
+        limit: Annotated[int, "Most records per response.", Spec(1, MAX_RECORDS)] = 100,
         wait_ms: Annotated[int, "Longest wait for the first record.", Spec(0, 30_000)] = 0,
     ) -> EncodedAnswer[RecordPage]:
         """Read records from an offset, without a consumer group."""
@@ -172,14 +172,14 @@ async def read_partition(
     offset: int,
     wait_ms: int = 0,
     *,
-    most_bytes: int = PAGE_BYTES,
+    max_bytes: int = PAGE_BYTES,
 ) -> PartitionData:
     """Returns whole batches with committed records. The first one may begin before `offset`. Raises `Problem`,
     `ClusterRefusedError`, `QuotaUsedUp`."""
     name = f"{reader.topic}-{partition}"
     if leader < 0:
         raise problem_of(ApiError(ErrorCode.LEADER_NOT_AVAILABLE, f"{name} has no leader now"))
-    data = await reader.fetch(cluster, partition, leader, offset, wait_ms=wait_ms, most_bytes=most_bytes)
+    data = await reader.fetch(cluster, partition, leader, offset, wait_ms=wait_ms, max_bytes=max_bytes)
     if code := ErrorCode(data.error_code):
         raise problem_of(ApiError(code, f"{name} at offset {offset}: {code.name}"))
     return data

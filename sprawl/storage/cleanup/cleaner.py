@@ -43,7 +43,7 @@ from sprawl_protocol.records import BatchHeader, read_header
 log_ = logging.getLogger("sprawl.storage.cleaner")
 
 _WRITE_AT_ONCE: Final = 1024 * 1024
-_LEAST_PAUSE: Final = 0.05
+_MIN_PAUSE: Final = 0.05
 """Least time between two looks at all logs, because each uses the event loop."""
 _LONGEST_PAUSE: Final = 5.0
 """Time after which the settings are read again."""
@@ -75,7 +75,7 @@ class CleanerSettings:
         )
 
     @property
-    def most_keys(self) -> int:
+    def max_keys(self) -> int:
         return max(self.memory_bytes // BYTES_PER_KEY, 1)
 
 
@@ -215,7 +215,7 @@ class Cleaner:
         """Sleeps while rereading the settings, so that an excessive backoff can be corrected."""
         began = self._clock.monotonic()
         while True:
-            left = began + max(self._settings().backoff, _LEAST_PAUSE) - self._clock.monotonic()
+            left = began + max(self._settings().backoff, _MIN_PAUSE) - self._clock.monotonic()
             if left <= 0:
                 return
             await sleep(min(left, _LONGEST_PAUSE))
@@ -271,7 +271,7 @@ class Cleaner:
 
     async def _keys(self, work: Due) -> tuple[KeyMap, int]:
         """Builds the key map of the dirty records. Returns it, and the offset at which its memory limit was reached."""
-        keys = KeyMap(self._settings().most_keys)
+        keys = KeyMap(self._settings().max_keys)
         for segment in work.log.segments.all[:]:
             if segment.next_offset <= work.start or segment.next_offset > work.until:
                 continue

@@ -54,10 +54,10 @@ BYTES_PER_KEY: Final = 200
 class KeyMap:
     """The latest offset of each key. Keys longer than 40 bytes are stored as a 41-byte BLAKE2b digest."""
 
-    def __init__(self, most: int) -> None:
+    def __init__(self, maximum: int) -> None:
         """`most` is the number of keys to hold, which may be exceeded by a few thousand."""
         self._last: dict[bytes, int] = {}
-        self._most = most
+        self._maximum = maximum
         self.left_some = False
         """Records were passed over that may have any key: tombstones and markers behind them stay."""
 
@@ -66,13 +66,13 @@ class KeyMap:
 
     def has_room_for(self, header: BatchHeader) -> bool:
         """Returns whether a batch fits. The first batch always does, although its last keys may be skipped."""
-        return not self._last or len(self._last) + header.record_count <= self._most
+        return not self._last or len(self._last) + header.record_count <= self._maximum
 
     def note(self, content: Buffer, header: BatchHeader) -> None:
         """Adds a batch's keys. Its offsets must follow all earlier ones. Raises `ProtocolError`."""
         last, base = self._last, header.base_offset
         for some in keyed_records(bytes(content), header.record_count):
-            if len(last) > self._most:
+            if len(last) > self._maximum:
                 self.left_some = True
                 return
             for key, offset in zip(some.keys, some.offsets, strict=True):

@@ -231,10 +231,10 @@ class Extent(Protocol):
 
 @dataclass(frozen=True, slots=True)
 class GroupWait:
-    """Retention keeps the records from `offset` onward, as long as the log does not exceed `most_bytes`."""
+    """Retention keeps the records from `offset` onward, as long as the log does not exceed `max_bytes`."""
 
     offset: int
-    most_bytes: int
+    max_bytes: int
 
 
 def wait_of(log: Log) -> GroupWait | None:
@@ -247,7 +247,7 @@ def wait_of(log: Log) -> GroupWait | None:
 def awaited_from(log: Log) -> int:
     """Returns the offset from which compaction keeps tombstones for the groups that retention waits for."""
     wait = wait_of(log)
-    return INT64_MAX if wait is None or log.size_bytes > wait.most_bytes else wait.offset
+    return INT64_MAX if wait is None or log.size_bytes > wait.max_bytes else wait.offset
 
 
 def expired(
@@ -278,7 +278,7 @@ def expired(
         too_much = retention_bytes >= 0 and total - segment.size >= retention_bytes
         too_much = too_much and not (waits and age_ms <= WAITS_FOR_TABLE_MS)
         cut_off = segment.next_offset <= log_start_offset
-        is_awaited = wait is not None and segment.next_offset > wait.offset and total <= wait.most_bytes
+        is_awaited = wait is not None and segment.next_offset > wait.offset and total <= wait.max_bytes
         if segment.next_offset > high_watermark or not (cut_off or ((too_old or too_much) and not is_awaited)):
             break
         total -= segment.size

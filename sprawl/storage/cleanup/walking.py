@@ -22,7 +22,7 @@ from sprawl_protocol.records import HEADER_SIZE, BatchHeader, read_header
 
 _STEP: Final = 32 * 1024
 """Work after which other tasks run, as `cost_of` counts it."""
-_LEAST_PAUSE: Final = 0.01
+_MIN_PAUSE: Final = 0.01
 _LONGEST_PAUSE: Final = 1.0
 """Time after which the pace is read again, so that an operator can correct a much too slow one."""
 
@@ -37,7 +37,7 @@ class Pace:
 
     async def keep(self, size: int) -> None:
         self._debt += size
-        while self._debt >= _LEAST_PAUSE * (rate := self._bytes_per_second()):
+        while self._debt >= _MIN_PAUSE * (rate := self._bytes_per_second()):
             pause = min(self._debt / rate, _LONGEST_PAUSE)
             self._debt -= pause * rate
             await sleep(pause)

@@ -53,10 +53,10 @@ _ENDED: Final = struct.Struct(">qq")
 _MARKERS_RAISE_EPOCH: Final = 2
 """First transaction version whose markers raise the epoch (KIP-1228)."""
 _LARGEST_EPOCH: Final = 2**15 - 1
-MOST_PRODUCERS: Final = 20_000
+MAX_PRODUCERS: Final = 20_000
 """Producers that one log remembers, in about 7 MB. Only those with an open transaction can exceed it."""
 _FORGOTTEN_AT_ONCE: Final = 1000
-MOST_SHORT_LIVED: Final = 1000
+MAX_SHORT_LIVED: Final = 1000
 SHORT_LIVED_MS: Final = 600_000
 """Twice the time for which librdkafka repeats a batch by default, and five times that of Java's producer."""
 _NONE: Final = -1
@@ -238,9 +238,9 @@ class ProducerStates:
         return None
 
     def commit(self) -> None:
-        """Discards the undo state, because the batches are in the file. Keeps at most `MOST_PRODUCERS` producers."""
+        """Discards the undo state, because the batches are in the file. Keeps at most `MAX_PRODUCERS` producers."""
         self._seal(self._with_drafts())
-        if (excess := len(self._producers) - MOST_PRODUCERS) > 0:
+        if (excess := len(self._producers) - MAX_PRODUCERS) > 0:
             silent = (producer_id for producer_id, state in self._producers.items() if state.transaction_start < 0)
             for producer_id in list(islice(silent, excess + _FORGOTTEN_AT_ONCE)):
                 del self._producers[producer_id]
@@ -300,7 +300,7 @@ class ProducerStates:
             kept_ms = expiration_ms
             if producer.batch_count < REMEMBERED_BATCHES and producer.coordinator_epoch == _NONE:
                 short_lived += 1
-                kept_ms = expiration_ms if short_lived <= MOST_SHORT_LIVED else min(expiration_ms, SHORT_LIVED_MS)
+                kept_ms = expiration_ms if short_lived <= MAX_SHORT_LIVED else min(expiration_ms, SHORT_LIVED_MS)
             if producer.heard_ms <= 0:
                 dated = self._producers[producer_id] = producer.copy()
                 dated.heard_ms = now_ms

@@ -29,14 +29,14 @@ class DiskReserve:
         """True if the reserve was released, and there has been no room to recreate it. This survives restarts."""
         return self._size() == 0
 
-    def hold(self, least_free: int) -> bool:
-        """Creates the reserve if more than `least_free` bytes remain free.
+    def hold(self, min_free: int) -> bool:
+        """Creates the reserve if more than `min_free` bytes remain free.
 
         Returns True if it exists. Raises `OSError`.
         """
         if self._size():
             return True
-        if self._files.free_bytes(self._directory) <= least_free + _SIZE:
+        if self._files.free_bytes(self._directory) <= min_free + _SIZE:
             return False
         self._files.write_atomic(self._path, _incompressible())
         return True

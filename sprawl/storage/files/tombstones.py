@@ -10,7 +10,7 @@ from typing import Final
 
 from sprawl.base.contract.unread import TombstoneSpan
 
-_MOST_SPANS: Final = 32
+_MAX_SPANS: Final = 32
 
 
 @dataclass(slots=True)
@@ -43,8 +43,8 @@ class TombstoneTally:
         if spans and (span.is_removed or span.horizon_ms == spans[-1].horizon_ms):
             span = _joined(spans.pop(), span)
         spans.append(span)
-        if len(spans) > _MOST_SPANS:
-            at = min(range(_MOST_SPANS), key=lambda at: spans[at + 1].dated_ms - spans[at].horizon_ms)
+        if len(spans) > _MAX_SPANS:
+            at = min(range(_MAX_SPANS), key=lambda at: spans[at + 1].dated_ms - spans[at].horizon_ms)
             spans[at : at + 2] = [_joined(spans[at], spans[at + 1])]
 
     def after(self, earlier: Sequence[TombstoneSpan]) -> list[TombstoneSpan]:

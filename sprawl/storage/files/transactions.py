@@ -17,7 +17,7 @@ from typing import Final
 
 from sprawl_protocol.records import BatchHeader
 
-_MOST_ENDED: Final = 1000
+_MAX_ENDED: Final = 1000
 _FIRST_OFFSET: Final = attrgetter("first_offset")
 _NUMBERS_OF: Final = attrgetter("producer_id", "first_offset", "last_offset", "last_stable_offset")
 _FIELDS: Final = 4
@@ -79,7 +79,7 @@ class UnstableTransactions:
         while ended and ended[-1].first_offset >= first:
             ended.pop()
         ended.append(EndedTransaction(first, offset))
-        if len(ended) == _MOST_ENDED:
+        if len(ended) == _MAX_ENDED:
             self._merge_ended()
         self._find_first()
         return next(iter(self._open.values()), offset + 1)

@@ -29,8 +29,8 @@ from sprawl_protocol.records import HEADER_SIZE, BatchHeader, newest_timestamp
 log_ = logging.getLogger("sprawl.storage.reading")
 
 _REMEMBERED_PLACES: Final = 64
-_LEAST_READ: Final = 16 * 1024
-_LEAST_PART: Final = 64 * 1024
+_MIN_READ: Final = 16 * 1024
+_MIN_PART: Final = 64 * 1024
 """Size from which on to send a part of a file takes less time than to send its bytes from memory."""
 _SCAN_CHUNK: Final = 256 * 1024
 _AT_ONCE: Final = 500
@@ -85,7 +85,7 @@ class LogFiles:
         segment, position, due = self._place_of(offset)
         wanted = 0
         while True:
-            size = min(max(wanted, max_bytes, _LEAST_READ), segment.size - position)
+            size = min(max(wanted, max_bytes, _MIN_READ), segment.size - position)
             data: Buffer | None = segment.file.read_now(position, size) if size > 0 else b""
             if data is None or len(data) < size:
                 return None
@@ -99,7 +99,7 @@ class LogFiles:
     def part_now(self, offset: int, max_bytes: int, until: int, now_ms: int) -> LogPart | None:
         """Returns a file region with recently written batches from `offset` onward, or None if there are none."""
         found = self.recent.part(offset, max_bytes, until, now_ms)
-        if found is None or found.size < _LEAST_PART:
+        if found is None or found.size < _MIN_PART:
             return None
         part = found.segment.file.part(found.position, found.size)
         if part is None:
@@ -109,7 +109,7 @@ class LogFiles:
 
     def as_part(self, read: LogRead) -> LogPart | None:
         """Converts batches that were read to a file region, which takes no memory while it waits to be sent."""
-        if read.place is None or read.size < _LEAST_PART:
+        if read.place is None or read.size < _MIN_PART:
             return None
         segment, position = read.place
         part = segment.file.part(position, read.size)
@@ -120,7 +120,7 @@ class LogFiles:
         segment, position, due = self._place_of(offset)
         wanted = 0
         while True:
-            size = min(max(wanted, max_bytes, _LEAST_READ), segment.size - position)
+            size = min(max(wanted, max_bytes, _MIN_READ), segment.size - position)
             data: Buffer = await self._bytes(segment, position, size) if size > 0 else b""
             order = Order(segment, self._epochs, due)
             found = batches_in(order, segment, data, position, offset, until, max_bytes, minimum_one)

@@ -16,7 +16,7 @@ from typing import Final, NamedTuple
 from sprawl.storage.files.segment import Segment
 
 _STEP: Final = 256 * 1024
-_MOST: Final = 1024
+_MAXIMUM: Final = 1024
 """Places that one log remembers: 256 MB or more."""
 _TRUSTED_MS: Final = 5 * 60 * 1000
 _OFFSET: Final = attrgetter("offset")
@@ -49,8 +49,8 @@ class RecentPlaces:
         if places and places[-1].segment is segment and position - places[-1].position < _STEP:
             return
         places.append(_Place(offset, position, segment, now_ms))
-        if len(places) > 2 * _MOST:
-            del places[:_MOST]
+        if len(places) > 2 * _MAXIMUM:
+            del places[:_MAXIMUM]
         while now_ms - places[0].noted_ms > _TRUSTED_MS:
             del places[0]
 

@@ -23,7 +23,7 @@ from sprawl.storage.wal.write_ahead_frames import LoggedBatches
 
 LARGE_RUN: Final = 64 * 1024
 """Bytes that are worth a write and a sync of their own. Fewer go to the write-ahead log, and gather to this size."""
-_MOST_CHANGES: Final = 64
+_MAX_CHANGES: Final = 64
 
 
 class LogWriter:
@@ -130,7 +130,7 @@ class LogWriter:
 
     def write_index_if_due(self) -> None:
         """Batches the index updates for small batches, because each index write takes 20 µs."""
-        if self._index_is_due or len(self._changes) >= _MOST_CHANGES:
+        if self._index_is_due or len(self._changes) >= _MAX_CHANGES:
             self.write_index()
 
     def write_index(self) -> None:

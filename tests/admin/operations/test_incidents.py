@@ -47,7 +47,7 @@ def facts(fenced: tuple[int, ...], partitions: dict[str, tuple[int, tuple[int, .
 
 def incidents(found: Facts, *events: tuple[str, int, int]) -> list[Incident]:
     given = [ClusterEvent(kind=kind, broker=broker, time=time) for kind, broker, time in events]
-    return incidents_of(diagnose(found, most_lag=100), given)
+    return incidents_of(diagnose(found, max_lag=100), given)
 
 
 def test_a_dead_broker_is_one_incident() -> None:

@@ -16,7 +16,7 @@ from sprawl.admin.tui.views.partitions import PartitionsView
 from tests.admin.tui.pilot import screens
 
 PARTITIONS = 10_000
-MOST = PARTITIONS // 5
+MAXIMUM = PARTITIONS // 5
 """Lines. A few hundred are expected: the terminal has 24, and each key draws them again."""
 
 
@@ -72,7 +72,7 @@ async def test_only_the_lines_in_sight_of_ten_thousand_partitions_are_drawn(
             await hands.press(key)
         await hands.press("slash", "7")
         await hands.until(lambda: 0 < len(hands.keys) < PARTITIONS, "the rows are filtered")
-    assert 0 < len(drawn) < MOST
+    assert 0 < len(drawn) < MAXIMUM
 
 
 async def test_navigation_mounts_no_widgets(refused_address: str) -> None:

@@ -24,7 +24,7 @@ from xml.sax.saxutils import escape
 from aiohttp import web
 from crc32c import crc32c
 
-_LEAST_PART = 5 * 1024 * 1024
+_MIN_PART = 5 * 1024 * 1024
 
 
 class Does(Enum):
@@ -302,7 +302,7 @@ class StandIn:
         for each, (_, etag, crc) in zip(named, parts, strict=True):
             if each.findtext("{*}ETag") != etag or (crc and each.findtext("{*}ChecksumCRC32C") != crc):
                 raise _Refused(400, "InvalidPart")
-        if any(len(data) < _LEAST_PART for data, _, _ in parts[:-1]):
+        if any(len(data) < _MIN_PART for data, _, _ in parts[:-1]):
             raise _Refused(400, "EntityTooSmall")
         data = b"".join(data for data, _, _ in parts)
         crc = self._combined(upload, data, [crc for _, _, crc in parts])

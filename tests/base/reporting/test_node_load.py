@@ -8,7 +8,7 @@ import pytest
 
 from sprawl.base.contract.loads import NodeLoad
 from sprawl.base.reporting.node_load import SmallBatches, costliest
-from sprawl.base.reporting.producer_traffic import MOST_PRODUCERS, ProducerCounts, ProducerTraffic
+from sprawl.base.reporting.producer_traffic import MAX_PRODUCERS, ProducerCounts, ProducerTraffic
 from sprawl.node.alerts.load import NodeOverloaded, overload
 from tests.node.alerts.staged import node_with
 
@@ -34,10 +34,10 @@ def test_small_batches_cost_more_than_many_bytes():
 
 def test_clients_with_ever_new_ids_are_counted_together():
     traffic = ProducerTraffic()
-    for number in range(3 * MOST_PRODUCERS):
+    for number in range(3 * MAX_PRODUCERS):
         traffic.produced(client(f"{number}-" + "x" * 30_000), 2, 3, 100)
     counts = traffic.end_period()
-    assert (len(counts), sum(producer.batches for producer in counts)) == (MOST_PRODUCERS + 1, 6 * MOST_PRODUCERS)
+    assert (len(counts), sum(producer.batches for producer in counts)) == (MAX_PRODUCERS + 1, 6 * MAX_PRODUCERS)
     assert max(len(producer.client_id or "") for producer in counts) < 1000
     assert traffic.end_period() == []
 

@@ -195,7 +195,7 @@ def test_ten_thousand_entries_cost_nothing_when_a_question_returns(monkeypatch: 
 
 
 def test_decisions_are_kept_within_a_limit(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(module, "DECISIONS_MOST", 10)
+    monkeypatch.setattr(module, "MAX_DECISIONS", 10)
     acls = world("allow ann read orders")
     for number in range(100):
         assert not acls.may(READ, topic(str(number)))

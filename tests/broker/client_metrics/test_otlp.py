@@ -6,7 +6,7 @@ import pytest
 from opentelemetry.proto.common.v1.common_pb2 import AnyValue, ArrayValue, KeyValue
 from opentelemetry.proto.metrics.v1.metrics_pb2 import Gauge, Histogram, Metric, NumberDataPoint
 
-from sprawl.broker.client_metrics.otlp import MOST_ATTRIBUTES, MOST_POINTS, MetricKind, read_metrics
+from sprawl.broker.client_metrics.otlp import MAX_ATTRIBUTES, MAX_POINTS, MetricKind, read_metrics
 from sprawl_protocol.errors import ProtocolError
 from tests.broker.client_metrics.payloads import attributes, gauge, payload, total
 
@@ -47,10 +47,10 @@ def test_other_kinds_are_counted_and_points_without_a_value_left_out() -> None:
 
 
 def test_too_many_points_or_attributes_are_refused() -> None:
-    points = [NumberDataPoint(as_int=1)] * (MOST_POINTS + 1)
+    points = [NumberDataPoint(as_int=1)] * (MAX_POINTS + 1)
     with pytest.raises(ProtocolError, match="points"):
         read_metrics(payload(Metric(name="x", gauge=Gauge(data_points=points))))
-    labels = attributes(**{f"label{number}": "x" for number in range(MOST_ATTRIBUTES + 1)})
+    labels = attributes(**{f"label{number}": "x" for number in range(MAX_ATTRIBUTES + 1)})
     point = NumberDataPoint(as_int=1, attributes=labels)
     with pytest.raises(ProtocolError, match="attributes"):
         read_metrics(payload(Metric(name="x", gauge=Gauge(data_points=[point]))))

@@ -498,7 +498,7 @@ def test_transactions_that_were_open_when_the_cluster_was_lost_are_named_and_abo
 @pytest.mark.long
 def test_a_journal_stays_short_under_load(monkeypatch: pytest.MonkeyPatch) -> None:
     """The next leader reads all of it."""
-    monkeypatch.setattr("sprawl.broker.diskless.partitions._MOST_OBJECTS", 100)
+    monkeypatch.setattr("sprawl.broker.diskless.partitions._MAX_OBJECTS", 100)
 
     async def story(it: TieredWorld) -> None:
         await it.start(configs=DISKLESS)

@@ -9,7 +9,7 @@ from dataclasses import dataclass, field
 from typing import Any, cast
 
 from sprawl.base.wire.client import NotConnectedError
-from sprawl.broker.events.event_log import WAITING_MOST, EventLog
+from sprawl.broker.events.event_log import MAX_WAITING, EventLog
 from sprawl.cluster.controller.brokers import fence, unfence
 from sprawl.cluster.controller.leadership import LeadershipRules
 from sprawl.cluster.metadata.delta import apply
@@ -182,12 +182,12 @@ def test_new_controller_does_not_repeat_old_events() -> None:
 def test_beyond_the_bound_the_oldest_are_lost_and_counted() -> None:
     async def story(world: Simulation) -> None:
         one = Writing(world, FakeTopic(down=True))
-        for number in range(WAITING_MOST + 7):
+        for number in range(MAX_WAITING + 7):
             one.log.note("move", f"t-{number}", "node left")
         assert one.log.dropped == 7
         one.topic.down = False
         await asyncio.sleep(5)
-        assert [each["subject"] for each in one.topic.values] == [f"t-{n}" for n in range(7, WAITING_MOST + 7)]
+        assert [each["subject"] for each in one.topic.values] == [f"t-{n}" for n in range(7, MAX_WAITING + 7)]
 
     tell(story)
 

@@ -280,7 +280,7 @@ def choose(rng: random.Random, side: Side, static: dict[str, str]) -> Step:
             continue
         if (kind == "join" and client != "a" and "a" not in side.ids) or (kind == "delete" and rng.random() < 0.7):
             continue
-        least, greatest = {
+        minimum, greatest = {
             "join": (5 if instance else 0, 9), "sync": (3 if instance else 0, 5), "leave": (3 if instance else 0, 5),
             "heartbeat": (3 if instance else 0, 4), "commit": (7 if instance else 2, 9), "describe": (0, 6),
             "remove": (5, 5), "fetch": (8, 8), "delete": (2, 2), "forget": (0, 0),
@@ -289,7 +289,7 @@ def choose(rng: random.Random, side: Side, static: dict[str, str]) -> Step:
         return Step(
             kind,
             client,
-            rng.randint(least, greatest),
+            rng.randint(minimum, greatest),
             knows_instance,
             fresh=kind == "join" and client != "a" and rng.random() < (0.3 if instance else 0.05),
             offers=rng.choice(OFFERS),

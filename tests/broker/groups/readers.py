@@ -76,7 +76,7 @@ class ReadRecords:
             offsets = self.offsets[partition]
             assert offsets == list(range(len(offsets))), f"partition {partition}: {offsets}"
 
-    def least(self) -> int:
+    def minimum(self) -> int:
         return min(len(self.offsets[partition]) for partition in range(self.partitions))
 
 

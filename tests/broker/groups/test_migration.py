@@ -82,11 +82,11 @@ class Rolling(Coordinating):
 
     async def until_shared(self, readers: list[Reader]) -> None:
         """Waits until each partition has one reader, and all of them read on."""
-        least = self.records.least() + 2
+        minimum = self.records.minimum() + 2
         while (
             sorted(each for reader in readers for each in reader.positions) != list(range(6))
             or max(len(reader.positions) for reader in readers) > -(-6 // len(readers))
-            or self.records.least() < least
+            or self.records.minimum() < minimum
         ):
             await asyncio.sleep(0.1)
 

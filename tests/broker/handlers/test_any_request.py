@@ -58,8 +58,8 @@ class Author:
                 return choose([b"", bytes(4), bytes(range(70))])
             case name:
                 signed = not name.startswith("u")
-                most = 2 ** (BITS[name] - signed) - 1
-                return choose([0, 0, 1, 1, 2, most, *([-1, -2, -most - 1] if signed else [])])
+                maximum = 2 ** (BITS[name] - signed) - 1
+                return choose([0, 0, 1, 1, 2, maximum, *([-1, -2, -maximum - 1] if signed else [])])
 
 
 @pytest.mark.long

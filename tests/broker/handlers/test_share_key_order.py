@@ -331,7 +331,7 @@ async def test_a_key_that_holds_up_a_whole_partition_is_told_by_its_offset(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("sprawl.broker.share.key_order.CROWDED", 0)
-    monkeypatch.setattr("sprawl.broker.share.delivery_queue.MOST_RUNS", 1)
+    monkeypatch.setattr("sprawl.broker.share.delivery_queue.MAX_RUNS", 1)
     monkeypatch.setattr("sprawl.broker.share.delivery_queue._MANY_WAITING", 3)
     monkeypatch.setattr("sprawl.broker.share.queue_reading._PIECE_BYTES", 1)
     async with ordered(tmp_path) as node:
@@ -464,7 +464,7 @@ async def test_one_member_gets_other_keys_beside_a_busy_one_whose_batches_are_fo
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, codec: Codec
 ) -> None:
     monkeypatch.setattr("sprawl.broker.share.key_order.CROWDED", 4)
-    monkeypatch.setattr("sprawl.broker.share.queue_reading._MOST_LAID_OUT", 1)
+    monkeypatch.setattr("sprawl.broker.share.queue_reading._MAX_LAID_OUT", 1)
     monkeypatch.setattr("sprawl.broker.share.queue_reading._AGAIN_BYTES", 1)
     async with ordered(tmp_path) as node:
         for keys in ("aaaaaaaa", "aaba", "aaaa"):
@@ -478,7 +478,7 @@ async def test_one_member_gets_other_keys_beside_a_busy_one_whose_batches_are_fo
 async def test_the_stored_state_stays_small_and_the_oldest_records_go_on(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("sprawl.broker.share.queued_share_partition.MOST_STORED_RANGES", 5)
+    monkeypatch.setattr("sprawl.broker.share.queued_share_partition.MAX_STORED_RANGES", 5)
     async with ordered(tmp_path, settings=DeliverySettings(max_locks=4)) as node:
         await produce(node.led, *"ab" * 20)
         slow, other = Member(node), Member(node, "m2", 2)

@@ -74,7 +74,7 @@ def test_the_rest_of_a_damaged_batch_is_named_once_and_the_next_batch_is_read(si
 
 def test_a_budget_counts_decompressed_bytes_and_takes_one_record_at_least():
     batch = build_batch([Record(0, 5, None, b"a" * 400_000)] * 30, compression=Codec.ZSTD)
-    for start, most_bytes, offsets in ((0, 1_000_000, [0, 1]), (29, 1_000_000, [29]), (4, 10, [4])):
+    for start, max_bytes, offsets in ((0, 1_000_000, [0, 1]), (29, 1_000_000, [29]), (4, 10, [4])):
         stored = StoredBatches(batch, start)
-        assert [record.offset for record in ReadBudget(most_bytes).fitting(stored.records())] == offsets
-    assert [StoredBatches(batch, 4).fitting(most_bytes, 1000)[0] for most_bytes in (10, 1_000_000)] == [5, 6]
+        assert [record.offset for record in ReadBudget(max_bytes).fitting(stored.records())] == offsets
+    assert [StoredBatches(batch, 4).fitting(max_bytes, 1000)[0] for max_bytes in (10, 1_000_000)] == [5, 6]

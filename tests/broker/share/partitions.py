@@ -37,7 +37,7 @@ def acquire(
     member: str = "m1",
     *,
     end: int = 100,
-    most: int = 500,
+    maximum: int = 500,
     batch_size: int = 500,
     exact: bool = False,
     now_ms: float = 0.0,
@@ -51,7 +51,7 @@ def acquire(
     return partition.acquire(
         member,
         fetched(offset, end, missing, batch),
-        max_records=most,
+        max_records=maximum,
         batch_size=batch_size,
         exact=exact,
         now_ms=now_ms,

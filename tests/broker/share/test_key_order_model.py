@@ -145,11 +145,11 @@ class KeyedWorld:
                 self.partition.log_start_moved(self.deleted_before)
                 self.learn(1)
 
-    def fetch(self, member: str, most: int) -> None:
+    def fetch(self, member: str, maximum: int) -> None:
         partition = self.partition
         partition.log_start_moved(self.deleted_before)
-        self.learn(most)
-        offsets = partition.next_records(most)
+        self.learn(maximum)
+        offsets = partition.next_records(maximum)
         gone = [each for each in offsets if self.items[each].missing]
         for offset in gone:
             until = next((later for later in range(offset, END) if not self.items[later].missing), END)
@@ -159,7 +159,7 @@ class KeyedWorld:
                 self.items[later].ended |= self.keys[later] == key and not self.items[later].member
         for each in gone:
             self.items[each].ended = True
-        offsets = partition.next_records(most)
+        offsets = partition.next_records(maximum)
         assert set(gone).isdisjoint(offsets), "the reader would look for a lost record for ever"
         if any(self.items[each].missing for each in offsets):
             return  # the next read finds out
@@ -167,7 +167,7 @@ class KeyedWorld:
         for begin, end, count in partition.acquire(member, offsets) if offsets else ():
             taken.update(dict.fromkeys(range(begin, end), count))
         assert sorted(taken) == offsets
-        assert len(taken) <= most
+        assert len(taken) <= maximum
         self.check_delivery(taken)
         if not taken:
             stuck = [each for each in range(partition.start_offset, END) if self.may_go(each)]

@@ -59,7 +59,7 @@ def test_operators_see_locks_and_delivery_counts() -> None:
     partition = share_partition()
     acquire(partition, end=8, now_ms=1_000)
     acknowledge(partition, RELEASE, 0, 4, now_ms=2_000)
-    acquire(partition, end=4, most=4, now_ms=3_000)
+    acquire(partition, end=4, maximum=4, now_ms=3_000)
     acknowledge(partition, ACCEPT, 4, 6, now_ms=3_000)
     summary = partition.summary(4_500)
     assert (summary.locked, summary.oldest_lock_ms, summary.by_count) == (6, 3_500, {1: 2, 2: 4})
@@ -267,8 +267,8 @@ def test_records_that_compaction_removed_are_not_waited_for() -> None:
 
 
 def test_record_limit_mode_never_exceeds_the_limit() -> None:
-    assert acquire(share_partition(), end=100, most=5, exact=True) == [(0, 5, 1)]
-    assert acquire(share_partition(), end=100, most=5) == [(0, 8, 1)], "otherwise to the end of the log's batch"
+    assert acquire(share_partition(), end=100, maximum=5, exact=True) == [(0, 5, 1)]
+    assert acquire(share_partition(), end=100, maximum=5) == [(0, 8, 1)], "otherwise to the end of the log's batch"
 
 
 def test_a_delivery_is_divided_into_runs_that_clients_acknowledge_as_one() -> None:

@@ -92,7 +92,7 @@ class World:
     def is_held(self, entry: Entry) -> bool:
         return entry.state is RecordState.ACQUIRED and entry.write is None and entry.locked_until > self.now
 
-    def fetch(self, member: str, most: int, *, exact: bool) -> None:
+    def fetch(self, member: str, maximum: int, *, exact: bool) -> None:
         offset = self.partition.next_offset()
         if offset is None or offset >= 44:
             return
@@ -100,11 +100,11 @@ class World:
         assert offset == min(available, default=self.partition.end_offset)
         end = self.partition.end_offset
         found = self.partition.acquire(
-            member, fetched(offset, 44, MISSING), max_records=most, batch_size=5, exact=exact, now_ms=self.now
+            member, fetched(offset, 44, MISSING), max_records=maximum, batch_size=5, exact=exact, now_ms=self.now
         )
         taken = [each for first, until, _ in found for each in range(first, until)]
         counts = {each: count for first, until, count in found for each in range(first, until)}
-        assert not exact or len(taken) <= most
+        assert not exact or len(taken) <= maximum
         assert len(taken) == 1 or all(count < LIMITS.delivery_limit for count in counts.values()), "not alone"
         for each in range(offset, max(self.partition.end_offset, end)):
             is_missing = each // 4 * 4 in MISSING

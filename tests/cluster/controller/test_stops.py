@@ -59,7 +59,7 @@ def judge(counted: ReplicaCensus, voting: Collection[int] = PODS) -> StopJudge:
     voters = Voters(())
     for number in voting:
         voters = voters.with_voter(ReplicaKey(number, UUID(int=number)), None)
-    return StopJudge(counted, voters, controller=1, most_voters=3)
+    return StopJudge(counted, voters, controller=1, max_voters=3)
 
 
 CASES = {

@@ -10,11 +10,11 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from sprawl.cluster.gossip.digest import MOST_PARTITIONS, Digest, HotPartition, decode, encode
+from sprawl.cluster.gossip.digest import MAX_PARTITIONS, Digest, HotPartition, decode, encode
 from sprawl.cluster.gossip.packets import MAX_DIGEST_BYTES
 from sprawl_protocol.errors import ProtocolError
 
-HOT = tuple(HotPartition(UUID(int=2**127 + one), one, 1024.0 * (100 - one)) for one in range(MOST_PARTITIONS))
+HOT = tuple(HotPartition(UUID(int=2**127 + one), one, 1024.0 * (100 - one)) for one in range(MAX_PARTITIONS))
 DIGEST = Digest(0.734, 5 * 2**20, 7 * 2**20, 25 * 2**30, 2**20, 12.0, HOT)
 
 
@@ -34,14 +34,14 @@ def test_only_the_hottest_partitions_travel() -> None:
 @given(st.builds(Digest, *[st.none() | st.floats()] * 6))
 def test_odd_measurements_become_the_ends_of_the_range(digest: Digest) -> None:
     found = decode(encode(digest))
-    for told, known, most in (
+    for told, known, maximum in (
         (digest.cpu, found.cpu, 1),
         (digest.net_in, found.net_in, 2**42),
         (digest.disk_free, found.disk_free, 2**52),
         (digest.loop_lag_ms, found.loop_lag_ms, 2**16),
     ):
         assert (known is None) == (told is None or told != told)
-        assert known is None or 0 <= known <= most
+        assert known is None or 0 <= known <= maximum
 
 
 def test_gossip_digest_keeps_unknown_and_zero_values_apart() -> None:

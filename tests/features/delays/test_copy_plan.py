@@ -36,7 +36,7 @@ BUGS = [
 
 @pytest.mark.parametrize("compacted", [False, True])
 def test_each_record_is_delivered_once(monkeypatch: pytest.MonkeyPatch, compacted: bool) -> None:
-    monkeypatch.setattr("sprawl.features.delays.copy_plan._MOST_RECORDS", 4)
+    monkeypatch.setattr("sprawl.features.delays.copy_plan._MAX_RECORDS", 4)
     monkeypatch.setattr("sprawl.features.delays.delay_index._BLOCK", 4)
     for seed in range(100):
         DelayedWorld(seed, compacted, clears=seed % 2 == 0).run(60)
@@ -44,7 +44,7 @@ def test_each_record_is_delivered_once(monkeypatch: pytest.MonkeyPatch, compacte
 
 @pytest.mark.parametrize(("compacted", "bug"), BUGS, ids=[bug.name for _, bug in BUGS])
 def test_planted_bugs_are_found(monkeypatch: pytest.MonkeyPatch, compacted: bool, bug: Mutant) -> None:
-    monkeypatch.setattr("sprawl.features.delays.copy_plan._MOST_RECORDS", 4)
+    monkeypatch.setattr("sprawl.features.delays.copy_plan._MAX_RECORDS", 4)
     monkeypatch.setattr("sprawl.features.delays.delay_index._BLOCK", 4)
     with planted(bug), pytest.raises(AssertionError):
         for seed in range(10):

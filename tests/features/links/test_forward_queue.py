@@ -22,9 +22,9 @@ class Script:
             self.batches.append(QueuedBatch(read_header(made), deadline=30))
             self.queue.add(self.batches[-1], 0)
 
-    def send(self, most: int = 100, *, held: bool = False) -> list[int]:
+    def send(self, maximum: int = 100, *, held: bool = False) -> list[int]:
         sent = []
-        while len(sent) < most and self.queue.may_send(held=held):
+        while len(sent) < maximum and self.queue.may_send(held=held):
             sent.append(self.batches.index(self.queue.send()))
         return sent
 
@@ -138,7 +138,7 @@ def test_no_batch_is_sent_after_its_request_has_timed_out() -> None:
 
 
 def test_a_queue_is_full_until_its_batches_are_sent(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("sprawl.features.links.writes.forward_queue.MOST_WAITING_BYTES", 3000)
+    monkeypatch.setattr("sprawl.features.links.writes.forward_queue.MAX_WAITING_BYTES", 3000)
     script = Script(PLAIN, PLAIN, PLAIN)
     assert script.queue.is_full
     script.send()

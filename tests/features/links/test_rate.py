@@ -12,7 +12,7 @@ def test_a_link_copies_no_more_than_its_limit(share: float) -> None:
     rate, now, copied = LinkRate(1_000_000), 0.0, 0
     rate.share = share
     while now < 60:
-        size = rate.most_bytes(16_000_000)
+        size = rate.max_bytes(16_000_000)
         now += 0.01 + rate.spend(size, now)
         copied += size
     assert copied / now == pytest.approx(1_000_000 * share, rel=0.1)
@@ -20,5 +20,5 @@ def test_a_link_copies_no_more_than_its_limit(share: float) -> None:
 
 def test_a_link_without_a_limit_does_not_pause() -> None:
     rate = LinkRate(-1)
-    assert rate.most_bytes(16_000_000) == 16_000_000
+    assert rate.max_bytes(16_000_000) == 16_000_000
     assert rate.spend(1 << 40, 0.0) == 0

@@ -90,9 +90,9 @@ def test_an_aborted_record_neither_needs_a_later_one_nor_replaces_an_earlier_one
     assert of_logs([old, aborted, other], [aborted, other], 3, 3, [(7, 1)]) == (0, RecordMismatch.ONLY_THERE)
 
 
-@pytest.mark.parametrize("most_keys", [2, 1000])
-def test_compacted_logs_differ_exactly_if_their_readers_build_other_states(most_keys: int, monkeypatch) -> None:
-    monkeypatch.setattr("sprawl.features.links.verify.ranges._MOST_UNMATCHED", most_keys)
+@pytest.mark.parametrize("max_keys", [2, 1000])
+def test_compacted_logs_differ_exactly_if_their_readers_build_other_states(max_keys: int, monkeypatch) -> None:
+    monkeypatch.setattr("sprawl.features.links.verify.ranges._MAX_UNMATCHED", max_keys)
     for seed in range(100):
         rng = random.Random(seed)
         keys = [b"%d" % rng.randrange(8) for _ in range(30)]

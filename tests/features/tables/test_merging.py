@@ -36,7 +36,7 @@ def test_a_day_of_commits_leaves_few_files_and_copies_rows_a_few_times(rows: lis
         return ManifestEntry(DataFile(some, 4000 + 20 * some, {}, {}, str(next(numbers))), 1, place)
 
     files: list[ManifestEntry] = []
-    most = copied = 0
+    maximum = copied = 0
     for minute in range(24 * 60):
         files.append(entry(rows[minute % len(rows)], minute))
         merged = list(files_to_merge(files))
@@ -45,8 +45,8 @@ def test_a_day_of_commits_leaves_few_files_and_copies_rows_a_few_times(rows: lis
             total = sum(each.file.rows for each in merged)
             files[len(files) - len(merged) :] = [entry(total, merged[-1].sequence)]
             copied += total
-        most = max(most, len(files))
-    assert most <= 50
+        maximum = max(maximum, len(files))
+    assert maximum <= 50
     assert copied <= 3 * sum(each.file.rows for each in files)
 
 

@@ -31,11 +31,11 @@ def pushed(
 
 
 class World:
-    def __init__(self, most_series: int = 100) -> None:
+    def __init__(self, max_series: int = 100) -> None:
         self.now = 0.0
         self.registry = Registry()
         left_out = count_left_out(self.registry)
-        self.metrics = ClientMetrics(self.registry, lambda: self.now, most_series, left_out)
+        self.metrics = ClientMetrics(self.registry, lambda: self.now, max_series, left_out)
 
     def values(self) -> dict[str, float]:
         lines = [line.rsplit(" ", 1) for line in self.registry.render().splitlines() if not line.startswith("#")]
@@ -65,7 +65,7 @@ def test_deltas_are_summed_and_gauges_replaced() -> None:
 
 
 def test_series_clients_and_labels_are_limited() -> None:
-    world = World(most_series=2)
+    world = World(max_series=2)
     world.metrics.receive(pushed(*(gauge(LAG, 1, topic=str(number)) for number in range(5))))
     world.metrics.receive(pushed(gauge(LAG, 2, topic="1"), client=1))
     world.metrics.receive(pushed(gauge(LAG, 1, topic="x" * 300), client=2))
@@ -85,7 +85,7 @@ def test_clients_cannot_take_the_names_of_the_brokers_metrics() -> None:
 
 
 def test_series_of_silent_clients_disappear() -> None:
-    world = World(most_series=1)
+    world = World(max_series=1)
     world.metrics.receive(pushed(gauge(LAG, 1)))
     world.now = 299
     assert any(name.startswith(LAG_SHOWN) for name in world.values())

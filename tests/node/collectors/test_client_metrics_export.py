@@ -69,7 +69,7 @@ async def test_pushed_metrics_are_forwarded_over_grpc(monkeypatch: pytest.Monkey
 
 
 async def test_metrics_beyond_the_queue_are_counted(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(client_metrics_export, "MOST_WAITING", 1)
+    monkeypatch.setattr(client_metrics_export, "MAX_WAITING", 1)
     registry = Registry()
     export = ClientMetricsExport(count_left_out(registry), {})
     for _ in range(3):

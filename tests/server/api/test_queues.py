@@ -171,7 +171,7 @@ async def test_the_quota_of_consumers_applies(tmp_path: Path) -> None:
 async def test_the_quota_of_request_time_refuses_to_receive_but_takes_acknowledgements(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("sprawl.server.api.queues.REQUEST_TIME_MOST", 0.01)
+    monkeypatch.setattr("sprawl.server.api.queues.MAX_REQUEST_TIME", 0.01)
     async with queue(tmp_path) as api:
         await produce(api, "a")
         records = await receive(api)

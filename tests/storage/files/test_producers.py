@@ -9,7 +9,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from sprawl.storage.files.producer_state import Batch
-from sprawl.storage.files.producers import MOST_PRODUCERS, REMEMBERED_BATCHES, ProducerStates
+from sprawl.storage.files.producers import MAX_PRODUCERS, REMEMBERED_BATCHES, ProducerStates
 from sprawl_protocol.batches import TRANSACTIONAL
 from sprawl_protocol.errors import ApiError, ErrorCode
 from sprawl_protocol.records import BatchHeader, Record, build_batch, read_header
@@ -215,16 +215,16 @@ def test_a_flood_of_producers_displaces_only_silent_ones_without_a_transaction()
     in_transaction.attributes |= TRANSACTIONAL
     some = states(in_transaction, batch(0, producer=2), batch(0, producer=3))
     single = batch(0)
-    for number in range(2 * MOST_PRODUCERS):
+    for number in range(2 * MAX_PRODUCERS):
         single.producer_id = 10 + number
         some.update(single, 1_000)
         if number % 10_000 == 0:
             some.update(batch(1 + number // 10_000, producer=3), 1_000)
         some.commit()
-        assert len(some) <= MOST_PRODUCERS
+        assert len(some) <= MAX_PRODUCERS
     assert [producer in some for producer in (1, 2, 3, 10)] == [True, False, True, False]
     assert len(some[3].batches) == REMEMBERED_BATCHES
-    assert all(10 + number in some for number in range(MOST_PRODUCERS + 2000, 2 * MOST_PRODUCERS))
+    assert all(10 + number in some for number in range(MAX_PRODUCERS + 2000, 2 * MAX_PRODUCERS))
 
 
 def test_a_producer_whose_time_was_not_noted_counts_as_heard_of_now() -> None:

@@ -79,8 +79,8 @@ class Figures:
 def _with_range(line: ReportLine, broker: str) -> str:
     if broker not in line.figures:
         return ""
-    least, most = line.ranges[broker]
-    return f"{short(line.figures[broker])} ({short(least)} to {short(most)})"
+    minimum, maximum = line.ranges[broker]
+    return f"{short(line.figures[broker])} ({short(minimum)} to {short(maximum)})"
 
 
 def _ratio(own: float | None, other: float | None) -> float | None:

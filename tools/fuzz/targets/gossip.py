@@ -75,10 +75,10 @@ def _read_packet(data: bytes) -> None:
 # -- samples -----------------------------------------------------------------------------------------------------
 
 
-def _rumours(rng: Random, most: int) -> tuple[Rumour, ...]:
+def _rumours(rng: Random, maximum: int) -> tuple[Rumour, ...]:
     return tuple(
         about(_member(rng.randrange(1, 9)), rng.choice(list(State)), rng.randrange(-1, 9), introduce=rng.random() < 0.5)
-        for _ in range(rng.randrange(most))
+        for _ in range(rng.randrange(maximum))
     )
 
 

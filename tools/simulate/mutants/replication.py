@@ -254,7 +254,7 @@ MUTANTS: Final = (
     Mutant(
         "isr-joined-too-early",
         f"{_INSYNC}.wanted",
-        "state.end_offset >= least",
+        "state.end_offset >= minimum",
         "state.end_offset >= 0",
         kinds=(FaultKind.SPLIT,),
         world=FAILOVERS,

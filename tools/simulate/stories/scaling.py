@@ -23,12 +23,12 @@ from tools.simulate.stories.rotations import RotationStory
 from tools.simulate.workload import ClientStage, RunningWorkloads
 from tools.simulate.workloads.streams_group import streams_settings
 
-_LEAST: Final = "sprawl.autoscale.nodes.min"
-_MOST: Final = 5
+_MINIMUM: Final = "sprawl.autoscale.nodes.min"
+_MAXIMUM: Final = 5
 """With one node down, more are left than the three that are wanted."""
 _SETTINGS: Final = {
-    _LEAST: "3",
-    "sprawl.autoscale.nodes.max": str(_MOST),
+    _MINIMUM: "3",
+    "sprawl.autoscale.nodes.max": str(_MAXIMUM),
     "sprawl.autoscale.command": "scale {nodes}",
     "sprawl.autoscale.calm.ms": "3000",
     "sprawl.balancer.interval.ms": "2000",
@@ -77,10 +77,10 @@ class ScalingStory(RotationStory):
 
     async def play(self, workloads: RunningWorkloads) -> None:
         self.spawn(self._run_stateful_set())
-        await self._want(_MOST)
+        await self._want(_MAXIMUM)
         await self._maybe_crash()
         await self._until(
-            "replicas on the last node", lambda: any(_holds(image, _MOST) for image in self._images()), _STEP_SECONDS
+            "replicas on the last node", lambda: any(_holds(image, _MAXIMUM) for image in self._images()), _STEP_SECONDS
         )
         await self._maybe_crash()
         await self._until_ready(60)
@@ -98,7 +98,7 @@ class ScalingStory(RotationStory):
     def _is_outage_due(self) -> bool:
         if self._outage == "draining":
             return self._is_draining()
-        return self._outage == "before" or not all(_holds(image, _MOST) for image in self._images())
+        return self._outage == "before" or not all(_holds(image, _MAXIMUM) for image in self._images())
 
     def _is_draining(self) -> bool:
         return any(weight_of(image, pod.node_id, 1.0) == 0 for image in self._images() for pod in self._members)
@@ -112,7 +112,7 @@ class ScalingStory(RotationStory):
                 if member.ready and services_of(member).quorum.leading:
                     controller = services_of(member).metadata.controller
                     with suppress(ApiError, ClientError):  # the next controller is asked again
-                        await member.machine.run(controller.set_config(ConfigKind.BROKER, "", _LEAST, str(nodes)))
+                        await member.machine.run(controller.set_config(ConfigKind.BROKER, "", _MINIMUM, str(nodes)))
                         return
             await asyncio.sleep(1)
 
@@ -129,7 +129,7 @@ class ScalingStory(RotationStory):
                 self._removed[last.node_id] = cluster.members.pop(last.node_id)
                 self.done["node removed"] += 1
             while len(self._members) < wanted:
-                assert wanted <= _MOST, f"{wanted} pods are more than sprawl.autoscale.nodes.max"
+                assert wanted <= _MAXIMUM, f"{wanted} pods are more than sprawl.autoscale.nodes.max"
                 member = self._removed.pop(len(self._members) + 1, None) or cluster.join()  # a set keeps its volumes
                 cluster.members[member.node_id] = member
                 self._add_pod(member)

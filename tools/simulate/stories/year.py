@@ -104,10 +104,10 @@ def _small_limits() -> Iterator[None]:
     begin = MemoryBudget.__init__
     with (
         LowLimits(last_epoch=32_766, snapshot_bytes=1000).applied(),
-        patch.multiple(condensing, LEAST_RECORDS=20, _FOR_EACH=1),
+        patch.multiple(condensing, MIN_RECORDS=20, _FOR_EACH=1),
         patch.multiple(table_metadata, _FEWEST_SNAPSHOTS=5),
-        patch.object(metadata_log, "_ACKNOWLEDGED_MOST_BYTES", 1000),
-        patch.object(last_contact, "_MOST_BYTES", 200),
+        patch.object(metadata_log, "_MAX_ACKNOWLEDGED_BYTES", 1000),
+        patch.object(last_contact, "_MAX_BYTES", 200),
         patch.object(lake_table, "_KEPT_VERSIONS", 3),
         patch.multiple(paging, _KEPT=1, _STEP=2),
         patch.multiple(fetching, _MANIFESTS=4, _PAGES=2),
@@ -116,8 +116,8 @@ def _small_limits() -> Iterator[None]:
         patch.object(rebalance_history, "KEPT", 2),
         patch.object(node, "WAL_SEGMENT_BYTES", 8000),  # or its files would grow with the largest frame so far
         patch.object(reading, "_READERS", 2),
-        patch.object(manager, "_MOST_DELETED", 8),
-        patch.object(producer_traffic, "_MOST_CONNECTIONS", 4),
+        patch.object(manager, "_MAX_DELETED", 8),
+        patch.object(producer_traffic, "_MAX_CONNECTIONS", 4),
         patch.dict(topic_settings._FIXED_ATTRIBUTES, segment_ms=3_600_000),
     ):
         yield

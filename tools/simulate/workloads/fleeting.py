@@ -43,7 +43,7 @@ from tools.simulate.workload import ClientStage, Workload
 
 TOPIC: Final = "fleeting"
 _GONE: Final = (ErrorCode.NONE, ErrorCode.UNKNOWN_TOPIC_ID, ErrorCode.UNKNOWN_TOPIC_OR_PARTITION)
-_MOST_RECORDS: Final = 12
+_MAX_RECORDS: Final = 12
 
 
 class FleetingTopic(Workload):
@@ -75,7 +75,7 @@ class FleetingTopic(Workload):
     async def run(self) -> None:
         while True:
             await self._make()
-            for _ in range(self._runtime.rng.randrange(_MOST_RECORDS)):
+            for _ in range(self._runtime.rng.randrange(_MAX_RECORDS)):
                 await self._write()
                 await asyncio.sleep(self._wait * self._runtime.rng.random())
             await self._read_present_life()

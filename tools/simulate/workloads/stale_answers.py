@@ -98,13 +98,13 @@ class StaleAnswers(Workload):
         ends = [max(seen.acknowledged.values(), default=-1) + 1 for seen in self._stage.seen]
         await self._judge_ends(name, client, ends)
 
-    async def _judge_ends(self, name: str, client: KafkaClient, least: Sequence[int]) -> None:
-        asked = [ListOffsetsPartition(partition_index=index, timestamp=_LATEST) for index in range(len(least))]
+    async def _judge_ends(self, name: str, client: KafkaClient, minimum: Sequence[int]) -> None:
+        asked = [ListOffsetsPartition(partition_index=index, timestamp=_LATEST) for index in range(len(minimum))]
         request = ListOffsetsRequest(replica_id=-1, topics=[ListOffsetsTopic(name=RECORDS, partitions=asked)])
         answer = await client.request(request, 7, expect=ListOffsetsResponse)
         for row in answer.topics[0].partitions:
             self.answers += not row.error_code
-            if not row.error_code and row.offset < (acknowledged := least[row.partition_index]):
+            if not row.error_code and row.offset < (acknowledged := minimum[row.partition_index]):
                 partition = f"{RECORDS}-{row.partition_index}"
                 raise HistoryError(f"{name}: {partition} ends at {row.offset}, but {acknowledged} was acknowledged")
 

@@ -58,7 +58,7 @@ from tools.simulated_runtime import NodeDownError
 T = TypeVar("T")
 
 _GROUP: Final = "undone"
-_MOST_RECORDS: Final = 12
+_MAX_RECORDS: Final = 12
 _MOST_SECONDS_DELETED: Final = (0.0, 1.0, 5.0, 25.0)
 """The longest is more than the tier waits before it deletes the segments of a topic that is gone."""
 _COMPACTED: Final = {"cleanup.policy": "compact", "segment.ms": "1000", "min.cleanable.dirty.ratio": "0.01"}
@@ -159,7 +159,7 @@ class UndoneTopic(Workload):
         self._id = await self._retry(self._id_of_name)
 
     async def _write_and_commit(self) -> None:
-        for _ in range(1 + self._runtime.rng.randrange(_MOST_RECORDS)):
+        for _ in range(1 + self._runtime.rng.randrange(_MAX_RECORDS)):
             await self._retry(self._write)
             await asyncio.sleep(self._pause * self._runtime.rng.random())
         self._group_offset = await self._retry(self._commit_next)

@@ -32,9 +32,11 @@ async def list_features(cluster: ClusterQueries) -> list[FeatureLevel]:
         answer = await cluster.ask(request, ApiVersionsResponse, broker)
         levels = {feature.name: feature.max_version_level for feature in answer.finalized_features}
         for feature in answer.supported_features:
-            least, most = ranges.get(feature.name, (feature.min_version, feature.max_version))
-            ranges[feature.name] = max(least, feature.min_version), min(most, feature.max_version)
-    return [FeatureLevel(name, levels.get(name, 0), least, most) for name, (least, most) in sorted(ranges.items())]
+            minimum, maximum = ranges.get(feature.name, (feature.min_version, feature.max_version))
+            ranges[feature.name] = max(minimum, feature.min_version), min(maximum, feature.max_version)
+    return [
+        FeatureLevel(name, levels.get(name, 0), minimum, maximum) for name, (minimum, maximum) in sorted(ranges.items())
+    ]
 
 
 async def set_levels(cluster: ClusterQueries, wanted: Mapping[str, int], *, execute: bool) -> list[LevelChange]:

@@ -93,17 +93,19 @@ def course_chart(partition: CourseOfPartition) -> list[str]:
         "expected": [*[None] * past, *([step.median for step in course.ahead] or course.median[past:])],
         "at most": [*[None] * past, *([step.upper for step in course.ahead] or course.upper[past:])],
     }
-    most = max((value for values in lines.values() for value in values if value is not None), default=0.0)
+    maximum = max((value for values in lines.values() for value in values if value is not None), default=0.0)
     return [
-        f"{partition.name}, up to {most:,.0f} {course.measure}/s: the last 3 hours | the next 30 minutes",
+        f"{partition.name}, up to {maximum:,.0f} {course.measure}/s: the last 3 hours | the next 30 minutes",
         *(
-            f"{name:>12} {_blocks(values[:past], most)}|{_blocks(values[past:], most)}"
+            f"{name:>12} {_blocks(values[:past], maximum)}|{_blocks(values[past:], maximum)}"
             for name, values in lines.items()
             if any(value is not None for value in values)
         ),
     ]
 
 
-def _blocks(values: Sequence[float | None], most: float) -> str:
+def _blocks(values: Sequence[float | None], maximum: float) -> str:
     top = len(_BLOCKS) - 1
-    return "".join(" " if value is None else _BLOCKS[round(value / most * top) if most else 0] for value in values)
+    return "".join(
+        " " if value is None else _BLOCKS[round(value / maximum * top) if maximum else 0] for value in values
+    )

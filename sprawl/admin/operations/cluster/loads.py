@@ -59,8 +59,8 @@ def load_sentence(load: NodeLoad) -> str:
     if (batches := load.batches_per_second) is not None:
         parts.append(f"{batches:.1f} batches/s" if 0 < batches < 1 else f"{batches:,.0f} batches/s")
     if load.produce_p50_ms is not None:
-        median, most = load.produce_p50_ms, load.produce_p99_ms
-        parts.append(f"produce latency after the queue p50 {median:,.1f} ms, p99 {most:,.1f} ms")
+        median, maximum = load.produce_p50_ms, load.produce_p99_ms
+        parts.append(f"produce latency after the queue p50 {median:,.1f} ms, p99 {maximum:,.1f} ms")
     if load.commit_p99_ms is not None:
         parts.append(f"offset commit p99 {load.commit_p99_ms:,.1f} ms")
     if caveat := latency_caveat(load):

@@ -97,7 +97,7 @@ async def _topics(
             partitions=len(replicas[name]),
             replicas=replicas[name][0] if len(set(replicas[name])) == 1 else None,
             settings={key: text for key, text in settings.items() if not key.startswith(_OF_LINKS)},
-            most_replicas=max(replicas[name]),
+            max_replicas=max(replicas[name]),
             is_moving=name in moving_topics,
             is_internal=name in internal,
         )

@@ -113,14 +113,14 @@ def _topic_steps(name: str, wanted: DeclaredTopic, present: DeclaredTopic | None
         return
     assert present.partitions is not None, "a cluster knows the number"
     if present.is_internal:  # the cluster adds replicas and settings itself
-        widens = wanted.replicas is not None and wanted.replicas > present.most_replicas
+        widens = wanted.replicas is not None and wanted.replicas > present.max_replicas
         settings = {**present.settings, **wanted.settings}
         wanted = replace(wanted, replicas=wanted.replicas if widens else None, settings=settings)
     if wanted.partitions is not None and wanted.partitions != present.partitions:
         yield PartitionsStep(DeclaredKind.TOPIC, name, present.partitions, wanted.partitions)
     if wanted.replicas is not None and wanted.replicas != present.replicas:
         yield ReplicasStep(
-            DeclaredKind.TOPIC, name, present.replicas, wanted.replicas, wanted.replicas < present.most_replicas
+            DeclaredKind.TOPIC, name, present.replicas, wanted.replicas, wanted.replicas < present.max_replicas
         )
     yield from _settings_steps(
         DeclaredKind.TOPIC, name, {**_implied(present.settings, wanted.settings), **wanted.settings}, present.settings

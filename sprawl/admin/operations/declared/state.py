@@ -26,7 +26,7 @@ class DeclaredTopic:
     replicas: int | None
     """None if no single number holds: a file leaves it open, or the topic's partitions differ."""
     settings: Settings
-    most_replicas: int = 0
+    max_replicas: int = 0
     """Replicas of the widest partition, for a topic of a cluster."""
     is_moving: bool = False
     is_internal: bool = False

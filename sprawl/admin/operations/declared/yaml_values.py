@@ -126,10 +126,10 @@ class YamlValue:
             raise self.error(f"{self.text()!r} is none of {', '.join(choices)}")
         return choices[self.text()]
 
-    def count(self, most: int) -> int:
+    def count(self, maximum: int) -> int:
         text = self._plain_text()
-        if not (text.isascii() and text.isdecimal() and 1 <= Decimal(text) <= most):
-            raise self.error(f"{text!r} is no whole number from 1 to {most}")
+        if not (text.isascii() and text.isdecimal() and 1 <= Decimal(text) <= maximum):
+            raise self.error(f"{text!r} is no whole number from 1 to {maximum}")
         return int(text)
 
     def rate(self) -> float:
@@ -204,8 +204,8 @@ class YamlFields(dict[str, YamlValue]):
         """Returns a list or mapping, which is empty if it is missing."""
         return self.get(name) or YamlValue(self._mapping.file, _NOTHING, self._mapping.node)
 
-    def count(self, name: str, most: int) -> int | None:
-        return self[name].count(most) if name in self else None
+    def count(self, name: str, maximum: int) -> int | None:
+        return self[name].count(maximum) if name in self else None
 
     def text(self, name: str, default: str) -> str:
         return self[name].text() if name in self else default

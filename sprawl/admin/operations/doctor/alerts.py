@@ -8,7 +8,7 @@ from typing import Final
 
 from sprawl.admin.operations.doctor.facts import Facts
 from sprawl.admin.operations.doctor.kinds import (
-    NAMED_MOST,
+    MAX_NAMED,
     ProblemKind,
     listed,
 )
@@ -70,8 +70,8 @@ def _finding(alerts: Sequence[Alert]) -> Finding:
         f"{alert.cause} ({brokers_named(alert.brokers)})" if alert.local_problem and len(problems) > 1 else alert.cause
         for alert in problems
     ]
-    if len(causes) > NAMED_MOST:
-        causes[NAMED_MOST:] = [f"and {len(causes) - NAMED_MOST} more"]
+    if len(causes) > MAX_NAMED:
+        causes[MAX_NAMED:] = [f"and {len(causes) - MAX_NAMED} more"]
     headline = first.headline or f"Alert {first.kind} is firing on {brokers_named(first.brokers)}"
     if len(problems) > 1:
         headline += f" (and {len(problems) - 1} more)"

@@ -37,8 +37,8 @@ _OF_EACH_BROKER: Final = (DoctorCheck.ALERTS, DoctorCheck.DISK, DoctorCheck.LOAD
 _RIGHTS: Final = "DESCRIBE and DESCRIBE_CONFIGS on the cluster and all topics, and DESCRIBE on all groups"
 
 
-def diagnose(facts: Facts, *, most_lag: int | None = None) -> list[Finding]:
-    """Returns the findings, the worst first. `most_lag` limits the lag of all groups.
+def diagnose(facts: Facts, *, max_lag: int | None = None) -> list[Finding]:
+    """Returns the findings, the worst first. `max_lag` limits the lag of all groups.
 
     Each check that was not skipped has at least one finding; `backup` only with a cloud tier."""
     findings = [
@@ -51,7 +51,7 @@ def diagnose(facts: Facts, *, most_lag: int | None = None) -> list[Finding]:
         *check_clock(facts),
         *check_disks(facts),
         *check_verdicts(facts),
-        *check_lags(facts, most_lag),
+        *check_lags(facts, max_lag),
         *check_settings(facts),
         *check_secret(facts.secret_rotation),
         *check_loads(facts),

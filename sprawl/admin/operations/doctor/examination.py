@@ -48,7 +48,7 @@ _AT_ONCE: Final = 100
 
 async def examine(
     cluster: ClusterQueries,
-    most_lag: int | None,
+    max_lag: int | None,
     bad: Collection[Level],
     seconds: float,
     checks: Collection[str] = CHECKS,
@@ -60,7 +60,7 @@ async def examine(
     """
 
     async def look() -> list[Finding]:
-        return diagnose(await facts_of(cluster), most_lag=most_lag)
+        return diagnose(await facts_of(cluster), max_lag=max_lag)
 
     return await _until_well(look, bad, seconds, checks)
 
@@ -211,7 +211,7 @@ async def facts_of(
             broker: await _secret_file(cluster, broker) for broker in answering if controller == NO_CONTROLLER
         },
         damaged=tuple(damaged),
-        lags={group.name: group.least for group in behind},
+        lags={group.name: group.minimum for group in behind},
         deserted={group.name for group in behind if group.state in (EMPTY, DEAD)},
     )
 

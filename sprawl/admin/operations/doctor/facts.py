@@ -113,6 +113,6 @@ class Facts:
         """Returns the topics in which the cluster keeps its own state. The cluster chooses their replicas."""
         return frozenset(place.topic for place in self.placed if place.internal)
 
-    def least_in_sync(self, place: Placed) -> int:
+    def min_in_sync(self, place: Placed) -> int:
         """Returns `min.insync.replicas`, as far as the partition has so many replicas."""
         return needed_in_sync(place, self.settings.get(place.topic, {}))

@@ -18,7 +18,7 @@ from sprawl.base.contract.diagnosis import (
     some_names,
 )
 
-NAMED_MOST: Final = 5
+MAX_NAMED: Final = 5
 
 
 @dataclass(frozen=True, slots=True)
@@ -51,7 +51,7 @@ class ProblemKind:
         return Finding(
             kind=self.name,
             level=level,
-            subjects=tuple(subjects[:NAMED_MOST]),
+            subjects=tuple(subjects[:MAX_NAMED]),
             headline=headline or self.headline.format(title=title, names=subject),
             cause=cause,
             step=step,
@@ -104,7 +104,7 @@ def _name(subject: Subject) -> str:
 
 
 def listed(names: Sequence[str]) -> str:
-    return some_names(names, NAMED_MOST)
+    return some_names(names, MAX_NAMED)
 
 
 def partitions_counted(placed: Collection[Placed]) -> str:

@@ -25,7 +25,7 @@ FAR_BEHIND: Final = ProblemKind("far-behind", DoctorCheck.LAG, Level.WARNING, _P
 DESERTED: Final = ProblemKind(
     "deserted", DoctorCheck.LAG, Level.ADVICE, _PAGE, "Groups without members have a backlog: {names}"
 )
-MOST_LAG: Final = 100_000
+MAX_LAG: Final = 100_000
 """Records. A larger lag is worth a warning if the group has no verdict, as in a cluster without HTTP."""
 
 
@@ -46,15 +46,15 @@ def check_verdicts(facts: Facts) -> Iterator[Finding]:
 
 def check_lags(facts: Facts, limit: int | None) -> Iterator[Finding]:
     """Finds large lags. Without a `limit`, leaves out the groups that have a verdict."""
-    most = MOST_LAG if limit is None else limit
+    maximum = MAX_LAG if limit is None else limit
     judged = {verdict.group for verdict in facts.verdicts} if limit is None else set()
-    behind = {group: lag for group, lag in sorted(facts.lags.items()) if lag > most and group not in judged}
+    behind = {group: lag for group, lag in sorted(facts.lags.items()) if lag > maximum and group not in judged}
     if deserted := [Subject.group(group) for group in behind if group in facts.deserted]:
-        cause = f"the lag is more than {most:,} records, and no consumer is running"
+        cause = f"the lag is more than {maximum:,} records, and no consumer is running"
         command = f"sprawl-admin group delete {shlex.quote(deserted[0].name)}"
         yield DESERTED.about(deserted, cause, "start its consumers, or delete it if it is not used", command)
     for group, lag in behind.items():
         if group not in facts.deserted:
-            cause = f"the lag is {lag:,} records, above the limit of {most:,}"
+            cause = f"the lag is {lag:,} records, above the limit of {maximum:,}"
             command = f"sprawl-admin group describe {shlex.quote(group)} --members"
             yield FAR_BEHIND.about([Subject.group(group)], cause, "find the slow member", command)

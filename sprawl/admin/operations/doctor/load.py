@@ -9,7 +9,7 @@ from sprawl.admin.operations.cluster.loads import load_sentence
 from sprawl.admin.operations.doctor.alerts import alerts_of, level_of
 from sprawl.admin.operations.doctor.facts import Facts
 from sprawl.admin.operations.doctor.kinds import (
-    NAMED_MOST,
+    MAX_NAMED,
     ProblemKind,
     passed,
     topics_of,
@@ -37,7 +37,7 @@ TRAFFIC_DROPPED: Final = ProblemKind(
 def check_traffic(facts: Facts) -> Iterator[Finding]:
     """Joins the drops that are advice, because one producer may feed many topics. A warning comes as an alert."""
     if drops := [drop for drop in facts.traffic_drops if drop.level is Level.ADVICE]:
-        cause = "; ".join(drop.cause for drop in drops[:NAMED_MOST])
+        cause = "; ".join(drop.cause for drop in drops[:MAX_NAMED])
         yield TRAFFIC_DROPPED.about(topics_of(drop.topic for drop in drops), cause, drops[0].step)
 
 

@@ -105,7 +105,7 @@ def _spreading(facts: Facts, outage: Outage, kind: str, places: int) -> str:
     steps = [f"add {kind}s until there are three: voters and replicas then spread automatically"] if places < 3 else []
     growing = growing_topics(facts)
     stopped = [place for place in (*outage.offline, *outage.read_only) if place.topic not in growing]
-    if narrow := sorted({place.topic for place in stopped if len(place.replicas) <= facts.least_in_sync(place)}):
+    if narrow := sorted({place.topic for place in stopped if len(place.replicas) <= facts.min_in_sync(place)}):
         steps.append(f"give {listed(narrow)} three replicas (`{GROW_COMMAND}`) and min.insync.replicas=2")
     if steps:
         return "; ".join(steps)

@@ -140,20 +140,20 @@ def _topic_settings(facts: Facts) -> Iterator[Finding]:
             yield UNCLEAN_ELECTION.about([Subject.topic(topic)], cause, command=command)
         if GROWTH_MINIMUM in settings:
             continue
-        least = int(settings.get("min.insync.replicas", "1"))
-        if least >= width > 1:
+        minimum = int(settings.get("min.insync.replicas", "1"))
+        if minimum >= width > 1:
             cause = (
-                f"min.insync.replicas={least} with {width} replicas: when one broker is down, producers with acks=all "
+                f"min.insync.replicas={minimum} with {width} replicas: when one broker is down, producers with acks=all "
                 "fail"
             )
             command = f"sprawl-admin config alter topic {topic} --set min.insync.replicas={width - 1}"
-            if least == width == 2 < len(facts.active):  # with min.insync.replicas=1, records may have only one copy
+            if minimum == width == 2 < len(facts.active):  # with min.insync.replicas=1, records may have only one copy
                 command = f"sprawl-admin topic alter {topic} --replicas 3"
             yield NO_SPARE_REPLICA.about([Subject.topic(topic)], cause, command=command)
-        elif least > width == 1 and not is_one_machine:  # one machine has the setting for the day on which it grows
-            cause = f"min.insync.replicas={least} with 1 replica: acknowledged records have only one copy"
-            command = f"sprawl-admin topic alter {topic} --replicas {least + 1}"
-            if least >= len(facts.active):
+        elif minimum > width == 1 and not is_one_machine:  # one machine has the setting for the day on which it grows
+            cause = f"min.insync.replicas={minimum} with 1 replica: acknowledged records have only one copy"
+            command = f"sprawl-admin topic alter {topic} --replicas {minimum + 1}"
+            if minimum >= len(facts.active):
                 command = f"sprawl-admin config alter topic {topic} --set min.insync.replicas=1"
             yield ONE_COPY.about([Subject.topic(topic)], cause, command=command)
     risky = sorted(
@@ -173,10 +173,12 @@ def _more_replicas(facts: Facts, topics: Iterable[str], cause: str) -> Iterator[
     by_minimum: defaultdict[int, list[str]] = defaultdict(list)
     for topic in topics:
         by_minimum[int(facts.settings.get(topic, {}).get("min.insync.replicas", "1"))].append(topic)
-    for least, names in sorted(by_minimum.items()):
-        replicas = max(min(len(facts.active), 3), least + 1)
+    for minimum, names in sorted(by_minimum.items()):
+        replicas = max(min(len(facts.active), 3), minimum + 1)
         if replicas > len(facts.active):
-            step = f"add brokers until there are {replicas}, because min.insync.replicas={least} needs a spare replica"
+            step = (
+                f"add brokers until there are {replicas}, because min.insync.replicas={minimum} needs a spare replica"
+            )
             yield ONE_REPLICA.about(topics_of(names), cause, step)
         else:
             command = f"sprawl-admin topic alter {names[0]} --replicas {replicas}"

@@ -144,7 +144,7 @@ class _CurePlanner:
         cluster, topic = self._cluster, self._cure.topic
         leaders = {part: node for part, node in (await leaders_of(cluster, [topic])).items() if node >= 0}
         starts, ends = await offsets_at(cluster, leaders, EARLIEST), await offsets_at(cluster, leaders, LATEST)
-        most_unread = 0
+        max_unread = 0
         for node in sorted(set(leaders.values())):
             for disk in await disks_of(cluster, node):
                 if not is_tiered and 0 <= disk.usable < WAIT_FREE_PART * disk.total:
@@ -152,11 +152,11 @@ class _CurePlanner:
                 for replica in disk.held:
                     if (part := (replica.topic, replica.partition)) in leaders and starts[part] < ends[part]:
                         unread = ends[part] - max(self._commits.get(part, 0), starts[part])
-                        most_unread = max(most_unread, replica.size * unread // (ends[part] - starts[part]))
-        if most_unread <= limit:
+                        max_unread = max(max_unread, replica.size * unread // (ends[part] - starts[part]))
+        if max_unread <= limit:
             return None
-        words = ["sprawl-admin", "config", "alter", "topic", topic, "--set", f"{WAIT_BYTES}={2 * most_unread}"]
-        return f"a partition has about {most_unread:,} unread bytes, so raise the limit first: {shlex.join(words)}"
+        words = ["sprawl-admin", "config", "alter", "topic", topic, "--set", f"{WAIT_BYTES}={2 * max_unread}"]
+        return f"a partition has about {max_unread:,} unread bytes, so raise the limit first: {shlex.join(words)}"
 
     async def resume(self) -> _Planned:
         starts = await offsets_at(self._cluster, self._commits, EARLIEST)

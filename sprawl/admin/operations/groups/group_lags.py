@@ -45,7 +45,7 @@ class GroupLagSummary:
     partitions: int
     lag: int | None
     """Records; None: the group reads nothing, or the lag of some partitions is unknown."""
-    least: int = 0
+    minimum: int = 0
     """Records in the partitions whose lag is known."""
 
 
@@ -115,7 +115,9 @@ def lags_of(
         known = [lag for lag in lags if lag is not None]
         whole = sum(known) if lags and len(known) == len(lags) else None
         found.append(
-            GroupLagSummary(group.name, group.state, group.type, group.coordinator, len(lags), whole, least=sum(known))
+            GroupLagSummary(
+                group.name, group.state, group.type, group.coordinator, len(lags), whole, minimum=sum(known)
+            )
         )
     return found
 

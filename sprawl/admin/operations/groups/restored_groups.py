@@ -101,7 +101,7 @@ def _choose(
     return chosen
 
 
-def _within(committed: CommittedOffset, least: int, most: int) -> CommittedOffset:
+def _within(committed: CommittedOffset, minimum: int, maximum: int) -> CommittedOffset:
     """The leader epoch of another offset is not known."""
-    offset = min(max(committed.offset, least), most)
+    offset = min(max(committed.offset, minimum), maximum)
     return committed if offset == committed.offset else replace(committed, offset=offset, leader_epoch=-1)

@@ -21,7 +21,7 @@ from sprawl.base.contract.groups import SkippedRecord
 from sprawl_protocol.compression import Codec
 from sprawl_protocol.records import Record
 
-MOST_SKIPPED: Final = 1000
+MAX_SKIPPED: Final = 1000
 STOP_FIRST: Final = "stop its consumers first, or add --live, because a running consumer keeps its position in memory"
 _HEADER: Final = "__dlq.errors."
 """Prefix of the headers of KIP-1191, which `topic redrive` reads."""
@@ -54,7 +54,7 @@ async def skip_records(
         raise ClusterRefusedError(f"{group} would read the copies in {letters} again: name another topic", USAGE)
     if letters is not None:
         await leaders_of(cluster, [letters])  # refuses a topic that does not exist
-    records = await _next_records(cluster, group, part, count if offset is None else MOST_SKIPPED)
+    records = await _next_records(cluster, group, part, count if offset is None else MAX_SKIPPED)
     if offset is not None:
         records = _up_to(offset, records, is_copied=letters is not None)
     if execute:

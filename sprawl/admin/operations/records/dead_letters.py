@@ -33,7 +33,7 @@ from sprawl_protocol.messages import PartitionData
 from sprawl_protocol.records import Record
 from sprawl_protocol.text import whole_number
 
-MOST: Final = 1000
+MAXIMUM: Final = 1000
 """Letters that are read at once."""
 _BATCH: Final = 100
 
@@ -147,9 +147,9 @@ class Return:
 async def read_letters(
     cluster: ClusterQueries, topic: str, begin: StartPosition, partition: int | None = None
 ) -> list[Letter]:
-    """Returns at most `MOST` letters, ordered by partition."""
+    """Returns at most `MAXIMUM` letters, ordered by partition."""
     reader = Reader(cluster, await begins(cluster, topic, partition, begin), committed=True)
-    letters = [letter_of(*pair) for pair in await reader.take(MOST)]
+    letters = [letter_of(*pair) for pair in await reader.take(MAXIMUM)]
     return sorted(letters, key=lambda letter: (letter.part, letter.record.offset))
 
 
@@ -165,13 +165,13 @@ class LetterSource:
         self,
         cluster: ClusterQueries,
         reader_of: Callable[[str], RecordReader] = _tool_reader,
-        most_bytes: float = math.inf,
+        max_bytes: float = math.inf,
     ) -> None:
         """`reader_of` returns a reader without a mask, because records go back unchanged."""
         self._cluster = cluster
         self._reader_of = reader_of
-        self._most_bytes = most_bytes
-        self._budget = ReadBudget(most_bytes)
+        self._max_bytes = max_bytes
+        self._budget = ReadBudget(max_bytes)
 
     async def letters_at(self, topic: str, places: Sequence[tuple[int, int]]) -> list[Letter]:
         """Returns the letters at these partitions and offsets."""
@@ -198,7 +198,7 @@ class LetterSource:
         if isinstance(record, LeftOut):
             raise refusal_for(name, record)
         if not self._budget.take(size_of(record)):
-            reason = f"the letters have more than {self._most_bytes:,} bytes when decompressed: send fewer at once"
+            reason = f"the letters have more than {self._max_bytes:,} bytes when decompressed: send fewer at once"
             raise ClusterRefusedError.of(name, ErrorCode.RECORD_LIST_TOO_LARGE, reason)
         return record
 
@@ -206,7 +206,7 @@ class LetterSource:
         leader = (await leaders_of(self._cluster, [part[0]])).get(part)
         if leader is None:
             return None
-        data = await reader.fetch(self._cluster, part[1], leader, offset, most_bytes=1)
+        data = await reader.fetch(self._cluster, part[1], leader, offset, max_bytes=1)
         if data.error_code == ErrorCode.OFFSET_OUT_OF_RANGE:
             return None
         must_succeed(f"{part[0]}-{part[1]}", data)

@@ -21,7 +21,7 @@ _PARTS: Final = frozenset(
     {"key", "value", "headers", "partition", "timestamp", "key_schema", "value_schema"}
     | {"topic", "offset", "key_problem", "value_problem"}  # `topic consume` prints these, too
 )
-_MOST_NAMED: Final = 20
+_MAX_NAMED: Final = 20
 
 
 class JsonRecords:
@@ -62,7 +62,7 @@ class JsonRecords:
 
     def _record(self, fields: Any) -> RecordLine:
         record = record_of_json(fields)
-        if len(self._left_out) < _MOST_NAMED and (unknown := fields.keys() - _PARTS - self._left_out):
+        if len(self._left_out) < _MAX_NAMED and (unknown := fields.keys() - _PARTS - self._left_out):
             self._left_out |= unknown
             self._warn(
                 f"fields that are no part of a record are left out: {', '.join(map(repr, sorted(unknown)))}. "

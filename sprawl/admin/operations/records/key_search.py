@@ -35,13 +35,13 @@ from sprawl_protocol.keys import usual_partitions
 from sprawl_protocol.records import Record
 
 _FIRST_OFFSETS: Final = 1000
-_MOST_OFFSETS: Final = 64_000
+_MAX_OFFSETS: Final = 64_000
 """Offsets that one step goes back. Each step reads forwards."""
 _WAIT_MS: Final = 500
 _EMPTY_ANSWERS: Final = 60
 """Fetches in a row that may bring nothing while a leader gets the records from the cloud tier."""
 _PARTITIONS_AT_ONCE: Final = 4
-_MOST_UNREADABLE: Final = 100
+_MAX_UNREADABLE: Final = 100
 
 
 @dataclass(slots=True)
@@ -82,14 +82,14 @@ class KeySearch:
         reader: RecordReader,
         key: bytes,
         seconds: float = math.inf,
-        most_bytes: float = math.inf,
+        max_bytes: float = math.inf,
     ) -> None:
-        """`seconds` is the time after which the search goes no further back. `most_bytes` limits the records."""
+        """`seconds` is the time after which the search goes no further back. `max_bytes` limits the records."""
         self._cluster = cluster
         self._reader = reader
         self.key = WantedKey(key, reader.codecs)
         self._deadline_ms = cluster.now_ms() + seconds * 1000
-        self._most_bytes = most_bytes
+        self._max_bytes = max_bytes
         self._limit = 1
         self._wants_history = False
         self._result = KeyRecords()
@@ -158,7 +158,7 @@ class KeySearch:
                     self._result.unfinished.append(partition)
                     return
                 end = begin
-                step = min(2 * step, _MOST_OFFSETS)
+                step = min(2 * step, _MAX_OFFSETS)
         self._result.searched.append(partition)
 
     async def _first_needed(self, part: Partition, leader: int, start: int, end: int) -> int:
@@ -177,7 +177,7 @@ class KeySearch:
         """Keeps the newest records of all partitions that fit into the answer."""
         self._matches.setdefault(partition, []).extend(reversed(older.records))
         runs = [[(number, record) for record in records] for number, records in self._matches.items()]
-        budget = ReadBudget(self._most_bytes, self._limit)
+        budget = ReadBudget(self._max_bytes, self._limit)
         merged = merge(*runs, key=lambda match: KeyRank(match[1].timestamp, match[0]), reverse=True)
         self._result.records = list(takewhile(lambda match: budget.take(size_of(match[1])), merged))
         kept = Counter(number for number, _ in self._result.records)
@@ -191,7 +191,7 @@ class KeySearch:
 
         Raises `NoAnswerError` if no leader gives records, `ClusterRefusedError`, `QuotaUsedUp`."""
         name = f"{part[0]}-{part[1]}"
-        last = _LastRecords(self._limit, self._most_bytes)
+        last = _LastRecords(self._limit, self._max_bytes)
         empty_answers = 0
         cursor = search_cursor(self._cluster, {part: leader}, self._reader.quota)
         while begin < end:
@@ -206,7 +206,7 @@ class KeySearch:
                 raise ClusterRefusedError(f"{name}: a batch behind offset {begin} cannot be read: {problem}") from None
             for record in matches:
                 last.add(record)
-            room = _MOST_UNREADABLE - len(self._result.unreadable)
+            room = _MAX_UNREADABLE - len(self._result.unreadable)
             self._result.unreadable += [(part[1], record) for record in unreadable[:room]]
             empty_answers = empty_answers + 1 if batches.next_offset == begin else 0
             begin = batches.next_offset
@@ -214,7 +214,7 @@ class KeySearch:
 
     def _scan(self, batches: StoredBatches) -> tuple[Iterable[Record | LeftOut], list[LeftOut]]:
         """Returns the last records of the key, and those without a known key. Runs in `RecordReader.run`."""
-        last = _LastRecords(self._limit, self._most_bytes)
+        last = _LastRecords(self._limit, self._max_bytes)
         unreadable = []
         pieces = (piece for piece in batches.pieces() if isinstance(piece, LeftOut) or self.key.may_be_in(piece))
         for record in resting(batches.records_of(pieces)):
@@ -251,7 +251,7 @@ class KeySurvey(KeySearch):
     async def stored(self) -> tuple[list[KeyInPartition], KeyRecords]:
         """Also returns the gaps of the search. Raises `ClusterRefusedError`, `QuotaUsedUp`."""
         self._stored: dict[tuple[int, bytes], KeyInPartition] = {}
-        result = await self.history(_MOST_OFFSETS)
+        result = await self.history(_MAX_OFFSETS)
         return [self._stored[place] for place in sorted(self._stored)], result
 
     def _kept(self, record: Record | LeftOut, visible: Record) -> Record:
@@ -269,10 +269,10 @@ class KeySurvey(KeySearch):
 class _LastRecords:
     """The last records that fit into an answer, and one more, which shows that the answer is full."""
 
-    def __init__(self, most_records: int, most_bytes: float) -> None:
+    def __init__(self, max_records: int, max_bytes: float) -> None:
         self.records: deque[Record | LeftOut] = deque()
-        self._most_records = most_records
-        self._most_bytes = most_bytes
+        self._max_records = max_records
+        self._max_bytes = max_bytes
         self._bytes = 0
 
     def add(self, record: Record | LeftOut) -> None:
@@ -280,6 +280,6 @@ class _LastRecords:
         records.append(record)
         self._bytes += size_of(record)
         while len(records) > 2 and (
-            len(records) > self._most_records + 1 or self._bytes - size_of(records[0]) > self._most_bytes
+            len(records) > self._max_records + 1 or self._bytes - size_of(records[0]) > self._max_bytes
         ):
             self._bytes -= size_of(records.popleft())

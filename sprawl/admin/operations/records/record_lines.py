@@ -225,7 +225,7 @@ def record_of_json(fields: Any) -> RecordLine:
     )
 
 
-def _whole(fields: dict[str, Any], name: str, least: int) -> int | None:
+def _whole(fields: dict[str, Any], name: str, minimum: int) -> int | None:
     """A whole number, however it is spelled: spreadsheets and JavaScript make 0.0 of 0."""
     number = fields.get(name)
     if number is None:
@@ -233,9 +233,9 @@ def _whole(fields: dict[str, Any], name: str, least: int) -> int | None:
     try:
         whole = int(number)
     except (TypeError, ValueError, OverflowError):
-        whole = least - 1
-    if not least <= whole <= _LARGEST or isinstance(number, bool) or (isinstance(number, float) and whole != number):
-        raise LineError(f"{name} is {json.dumps(number)}: a whole number from {least} on, of at most 64 bits, is due")
+        whole = minimum - 1
+    if not minimum <= whole <= _LARGEST or isinstance(number, bool) or (isinstance(number, float) and whole != number):
+        raise LineError(f"{name} is {json.dumps(number)}: a whole number from {minimum} on, of at most 64 bits, is due")
     return whole
 
 

@@ -113,11 +113,11 @@ class Reader:
                 for record in self._taken(part, data):
                     yield part, record
 
-    async def take(self, most: int) -> list[tuple[Partition, Record]]:
+    async def take(self, maximum: int) -> list[tuple[Partition, Record]]:
         """Returns the next records, at most up to the present ends."""
         taken: list[tuple[Partition, Record]] = []
         async with aclosing(self.records(follow=False)) as records:
-            while len(taken) < most and (entry := await anext(records, None)) is not None:
+            while len(taken) < maximum and (entry := await anext(records, None)) is not None:
                 taken.append(entry)
         return taken
 

@@ -17,9 +17,9 @@ _DECLARED: Final = re.compile(r'"?sep=(.)"?[,;]*', re.IGNORECASE)
 """Matches the first line by which a file tells Excel its separator."""
 _SAMPLE_LINES: Final = 30
 """Lines that are read before an unclear layout is decided."""
-_MOST_SAMPLE_LINES: Final = 10_000
+_MAX_SAMPLE_LINES: Final = 10_000
 """Lines that are read while two separators fit all rows."""
-_MOST_HEADINGS: Final = 10
+_MAX_HEADINGS: Final = 10
 _LONGEST_CELL: Final = 2**31 - 1
 
 
@@ -73,8 +73,8 @@ class TableRows:
         self._sample.append(line)
         size = len(self._sample)
         if size >= self._next_look and any(self._sample):
-            self._next_look = min(2 * size, _MOST_SAMPLE_LINES)
-            yield from self._decide(by_all_rows=True, must=size >= _MOST_SAMPLE_LINES)
+            self._next_look = min(2 * size, _MAX_SAMPLE_LINES)
+            yield from self._decide(by_all_rows=True, must=size >= _MAX_SAMPLE_LINES)
         elif size < _SAMPLE_LINES:
             yield from self._decide(by_all_rows=False, must=False)
 
@@ -156,7 +156,7 @@ def _likely_layout(tables: dict[str, list[list[str]]], text: str, *, must: bool)
     scores: dict[_TableLayout, _LayoutScore] = {}
     for separator, rows in tables.items():
         headings = next((index for index, cells in enumerate(rows) if _may_be_titles(cells)), None)
-        if headings is None or headings > _MOST_HEADINGS:
+        if headings is None or headings > _MAX_HEADINGS:
             continue
         titles, *body = rows[headings:]
         if not headings or 2 * sum(len(cells) > 1 for cells in body) > len(body):

@@ -80,7 +80,9 @@ class LagPanel(View):
         measured, verdicts = await asyncio.gather(survey.lags.peek(session), survey.verdicts.peek(session))
         lags: list[tuple[str, int, float | None, bool]]
         if measured is None:
-            lags = [(lag.name, lag.least, None, lag.lag is None) for lag in await access.group_lags() if lag.partitions]
+            lags = [
+                (lag.name, lag.minimum, None, lag.lag is None) for lag in await access.group_lags() if lag.partitions
+            ]
         else:
             lags = [(lag.group, lag.records, lag.seconds, lag.unknown_partitions > 0) for lag in measured]
         worst = worst_verdicts(verdicts or ())

@@ -65,7 +65,7 @@ class RealFileSystem:
         return os.path.abspath(path)  # noqa: PTH100 - Path.resolve would follow symbolic links
 
     def may_open_many(self) -> bool:
-        most, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
+        maximum, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
         try:
             next_descriptor = os.open("/", os.O_RDONLY | os.O_CLOEXEC)
         except OSError as problem:
@@ -73,7 +73,7 @@ class RealFileSystem:
                 return False
             raise
         os.close(next_descriptor)
-        return most == resource.RLIM_INFINITY or next_descriptor < most - most // 8
+        return maximum == resource.RLIM_INFINITY or next_descriptor < maximum - maximum // 8
 
     def free_bytes(self, path: str) -> int:
         status = os.statvfs(path)

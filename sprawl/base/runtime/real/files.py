@@ -28,7 +28,7 @@ from sprawl.base.runtime.sync_meter import SyncMeter
 R = TypeVar("R")
 
 _REWRITE_CHUNK: Final = 4 * 1024 * 1024
-_MOST_ON_LOOP: Final = 4 * 1024 * 1024
+_MAX_ON_LOOP: Final = 4 * 1024 * 1024
 """Reads beyond this size are copied in a thread, even if the page cache has the data."""
 _IOV_MAX: Final = os.sysconf("SC_IOV_MAX") if hasattr(os, "sysconf") else 1024
 _NOWAIT: Final[int | None] = getattr(os, "RWF_NOWAIT", None)
@@ -145,7 +145,7 @@ class RealFile:
     async def read(self, offset: int, size: int) -> bytes | bytearray:
         self._check_open()
         size = min(size, self._size - offset)
-        ready = self.read_now(offset, size) if size <= _MOST_ON_LOOP else None
+        ready = self.read_now(offset, size) if size <= _MAX_ON_LOOP else None
         if ready is not None:
             return ready
         return await self._in_thread(self._readers, lambda: _read_all(self._fd, offset, size))

@@ -17,7 +17,7 @@ from weakref import finalize
 
 _CALLS: Final = {"x86_64": (206, 207, 208, 209), "aarch64": (0, 1, 4, 2)}
 """Numbers of io_setup, io_destroy, io_getevents and io_submit, for which the C library has no functions."""
-_MOST: Final = 64
+_MAXIMUM: Final = 64
 """Syncs at a time that the kernel takes at least."""
 _REQUEST: Final = Struct("=QQHhIQQqQII")
 """`struct iocb` of `linux/aio_abi.h`."""
@@ -95,7 +95,7 @@ class _Queue:
             return partial(function, ctypes.c_long(number), *arguments)
 
         context, one = ctypes.c_ulong(), ctypes.c_long(1)
-        if call(ctypes.PyDLL, setup, ctypes.c_long(_MOST), ctypes.byref(context))():
+        if call(ctypes.PyDLL, setup, ctypes.c_long(_MAXIMUM), ctypes.byref(context))():
             raise OSError("the kernel refuses")
         self._request = ctypes.create_string_buffer(_REQUEST.size)
         self._event = ctypes.create_string_buffer(_EVENT.size)

@@ -16,7 +16,7 @@ from sprawl.base.runtime.interface import SmallState, as_os_error
 CACHE_BYTES: Final = 8 << 20
 WRITE_BUFFER_BYTES: Final = 8 << 20
 _BUFFERS_BEHIND: Final = 4
-_MOST_BUFFERS: Final = 32
+_MAX_BUFFERS: Final = 32
 """Write buffers of 2 MiB that wait for their flush: from the first number on a store is behind, and at the second it
 refuses writes."""
 _FILES_BEHIND: Final = 20
@@ -175,7 +175,7 @@ def _options(memory: StoreMemory) -> rocksdict.Options:
     options.set_block_based_table_factory(table)
     options.set_write_buffer_manager(memory.write_buffers)
     options.set_write_buffer_size(2 << 20)
-    options.set_max_write_buffer_number(_MOST_BUFFERS)
+    options.set_max_write_buffer_number(_MAX_BUFFERS)
     options.set_level_zero_slowdown_writes_trigger(_NEVER)
     options.set_level_zero_stop_writes_trigger(_NEVER)
     options.set_soft_pending_compaction_bytes_limit(0)

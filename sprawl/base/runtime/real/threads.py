@@ -22,8 +22,8 @@ def _nothing() -> None: ...
 class WorkThreads:
     """At most `most` threads, each started when the others are busy. They end with the process, or with `close`."""
 
-    def __init__(self, most: int, name: str) -> None:
-        self._most = most
+    def __init__(self, maximum: int, name: str) -> None:
+        self._maximum = maximum
         self._name = name
         self._threads: list[Thread] = []
         self._unfinished = 0
@@ -37,7 +37,7 @@ class WorkThreads:
         loop = asyncio.get_running_loop()
         future: asyncio.Future[R] = loop.create_future()
         self._unfinished += 1
-        if len(self._threads) < min(self._unfinished, self._most):
+        if len(self._threads) < min(self._unfinished, self._maximum):
             name = f"{self._name}_{len(self._threads)}"
             thread = Thread(target=self._serve, name=name, daemon=True)
             self._threads.append(thread)

@@ -101,8 +101,8 @@ class WorkerProcess:
             self.check()
         return answer
 
-    def _watch_memory(self, answers: int, most_bytes: int) -> None:
-        """Waits for an answer, and kills the process beyond `most_bytes`. A thread of the process itself could not do
+    def _watch_memory(self, answers: int, max_bytes: int) -> None:
+        """Waits for an answer, and kills the process beyond `max_bytes`. A thread of the process itself could not do
         that, because one call, such as `json.loads`, may take 400 MB while it holds the interpreter lock."""
         poll = select.poll()
         poll.register(answers, select.POLLIN)
@@ -111,7 +111,7 @@ class WorkerProcess:
                 _, resident, of_files, *_ = map(int, Path(f"/proc/{self.pid}/statm").read_bytes().split())
             except OSError:
                 return  # other systems have no such file
-            if (resident - of_files) * os.sysconf("SC_PAGE_SIZE") > most_bytes:
+            if (resident - of_files) * os.sysconf("SC_PAGE_SIZE") > max_bytes:
                 self._process.kill()
                 return
 

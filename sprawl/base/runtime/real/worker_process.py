@@ -24,9 +24,9 @@ _STDIN, _STDOUT, _STDERR = 0, 1, 2
 def main() -> None:
     """Answers questions until standard input ends."""
     function, memory = sys.argv[1:]
-    _, most = resource.getrlimit(resource.RLIMIT_DATA)
-    limit = int(memory) if most == resource.RLIM_INFINITY else min(int(memory), most)
-    resource.setrlimit(resource.RLIMIT_DATA, (limit, most))
+    _, maximum = resource.getrlimit(resource.RLIMIT_DATA)
+    limit = int(memory) if maximum == resource.RLIM_INFINITY else min(int(memory), maximum)
+    resource.setrlimit(resource.RLIMIT_DATA, (limit, maximum))
     answers = os.fdopen(os.dup(_STDOUT), "wb")
     os.dup2(_STDERR, _STDOUT)  # output of a library is not an answer
     questions: SimpleQueue[bytes] = SimpleQueue()

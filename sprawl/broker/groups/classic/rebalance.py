@@ -49,10 +49,10 @@ from sprawl_protocol.errors import ErrorCode
 log: Final = logging.getLogger("sprawl.groups.rebalance")
 
 
-def named(names: Sequence[str], most: int = 10) -> str:
+def named(names: Sequence[str], maximum: int = 10) -> str:
     """Lists the first names in a message, because thousands of members may leave together."""
-    more = len(names) - most
-    return ", ".join(names[:most]) + (f" and {more} more" if more > 0 else "")
+    more = len(names) - maximum
+    return ", ".join(names[:maximum]) + (f" and {more} more" if more > 0 else "")
 
 
 class GroupRebalance:

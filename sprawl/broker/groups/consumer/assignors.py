@@ -43,10 +43,10 @@ def assign_ranges(members: AssignorMembers, partitions: Mapping[UUID, int]) -> d
             subscribers[topic].append(member_id)
     assigned: dict[str, set[TopicIdPartition]] = {member_id: set() for member_id in order}
     for topic, member_ids in subscribers.items():
-        least, extra = divmod(partitions[topic], len(member_ids))
+        minimum, extra = divmod(partitions[topic], len(member_ids))
         start = 0
         for place, member_id in enumerate(member_ids):
-            end = start + least + (place < extra)
+            end = start + minimum + (place < extra)
             assigned[member_id].update((topic, index) for index in range(start, end))
             start = end
     return assigned
@@ -81,9 +81,9 @@ def _keep(
 def _fill_quotas(assigned: dict[str, set[TopicIdPartition]], unassigned: list[TopicIdPartition]) -> None:
     """All members subscribe to the same topics. Those with the most partitions may keep one more than others."""
     total = sum(map(len, assigned.values())) + len(unassigned)
-    least, extra = divmod(total, len(assigned))
+    minimum, extra = divmod(total, len(assigned))
     order = sorted(assigned, key=lambda member_id: -len(assigned[member_id]))
-    quotas = {member_id: least + (place < extra) for place, member_id in enumerate(order)}
+    quotas = {member_id: minimum + (place < extra) for place, member_id in enumerate(order)}
     for member_id, quota in quotas.items():
         if len(assigned[member_id]) > quota:
             surplus = list(assigned[member_id])[quota:]

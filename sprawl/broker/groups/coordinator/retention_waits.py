@@ -27,7 +27,7 @@ from sprawl_protocol.messages import OffsetFetchRequest, OffsetFetchRequestGroup
 log: Final = logging.getLogger("sprawl.groups.retention_waits")
 
 _LOOK_SECONDS: Final = 10.0
-_NAMED_MOST: Final = 10
+_MAX_NAMED: Final = 10
 _FILLING: Final = WAIT_FREE_PART
 _RELIEVED: Final = 0.15
 """Free parts of the disk at which retention stops waiting, and at which it waits again."""
@@ -92,7 +92,7 @@ class RetentionWaits:
             return
         was_filling, self._is_filling = self._is_filling, free < (_RELIEVED if self._is_filling else _FILLING)
         if self._is_filling and not was_filling:
-            names = ", ".join(topics[:_NAMED_MOST]) + (" and others" if len(topics) > _NAMED_MOST else "")
+            names = ", ".join(topics[:_MAX_NAMED]) + (" and others" if len(topics) > _MAX_NAMED else "")
             reason = f"{free:.0%} of the disk is free, so retention no longer waits for the groups of {names}"
             self._note(STOPS_WAITING, f"node {self._cluster.node_id}", f"{reason}: free or add disk space")
 

@@ -348,14 +348,14 @@ class Shard:
             saved[place] = replace(former, committed_ms=new.committed_ms, expires_ms=None)
         return [SavedOffsetRecord(group_id, place, offset) for place, offset in saved.items()]
 
-    def expiry_of_seek(self, group_id: str, now: Instant, retention_ms: int, most: int) -> list[GroupsRecord]:
+    def expiry_of_seek(self, group_id: str, now: Instant, retention_ms: int, maximum: int) -> list[GroupsRecord]:
         """Returns tombstones for at most `most` offsets that were saved for a seek long ago, or whose group is gone."""
         expired = (
             place
             for place, offset in self.saved(group_id, SaveReason.SEEK).items()
             if group_id not in self.groups or now.wall_ms >= offset.committed_ms + retention_ms
         )
-        return [SavedOffsetRecord(group_id, place, None) for place in islice(expired, most)]
+        return [SavedOffsetRecord(group_id, place, None) for place in islice(expired, maximum)]
 
     # Records for deletion and expiry
 
@@ -410,7 +410,7 @@ class Shard:
         return ((at, at_ms) for at, at_ms in times if at not in pending and at.topic not in waiting)
 
     def expiry_of(
-        self, group_id: str, now: Instant, retention_ms: int, most: int, image: MetadataImage
+        self, group_id: str, now: Instant, retention_ms: int, maximum: int, image: MetadataImage
     ) -> list[GroupsRecord]:
         """Returns tombstones for at most `most` expired offsets, and for a group that is empty and keeps no offsets."""
         offsets, pending = self.offsets(group_id), self.pending_offsets(group_id)
@@ -418,13 +418,13 @@ class Shard:
         if group is None or group_id in self.pauses:
             return []
         times = self.expiries(group_id, retention_ms, image)
-        expired = islice((at for at, at_ms in times if at_ms <= now.wall_ms), most)
+        expired = islice((at for at, at_ms in times if at_ms <= now.wall_ms), maximum)
         records: list[GroupsRecord] = [OffsetRecord(group_id, at.topic, at.partition, None) for at in expired]
         if len(records) == len(offsets) and not pending and group.is_empty and not group.pending_members:
             records += [*self._without_history(group_id), *_tombstones(group)]
         return records
 
-    def offsets_of_topics(self, group_id: str, topics: Mapping[str, UUID], most: int) -> list[GroupsRecord]:
+    def offsets_of_topics(self, group_id: str, topics: Mapping[str, UUID], maximum: int) -> list[GroupsRecord]:
         """Returns tombstones for at most `most` offsets committed for deleted topics, also in open transactions.
 
         A tombstone deletes all offsets of a partition. So the latest one decides whether they belong to a deleted topic
@@ -443,7 +443,7 @@ class Shard:
             if at.topic in topics and offsets.get(at.topic, at.partition) is None
         )
         partitions = (at for at in chain(committed, pending) if self._is_of(group_id, at, topics[at.topic]))
-        return [OffsetRecord(group_id, at.topic, at.partition, None) for at in islice(partitions, most)]
+        return [OffsetRecord(group_id, at.topic, at.partition, None) for at in islice(partitions, maximum)]
 
     def _is_of(self, group_id: str, at: TopicNamePartition, topic_id: UUID) -> bool:
         """Returns whether the latest offset of a partition was committed for this topic."""
@@ -476,14 +476,14 @@ class Shard:
                 place = SavedPlace(SaveReason.TOPIC_DELETED, former.topic_id, at.partition)
                 yield SavedOffsetRecord(group_id, place, former)
 
-    def moves_of(self, group_id: str, image: MetadataImage, now: Instant, most: int) -> list[GroupsRecord]:
+    def moves_of(self, group_id: str, image: MetadataImage, now: Instant, maximum: int) -> list[GroupsRecord]:
         """Returns records that bring about `most` offsets in line with deleted, undeleted and purged topics.
 
         They follow from the state alone, so a coordinator that has missed a change makes up for it. Repeat the call
         until it returns nothing.
         """
-        moves = list(islice(self._to_save(group_id, image), most))
-        moves = moves or list(islice(self._to_restore(group_id, image, now), most))
+        moves = list(islice(self._to_save(group_id, image), maximum))
+        moves = moves or list(islice(self._to_restore(group_id, image, now), maximum))
         return list(chain.from_iterable(moves))
 
     def _to_save(self, group_id: str, image: MetadataImage) -> Iterator[Sequence[GroupsRecord]]:

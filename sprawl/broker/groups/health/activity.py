@@ -21,7 +21,7 @@ from sprawl.broker.groups.streams.members import StreamsHeartbeat
 from sprawl.broker.groups.subscription import assigned_partitions, topics_of
 from sprawl.cluster.metadata.image import MetadataImage, TopicIdPartition
 
-_MOST_EVENTS: Final = 10_000
+_MAX_EVENTS: Final = 10_000
 _LONGEST_TEXT: Final = 250
 _SILENT_MS: Final = 60_000
 
@@ -38,7 +38,7 @@ class GroupActivity:
 
     def watch(self, now: Callable[[], float], journal: ClientJournal) -> None:
         self.journal = journal
-        self._events = deque(maxlen=_MOST_EVENTS)
+        self._events = deque(maxlen=_MAX_EVENTS)
         self._now = now
 
     def joined(self, group_id: str, connection: int, member_id: str, client: str, host: str, timeout_ms: int) -> None:

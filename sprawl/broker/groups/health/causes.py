@@ -49,7 +49,7 @@ _CATCHES_UP: Final = 1.05
 _HOT_KEY_SHARE: Final = 0.5
 _SUSPECT_RECORDS: Final = 500
 """Records that a consumer handles between two commits, if it commits after each poll of Java's default size."""
-_MOST_SUSPECTS: Final = 20
+_MAX_SUSPECTS: Final = 20
 _FAULT_KINDS: Final = frozenset(
     {VerdictKind.DENIED, VerdictKind.FENCED, VerdictKind.SLOW_POLL, VerdictKind.SESSION_EXPIRED, VerdictKind.CRASH_LOOP}
 )
@@ -332,7 +332,7 @@ class TopicCase:
     def _suspects(self, kind: VerdictKind, parts: Sequence[PartitionProgress]) -> tuple[SuspectOffsets, ...]:
         """Returns the records behind the commits. A broker cannot see which of them the consumer has handled."""
         suspects = []
-        for part in parts[:_MOST_SUSPECTS]:
+        for part in parts[:_MAX_SUSPECTS]:
             first = self._repeated_offset(part) or part.lag.next_offset
             last = max(min(first + _SUSPECT_RECORDS, part.end_at_failure(kind, first)) - 1, first)
             suspects.append(SuspectOffsets(part.lag.partition, first, last))
@@ -592,10 +592,10 @@ class TopicCase:
             return VerdictCause(VerdictKind.TOO_FEW_CONSUMERS, evidence, "add consumers")
         if self.members and len(self.members) < min(count, len(behind)):
             cause = f"{evidence}. All members are busy: {len(self.members)} for {count} partitions"
-            step, most = f"add consumers, up to {count}", rates.total_read / len(self.members) * count
+            step, maximum = f"add consumers, up to {count}", rates.total_read / len(self.members) * count
             # The pace in one topic is too low an estimate for members that read several.
-            if most < rates.total_arrived and len(self.facts.subscribed) == 1:
-                step += f", and handle records faster: even {count} read only {_rate_text(most)} records per second"
+            if maximum < rates.total_arrived and len(self.facts.subscribed) == 1:
+                step += f", and handle records faster: even {count} read only {_rate_text(maximum)} records per second"
             return VerdictCause(VerdictKind.TOO_FEW_CONSUMERS, cause, step)
         step = "handle records faster. More partitions and consumers help only with new records, "
         step += "and break the order of keys while older records wait"

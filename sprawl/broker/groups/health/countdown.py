@@ -69,7 +69,7 @@ def retention_facts(
         closes_ms=closes_ms if is_active else None,
         room_bytes=max(config.max_segment_bytes - segment.size, 0) if is_active else 0,
         waits_for=config.sprawl_retention_wait_groups,
-        wait_bytes=None if wait is None else wait.most_bytes,
+        wait_bytes=None if wait is None else wait.max_bytes,
     )
 
 

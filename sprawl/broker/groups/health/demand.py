@@ -33,9 +33,9 @@ _RENEWED_MS: Final = 3_600_000
 _SAME_PACE: Final = 0.1
 _SAME_AGE_SECONDS: Final = 15.0
 _SLOW_MEMBER: Final = 0.8
-_LEAST_GAIN: Final = 0.25
+_MIN_GAIN: Final = 0.25
 """Part of the expected gain that added members must bring."""
-_MOST_SHARE_MEMBERS: Final = 200
+_MAX_SHARE_MEMBERS: Final = 200
 """The default of `group.share.max.size`."""
 _CAUSES_OF_PACE: Final = frozenset({VerdictKind.TOO_FEW_CONSUMERS, VerdictKind.TOO_SLOW, VerdictKind.SLOW_MEMBER})
 """Consumers cure no other cause. A member is also called slow if it has one partition more than the others."""
@@ -104,14 +104,14 @@ class ConsumerDemand:
             for part, end in self._ends.items()
         ]
         pace = self.pace.rate * (1 + max(facts.wall_ms - self.pace.measured_ms, 0) / _DOUBLES_MS)
-        most = _MOST_SHARE_MEMBERS if facts.is_share else max(len(case.partitions) for case in cases)
-        wanted = ceil(sum(rates) / pace) if facts.is_share else _for_whole_partitions(rates, pace, most)
+        maximum = _MAX_SHARE_MEMBERS if facts.is_share else max(len(case.partitions) for case in cases)
+        wanted = ceil(sum(rates) / pace) if facts.is_share else _for_whole_partitions(rates, pace, maximum)
         present = self.wanted or len(facts.members)
         if not may_rise:
             wanted = present
         elif waiting:
             wanted = max(wanted, min(present, len(facts.members)))
-        wanted = max(min(wanted, most), 1)
+        wanted = max(min(wanted, maximum), 1)
         if facts.now >= self._unsure_until or (self.wanted is not None and wanted > self.wanted):
             self.wanted = wanted
 
@@ -159,7 +159,7 @@ class ConsumerDemand:
         before = self._before_growth
         if before is not None and present.members > before.members:
             expected_gain = before.rate * (present.members / before.members - 1)
-            if present.rate - before.rate < _LEAST_GAIN * expected_gain:
+            if present.rate - before.rate < _MIN_GAIN * expected_gain:
                 return False
         self._before_growth = present
         return True

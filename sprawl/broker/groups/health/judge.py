@@ -27,8 +27,8 @@ from sprawl.broker.groups.health.progress import TopicProgress
 from sprawl.broker.groups.health.symptom import SETTLING_SECONDS, TopicSymptom
 from sprawl.broker.groups.history import GroupHistory, TopicHistory
 
-_MOST_CLIENTS: Final = 128
-_MOST_TOPICS: Final = 500
+_MAX_CLIENTS: Final = 128
+_MAX_TOPICS: Final = 500
 """Limits of the stored history."""
 _TWO_LOOKS_SECONDS: Final = 20.0
 _STILL_SECONDS: Final = 5.0
@@ -95,8 +95,8 @@ class GroupJudge:
             name: memory for name, memory in self._topics.items() if facts.now - memory.seen_at < RESTART_SECONDS
         }
         if self._topics:
-            topics = {name: memory.symptom.history for name, memory in islice(self._topics.items(), _MOST_TOPICS)}
-            clients = tuple(self.clients)[-_MOST_CLIENTS:]
+            topics = {name: memory.symptom.history for name, memory in islice(self._topics.items(), _MAX_TOPICS)}
+            clients = tuple(self.clients)[-_MAX_CLIENTS:]
             self.history = GroupHistory(topics, clients, self.demand.pace, self.demand.wanted)
         self._looked_at = facts.now
         return judgement
@@ -108,7 +108,7 @@ class GroupJudge:
         present = dict.fromkeys([*facts.committers, *(ClientName.of(member.client, member.host) for member in members)])
         if not present.keys() <= self.clients.keys():
             earlier = [] if members else [client for client in self.clients if client not in present]
-            self.clients = dict.fromkeys(earlier[-_MOST_CLIENTS:]) | present
+            self.clients = dict.fromkeys(earlier[-_MAX_CLIENTS:]) | present
 
     def _memory_of(self, topic: str, facts: GroupFacts) -> _TopicMemory:
         memory = self._topics.get(topic)
@@ -205,11 +205,11 @@ class GroupJudge:
 def _has_hung(memory: _TopicMemory, poll_seconds: float, now: float) -> bool:
     """Returns True if a member seems to have left by `max.poll.interval.ms`. librdkafka does not tell this reason, and
     fetches on until it leaves."""
-    least = max(poll_seconds - _TWO_LOOKS_SECONDS, _STILL_SECONDS)
+    minimum = max(poll_seconds - _TWO_LOOKS_SECONDS, _STILL_SECONDS)
     parts = memory.progress.partitions.values()
     if any(part.lag.is_fetched for part in parts):
-        return least <= now - memory.positions.committed_at <= poll_seconds + _TWO_LOOKS_SECONDS
-    return min((part.still_for(now) for part in parts if part.lag.records), default=0.0) >= least
+        return minimum <= now - memory.positions.committed_at <= poll_seconds + _TWO_LOOKS_SECONDS
+    return min((part.still_for(now) for part in parts if part.lag.records), default=0.0) >= minimum
 
 
 def _markers(lags: Iterable[PartitionLag]) -> Iterator[MarkerRange]:

@@ -28,11 +28,11 @@ class KnownCauses:
         self._journal = [entry for entry in facts.journal if entry.fact.topic in ("", topic)]
         self._since_progress = still_seconds + _RECENT_SECONDS / 4
 
-    def _total(self, kind: ClientFactKind, seconds: float, least: int = 1) -> CountedFact | None:
+    def _total(self, kind: ClientFactKind, seconds: float, minimum: int = 1) -> CountedFact | None:
         """Returns the latest fact of a kind, with the count of all nodes and clients."""
         entries = [entry for entry in self._journal if entry.fact.kind is kind and entry.last_seconds_ago <= seconds]
         count = sum(entry.count for entry in entries)
-        if count < least:
+        if count < minimum:
             return None
         latest = min(entries, key=lambda entry: entry.last_seconds_ago)
         return CountedFact(

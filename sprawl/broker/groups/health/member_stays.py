@@ -15,7 +15,7 @@ from typing import Final
 from sprawl.base.contract.verdicts import GroupMemberChange, MemberChangeKind
 from sprawl.broker.groups.health.facts import GroupFacts, MemberFacts, MemberJoined, MemberLeft
 
-_MOST_STAYS: Final = 100
+_MAX_STAYS: Final = 100
 _KEPT_SECONDS: Final = 6 * 3600.0
 _SHORT_SECONDS: Final = 600.0
 _NOTICED_SECONDS: Final = 20.0
@@ -71,7 +71,7 @@ class MemberStay:
 class MemberStays:
     def __init__(self) -> None:
         self._present: dict[str, MemberStay] = {}
-        self._past: deque[MemberStay] = deque(maxlen=_MOST_STAYS)
+        self._past: deque[MemberStay] = deque(maxlen=_MAX_STAYS)
         self._outsiders: dict[int, float] = {}
         """Time at which each connection first asked for the group's offsets, the oldest first."""
         self.changed_at = -inf
@@ -85,7 +85,7 @@ class MemberStays:
                 self._left(event)
             else:
                 self._outsiders.setdefault(event.connection, event.at)
-                if len(self._outsiders) > _MOST_STAYS:
+                if len(self._outsiders) > _MAX_STAYS:
                     del self._outsiders[next(iter(self._outsiders))]
         members = {member.id: member for member in facts.members}
         for member_id in [member_id for member_id in self._present if member_id not in members]:
@@ -111,7 +111,7 @@ class MemberStays:
         stays = (*self._past, *self._present.values())
         joins = [stay.change(MemberChangeKind.JOINED, now, wall_ms) for stay in stays if stay.began > -inf]
         departures = [stay.departure(now, wall_ms) for stay in self._past]
-        return sorted([*joins[-_MOST_STAYS:], *departures], key=lambda change: change.at)
+        return sorted([*joins[-_MAX_STAYS:], *departures], key=lambda change: change.at)
 
     def lost_sessions(self, since: float) -> list[MemberStay]:
         return [stay for stay in self._past if stay.has_lost_session and stay.ended >= since]

@@ -67,8 +67,8 @@ def _share(
     pool = frozenset(partitions)
     sharing = -(-len(readers) // len(partitions))
     order = sorted(readers, key=lambda member_id: -len(readers[member_id] & pool))
-    least, extra = divmod(sharing * len(partitions), len(readers))
-    quotas = {member_id: least + (place < extra) for place, member_id in enumerate(order)}
+    minimum, extra = divmod(sharing * len(partitions), len(readers))
+    quotas = {member_id: minimum + (place < extra) for place, member_id in enumerate(order)}
     shared: Counter[TopicIdPartition] = Counter()
     mine: dict[str, set[TopicIdPartition]] = {}
     for member_id in order:

@@ -153,12 +153,12 @@ class _StickyAssignment:
     def _idlest_holder(self, task: TaskId, *, without_task: bool = False) -> str | None:
         """Returns the member to take over a task whose state it has. `without_task` leaves out its present process."""
         idlest: str | None = None
-        least = (0.0, 0)
+        minimum = (0.0, 0)
         for member_id in self._holders.get(task, ()):
             process_id = self._members[member_id].process_id
             if without_task and task in self._taken[process_id]:
                 continue
             load = self._load(process_id), self._count(member_id)
-            if idlest is None or (load[0] < least[0] and load[1] < least[1]):
-                idlest, least = member_id, load
+            if idlest is None or (load[0] < minimum[0] and load[1] < minimum[1]):
+                idlest, minimum = member_id, load
         return idlest

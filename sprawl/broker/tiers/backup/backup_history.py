@@ -30,7 +30,7 @@ HISTORY: Final = "history"
 _DENSE_MS: Final = 3_600_000
 OFFSET_KEYS: Final = (b"\0\0", b"\0\1")
 """Kafka's versions of the key of a committed offset."""
-_MOST_BYTES: Final = 16 * 1024 * 1024
+_MAX_BYTES: Final = 16 * 1024 * 1024
 
 
 class BackupObservation(NamedTuple):
@@ -110,7 +110,7 @@ def _encode(observations: Sequence[BackupObservation]) -> str:
 def _decode(text: str) -> list[BackupObservation]:
     """Raises `ValueError`."""
     try:
-        raw = zlib.decompressobj().decompress(base64.b64decode(text), _MOST_BYTES)
+        raw = zlib.decompressobj().decompress(base64.b64decode(text), _MAX_BYTES)
         return msgspec.json.decode(raw, type=list[BackupObservation])
     except (zlib.error, msgspec.DecodeError) as problem:
         raise ValueError(f"no history: {problem}") from problem

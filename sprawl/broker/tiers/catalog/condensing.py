@@ -21,7 +21,7 @@ from sprawl_protocol.errors import ApiError
 
 log = logging.getLogger("sprawl.tiers.condensing")
 
-LEAST_RECORDS: Final = 2000
+MIN_RECORDS: Final = 2000
 """A partition with fewer records is short enough."""
 _FOR_EACH: Final = 3
 """Further records for each entry, which needs two. A snapshot is also due once most of its entries are in pages."""
@@ -65,7 +65,7 @@ class Condensing:
 
     def _is_due(self, owned: OwnedPartition) -> bool:
         count = sum(len(self._catalogs[key]) for key in owned.keys)
-        return self._topic.length(owned.index) > LEAST_RECORDS + _FOR_EACH * count
+        return self._topic.length(owned.index) > MIN_RECORDS + _FOR_EACH * count
 
     async def _condense(self, owned: OwnedPartition) -> None:
         """Raises `ApiError` if another leads by now."""

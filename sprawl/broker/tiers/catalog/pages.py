@@ -45,7 +45,7 @@ log = logging.getLogger("sprawl.tiers.pages")
 _FORMAT: Final = 1
 _AT_ONCE: Final = 8
 _REMEMBERED: Final = 2
-_LISTED_MOST: Final = 1000
+_MAX_LISTED: Final = 1000
 _LISTED_BESIDE: Final = 40
 """Room in a list for objects that a page does not name."""
 _REBUILD_STEPS: Final = 100_000
@@ -205,7 +205,7 @@ async def list_within(store: ObjectStore, key: TopicIdPartition, page: TierSegme
     """Lists the objects of all segments that begin within the offsets of a page. Raises `StoreError`."""
     end = offset_prefix(*key, page.end_offset)
     after: str | None = offset_prefix(*key, page.base_offset)
-    limit = min(2 * page.paged + _LISTED_BESIDE, _LISTED_MOST)
+    limit = min(2 * page.paged + _LISTED_BESIDE, _MAX_LISTED)
     objects: dict[str, ListedObject] = {}
     while after is not None:
         listing = await store.list(end.rpartition("/")[0] + "/", after=after, limit=limit)

@@ -26,8 +26,8 @@ from sprawl_protocol.errors import ApiError
 
 log = logging.getLogger("sprawl.tiers.trash_keeper")
 
-_LEAST_SECONDS: Final = 1.0
-_MOST_SECONDS: Final = 10.0
+_MIN_SECONDS: Final = 1.0
+_MAX_SECONDS: Final = 10.0
 
 
 def must_be_erased(config: TopicConfig | None, catalog: Catalog, end_offset: int) -> bool:
@@ -68,7 +68,7 @@ class TrashKeeper:
             except (StoreError, ApiError) as problem:
                 self.bytes_by_topic = None
                 log.warning("cloud tier: trash not emptied, retrying: %s", problem)
-            await sleep(min(max(self._bucket.delete_grace_ms / 1000, _LEAST_SECONDS), _MOST_SECONDS))
+            await sleep(min(max(self._bucket.delete_grace_ms / 1000, _MIN_SECONDS), _MAX_SECONDS))
 
     async def _look(self) -> None:
         led = {

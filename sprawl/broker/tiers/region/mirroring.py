@@ -39,8 +39,8 @@ log = logging.getLogger("sprawl.tiers.mirroring")
 
 _AT_ONCE: Final = 2
 _IDLE: Final = 1.0
-_LEAST_PAUSE: Final = 0.5
-_MOST_PAUSE: Final = 60.0
+_MIN_PAUSE: Final = 0.5
+_MAX_PAUSE: Final = 60.0
 
 
 class Mirroring:
@@ -89,7 +89,7 @@ class Mirroring:
                 failures += 1
                 self._bucket.counters.copy_errors += 1
                 log.warning("second region: bucket not listed, retrying: %s", problem)
-            await sleep(pause_after(failures, _LEAST_PAUSE, _MOST_PAUSE, self._runtime.rng) if failures else _IDLE)
+            await sleep(pause_after(failures, _MIN_PAUSE, _MAX_PAUSE, self._runtime.rng) if failures else _IDLE)
 
     async def _listed(self, key: TopicIdPartition) -> set[str]:
         """Returns the segments and pages whose objects are in the second bucket's list.
@@ -162,7 +162,7 @@ class Mirroring:
         if isinstance(problem, NotFound) and due.entry not in self._bucket.catalogs[due.key].chain:
             return  # deleted meanwhile
         due.failures += 1
-        pause = pause_after(due.failures, _LEAST_PAUSE, _MOST_PAUSE, self._runtime.rng)
+        pause = pause_after(due.failures, _MIN_PAUSE, _MAX_PAUSE, self._runtime.rng)
         due.not_before = self._runtime.clock.monotonic() + pause
         self._bucket.counters.copy_errors += 1
         log.warning(

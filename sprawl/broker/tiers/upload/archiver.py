@@ -61,8 +61,8 @@ from sprawl_protocol.errors import ApiError
 
 log = logging.getLogger("sprawl.tiers.archiver")
 
-_LEAST_PAUSE: Final = 0.5
-_MOST_PAUSE: Final = 60.0
+_MIN_PAUSE: Final = 0.5
+_MAX_PAUSE: Final = 60.0
 _DELETION_PAUSE: Final = 60.0
 """Seconds after a failed deletion of objects. Uploads go on meanwhile, because the disk waits for them only."""
 _PAGES_AT_ONCE: Final = 4
@@ -194,7 +194,7 @@ class Archiver:
         except ROUND_ERRORS as problem:
             self._claimed = -1  # a record without an answer may have taken effect: the next claim is read behind it
             self._failures += 1
-            pause = pause_after(self._failures, _LEAST_PAUSE, _MOST_PAUSE, self._bucket.runtime.rng)
+            pause = pause_after(self._failures, _MIN_PAUSE, _MAX_PAUSE, self._bucket.runtime.rng)
             self._not_before = self._clock.monotonic() + pause
             self._bucket.counters.copy_errors += 1
             passing = self._failures == 1 and isinstance(problem, ApiError) and problem.code.retriable
@@ -372,7 +372,7 @@ class Archiver:
         except Superseded:
             log.debug("%s: deletions left to the next leader", self.partition)
         except ROUND_ERRORS as problem:
-            pause = _DELETION_PAUSE if isinstance(problem, StoreError) else _LEAST_PAUSE
+            pause = _DELETION_PAUSE if isinstance(problem, StoreError) else _MIN_PAUSE
             self._next_deletion = self._clock.monotonic() + pause
             cause = str(problem) or repr(problem)
             log.warning("%s: old segments not deleted, retrying in %.0f s: %s", self.partition, pause, cause)
@@ -526,14 +526,14 @@ def is_ripe(segment: Segment, segments: Sequence[Segment], config: TopicConfig, 
     (KIP-1241). A late upload saves space, because the segment is in both places for a shorter time.
 
     `segments`: all segments of the log on the disk."""
-    least_ms, least_bytes = config.copy_lag_ms, config.copy_lag_bytes
-    if 0 in (least_ms, least_bytes):
+    min_ms, min_bytes = config.copy_lag_ms, config.copy_lag_bytes
+    if 0 in (min_ms, min_bytes):
         return True
     newest = segment.newest_ms
-    if least_ms > 0 and not 0 <= now_ms - newest < least_ms:
+    if min_ms > 0 and not 0 <= now_ms - newest < min_ms:
         return True
     behind = (later.size for later in segments if later.base_offset >= segment.next_offset)
-    return least_bytes > 0 and sum(behind) >= least_bytes
+    return min_bytes > 0 and sum(behind) >= min_bytes
 
 
 def untiered_bytes(segments: Sequence[Segment], chain: Sequence[Entry]) -> int:

@@ -17,7 +17,7 @@ from sprawl.broker.partitions.partition import Partition
 from sprawl.cluster.calls.node_calls import NodeCalls
 from sprawl.cluster.metadata.image import MetadataImage
 
-_LEAST_PAUSE: Final = 0.25
+_MIN_PAUSE: Final = 0.25
 _LONGEST_PAUSE: Final = 60.0
 
 
@@ -50,7 +50,7 @@ class CompactedReplicas:
     async def run(self, pause: Callable[[], float]) -> None:
         """Ends with the node."""
         while True:
-            await sleep(min(max(pause(), _LEAST_PAUSE), _LONGEST_PAUSE))
+            await sleep(min(max(pause(), _MIN_PAUSE), _LONGEST_PAUSE))
             await self._look()
 
     async def _look(self) -> None:

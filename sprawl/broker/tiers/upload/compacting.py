@@ -141,7 +141,7 @@ class TierCompaction:
         dated_until = max(min(on_disks, until), dated_from)
         start = dated_from if dated_until > dated_from else catalog.compacted_until
         self._run = _CompactionRun(
-            key, partition.leader_epoch, start, until, dated_from, dated_until, now, KeyMap(self._settings().most_keys)
+            key, partition.leader_epoch, start, until, dated_from, dated_until, now, KeyMap(self._settings().max_keys)
         )
         return True
 

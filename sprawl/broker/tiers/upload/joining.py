@@ -32,12 +32,12 @@ from sprawl.storage.files.transactions import AbortedBatches
 log = logging.getLogger("sprawl.tiers.joining")
 
 _FEWEST: Final = 8
-_MOST: Final = 128
+_MAXIMUM: Final = 128
 """Segments that become one. Uploads of the partition wait while they are read, and later while they are deleted."""
 _GROWTH: Final = 4
 """A joined segment is so many times as large as its largest source, so that a record is copied a few times only."""
-_MOST_BYTES: Final = 256 * 1024 * 1024
-_MOST_MS: Final = 7 * 86_400_000
+_MAX_BYTES: Final = 256 * 1024 * 1024
+_MAX_MS: Final = 7 * 86_400_000
 _PARTS_OF_RETENTION: Final = 50
 _SET_ASIDE: Final = 600.0
 """Seconds until a partition is tried again whose join failed."""
@@ -52,8 +52,8 @@ class JoinLimits:
 
     @classmethod
     def of(cls, config: TopicConfig) -> Self:
-        size = min(config.internal_segment_bytes or config.segment_bytes, _MOST_BYTES)
-        span_ms = _MOST_MS
+        size = min(config.internal_segment_bytes or config.segment_bytes, _MAX_BYTES)
+        span_ms = _MAX_MS
         if config.deletes and config.retention_bytes >= 0:
             size = min(size, config.retention_bytes // _PARTS_OF_RETENTION)
         if config.deletes and config.retention_ms >= 0:
@@ -72,7 +72,7 @@ def segments_to_join(
     for first in range(1, len(chain) - _FEWEST + 1):
         oldest_ms = newest_ms = chain[first - 1].segment.max_timestamp
         size = largest = count = 0
-        for at in range(first, min(first + _MOST, len(chain))):
+        for at in range(first, min(first + _MAXIMUM, len(chain))):
             segment = chain[at].segment
             size += segment.size
             largest = max(largest, segment.size)
@@ -121,7 +121,7 @@ class SegmentJoining:
             and config.remote_storage_enable
             and not config.remote_log_copy_disable
             and self._runtime.clock.monotonic() >= self._not_before
-            and len(catalog.unfinished) < _MOST  # the sources of former joins go first
+            and len(catalog.unfinished) < _MAXIMUM  # the sources of former joins go first
         )
 
     async def join(self, catalog: Catalog, leader_epoch: int) -> None:

@@ -35,7 +35,7 @@ _KEPT: Final = 30
 """Segments at each end of the chain that stay in memory. Joining needs up to seven of each size."""
 _STEP: Final = 60
 """The fewest segments that are moved at a time. The last page grows by such steps."""
-_MOST_EPOCHS: Final = 10_000
+_MAX_EPOCHS: Final = 10_000
 """Keeps the record that opens a page below the limit of a batch."""
 _SET_ASIDE: Final = 60.0
 """Seconds until a partition is tried again after the store has failed."""
@@ -66,7 +66,7 @@ def entries_to_page(chain: Sequence[Entry], size: int, damaged: Collection[int] 
     """Returns the oldest neighbours that should become a page of up to `size` segments, or nothing. Pure.
 
     The first of them may be a page with room left. `damaged`: base offsets of segments that await their repair."""
-    kept, step = (max(min(most, size // 2), 1) for most in (_KEPT, _STEP))
+    kept, step = (max(min(maximum, size // 2), 1) for maximum in (_KEPT, _STEP))
     first = next((at for at, entry in enumerate(chain[:kept]) if entry.segment.paged), kept)
     run: list[Entry] = []
     count = epochs = 0
@@ -75,7 +75,7 @@ def entries_to_page(chain: Sequence[Entry], size: int, damaged: Collection[int] 
         is_fit = entry.end_offset == segment.end_offset and segment.max_timestamp > 0
         is_fit = is_fit and segment.base_offset not in damaged and segment.paged + step <= size
         follows = bool(run) and run[-1].end_offset == segment.base_offset and not segment.paged
-        if not (is_fit and follows and count < size and epochs < _MOST_EPOCHS):
+        if not (is_fit and follows and count < size and epochs < _MAX_EPOCHS):
             if run and count - run[0].segment.paged >= step:
                 return run
             run, count, epochs = [], 0, 0

@@ -86,7 +86,7 @@ class TierSegmentRepair:
         for damage in self.damages.due(key, self._clock.monotonic()):
             entry = catalog.get(damage.segment_id)
             if entry is None and catalog.page_at(damage.base_offset) is not None:  # `paging.py` opens the page
-                damage.not_before = self._clock.monotonic() + _LEAST_PAUSE
+                damage.not_before = self._clock.monotonic() + _MIN_PAUSE
                 continue
             if entry is None or entry.state is not SegmentState.COPY_FINISHED:
                 self.damages.over(key, damage.segment_id)
@@ -239,8 +239,8 @@ class TransactionOutcomes:
                 self._open.setdefault(header.producer_id, header.base_offset)
 
 
-_LEAST_PAUSE: Final = 10.0
-_MOST_PAUSE: Final = 3600.0
+_MIN_PAUSE: Final = 10.0
+_MAX_PAUSE: Final = 3600.0
 
 
 @dataclass(slots=True)
@@ -283,7 +283,7 @@ class DamagedSegments:
 
     def remains(self, damage: DamagedSegment, now: float) -> None:
         """The repair failed. The next one is due later, because another replica may be back then."""
-        damage.not_before = now + pause_after(damage.tries, _LEAST_PAUSE, _MOST_PAUSE)
+        damage.not_before = now + pause_after(damage.tries, _MIN_PAUSE, _MAX_PAUSE)
         damage.tries += 1
 
     def over(self, key: TopicIdPartition, segment_id: str) -> None:

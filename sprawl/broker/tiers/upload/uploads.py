@@ -177,10 +177,10 @@ class Uploads:
             yield piece
 
     async def _pieces(self, part: ClosedPart) -> AsyncIterator[Buffer]:
-        at, most = 0, _AT_ONCE * self.chunk_bytes
+        at, maximum = 0, _AT_ONCE * self.chunk_bytes
         while at < part.size:
-            piece = await part.read(at, most)
-            if len(piece) != min(most, part.size - at):
+            piece = await part.read(at, maximum)
+            if len(piece) != min(maximum, part.size - at):
                 raise BadSegment(f"{part.segment.file.path} ends at byte {part.position + at + len(piece)}")
             yield piece
             at += len(piece)

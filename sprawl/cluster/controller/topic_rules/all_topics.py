@@ -22,12 +22,12 @@ _OF_FIRST_RELEASE: Final = "sprawl.durability"
 
 
 def of_state(topic: JudgedTopic) -> Iterator[RuleViolation]:
-    least, most = topic.config.min_compaction_lag_ms, topic.config.max_compaction_lag_ms
-    if least > most:
+    minimum, maximum = topic.config.min_compaction_lag_ms, topic.config.max_compaction_lag_ms
+    if minimum > maximum:
         yield RuleViolation(
-            ("compaction lag", least, most),
-            f"min.compaction.lag.ms ({least}) is above max.compaction.lag.ms ({most}).",
-            adjustment={"max.compaction.lag.ms": str(least)},
+            ("compaction lag", minimum, maximum),
+            f"min.compaction.lag.ms ({minimum}) is above max.compaction.lag.ms ({maximum}).",
+            adjustment={"max.compaction.lag.ms": str(minimum)},
         )
     for name, value in topic.own.values.items():
         if name == TRAFFIC_DROP_LEVEL:
@@ -53,20 +53,20 @@ def of_change(before: JudgedTopic | None, after: JudgedTopic, by: Actor) -> Iter
 
 def _beyond_limits(before: JudgedTopic | None, after: JudgedTopic) -> Iterator[RuleViolation]:
     """These limits take the place of Kafka's policy classes."""
-    most = after.broker.sprawl_topic_partitions_max
-    if after.partitions > most and (before is None or after.partitions > before.partitions):
+    maximum = after.broker.sprawl_topic_partitions_max
+    if after.partitions > maximum and (before is None or after.partitions > before.partitions):
         yield RuleViolation(
             "too many partitions",
             f"Topic '{after.name}' would have {after.partitions} partitions, but sprawl.topic.partitions.max is "
-            f"{most}: ask for fewer.",
+            f"{maximum}: ask for fewer.",
             ErrorCode.POLICY_VIOLATION,
         )
-    least = after.broker.sprawl_topic_replicas_min
-    if before is None and after.replicas < least and not after.own.is_diskless:
+    minimum = after.broker.sprawl_topic_replicas_min
+    if before is None and after.replicas < minimum and not after.own.is_diskless:
         yield RuleViolation(
             "too few replicas",
-            f"Topic '{after.name}' would have {after.replicas} replica(s), but sprawl.topic.replicas.min is {least}: "
-            f"ask for a replication factor of at least {least}.",
+            f"Topic '{after.name}' would have {after.replicas} replica(s), but sprawl.topic.replicas.min is {minimum}: "
+            f"ask for a replication factor of at least {minimum}.",
             ErrorCode.POLICY_VIOLATION,
         )
 

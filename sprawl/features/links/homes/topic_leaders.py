@@ -144,7 +144,7 @@ class TopicLeaders:
         def decide(context: DecisionContext) -> list[MetadataRecord]:
             present = context.image.topics_by_id.get(topic.id)
             partitions = () if present is None else present.partitions
-            least = {(topic.id, partition.index): partition.leader_epoch + 1 for partition in partitions}
-            return raise_epochs(context.image, least)
+            minimum = {(topic.id, partition.index): partition.leader_epoch + 1 for partition in partitions}
+            return raise_epochs(context.image, minimum)
 
         await self._controller.commit(decide)

@@ -25,7 +25,7 @@ from sprawl_protocol.batches import BatchHeader, check_crc, headers
 from sprawl_protocol.compression import MAX_DECOMPRESSED
 from sprawl_protocol.records import Record
 
-_MOST_UNMATCHED: Final = 100_000
+_MAX_UNMATCHED: Final = 100_000
 """Keys that one range remembers, in about 12 MB. With more, it first reads ahead until all of these are matched."""
 
 
@@ -165,7 +165,7 @@ class RangeComparison:
         else:
             self._compare(sides)
             count = sum(map(len, self._unmatched.values()))
-            if count >= _MOST_UNMATCHED or (count and self._position >= self.offsets.end):
+            if count >= _MAX_UNMATCHED or (count and self._position >= self.offsets.end):
                 self._ahead = dict.fromkeys(LinkSide, self._position)
 
     def _compare(self, sides: Mapping[LinkSide, _SideBatches]) -> None:

@@ -121,7 +121,7 @@ class RecordReading:
         reader = _ThrottledReader(self._nodes if is_here else self._source)
         leader = Leader(topic.partitions[offsets.partition].leader) if is_here else self._leaders.get(place, Leader(-1))
         is_one_batch = offsets.end == offset + 1 and not comparison.is_searching
-        size = 1 if is_one_batch else self._rate.most_bytes(_BYTES) // 2
+        size = 1 if is_one_batch else self._rate.max_bytes(_BYTES) // 2
         ids = {topic.name: topic.id} if is_here else None
         fetch = partial(fetch_of, reader, {place: leader}, {place: offset}, ids, partition_bytes=size)
         committed = comparison.compacted  # only such answers name the aborted transactions, which compaction drops

@@ -54,11 +54,11 @@ _UPPER_LIMITS: Final = (
     "socket.request.max.bytes",
 )
 """Settings of brokers with which a lower value here refuses or forgets something."""
-_LEAST_SESSION: Final = "group.min.session.timeout.ms"
+_MIN_SESSION: Final = "group.min.session.timeout.ms"
 _DELETION: Final = "delete.topic.enable"
 _MASKS: Final = "sprawl.masked.fields"
 _AUTO_CREATION: Final = "auto.create.topics.enable"
-BROKER_SETTINGS: Final = (*_UPPER_LIMITS, _LEAST_SESSION, _DELETION, _MASKS, _AUTO_CREATION)
+BROKER_SETTINGS: Final = (*_UPPER_LIMITS, _MIN_SESSION, _DELETION, _MASKS, _AUTO_CREATION)
 
 
 class _SettingWeight(Enum):
@@ -194,4 +194,4 @@ def _is_worse(name: str, there: Any, here: Any) -> bool:
     """Returns True if this cluster refuses something that the source takes, or lacks a guard of the source."""
     if name == _MASKS:
         return not set(there) <= set(here)
-    return bool(here > there if name in (_LEAST_SESSION, _DELETION) else here < there)
+    return bool(here > there if name in (_MIN_SESSION, _DELETION) else here < there)

@@ -53,7 +53,7 @@ log = logging.getLogger("sprawl.links.back_writer")
 _EVERY: Final = 5.0
 """Seconds between two looks at the ends of all partitions."""
 _PAUSE: Final = 0.2
-_MOST_BYTES: Final = 8 * 1024 * 1024
+_MAX_BYTES: Final = 8 * 1024 * 1024
 """Size of a round at which no further partition is added."""
 _READ_BYTES: Final = 1024 * 1024
 """Most bytes of one partition in a round, or in a comparison."""
@@ -352,7 +352,7 @@ class BackWriter:
         unplanned: list[WrittenPartition] = []
         size = count = 0
         for written in list(waiting):
-            if size >= _MOST_BYTES:
+            if size >= _MAX_BYTES:
                 break
             planned = await self._next_round(written) if written.broker == broker and written.is_due else None
             del waiting[written]
@@ -462,11 +462,11 @@ async def _produce_rounds(
     return await producer.produce({written.place: sent.batch(-1) for written, sent in rounds.items()}, _ACK_MS)
 
 
-async def _batches_here(partition: Partition, offset: int, until: int, most_bytes: int) -> Iterator[LinkedBatch]:
+async def _batches_here(partition: Partition, offset: int, until: int, max_bytes: int) -> Iterator[LinkedBatch]:
     """Returns batches from the one that contains `offset` on; none if it was deleted. Raises `ApiError`, `OSError`."""
     if not partition.log.log_start_offset <= offset < partition.log.log_end_offset:
         return iter(())
-    read = await partition.read(offset, most_bytes, until, minimum_one=True)
+    read = await partition.read(offset, max_bytes, until, minimum_one=True)
     batches = (batch for buffer in read.buffers for batch in linked_batches(memoryview(buffer)))
     return (batch for batch in batches if batch.header.next_offset > offset)
 

@@ -39,8 +39,8 @@ NOT_TAKEN: Final = frozenset(
 )
 """Errors after which the batch can be sent again, because the source has not taken it."""
 _UNCERTAIN: Final = frozenset({ErrorCode.REQUEST_TIMED_OUT, ErrorCode.NOT_ENOUGH_REPLICAS_AFTER_APPEND})
-_MOST_PRODUCERS: Final = 1000
-MOST_WAITING_BYTES: Final = 256 * 1024 * 1024
+_MAX_PRODUCERS: Final = 1000
+MAX_WAITING_BYTES: Final = 256 * 1024 * 1024
 """Limit for producers with acks=0, which wait for no answer. The node's memory for requests slows the others down."""
 _BYTES_BESIDE_BATCH: Final = 1000
 
@@ -98,7 +98,7 @@ class ForwardQueue(Generic[B]):
 
     @property
     def is_full(self) -> bool:
-        return bool(self.waiting) and self._added_bytes - self.waiting[0].position >= MOST_WAITING_BYTES
+        return bool(self.waiting) and self._added_bytes - self.waiting[0].position >= MAX_WAITING_BYTES
 
     @property
     def has_unanswered(self) -> bool:
@@ -143,7 +143,7 @@ class ForwardQueue(Generic[B]):
 
     def confirmed(self, batch: B, now: float) -> None:
         """The source has the batch."""
-        if len(self._confirmed) >= _MOST_PRODUCERS:
+        if len(self._confirmed) >= _MAX_PRODUCERS:
             self._confirmed.clear()
         self._confirmed.add(batch.producer)
         self._flows = not self._to_repeat

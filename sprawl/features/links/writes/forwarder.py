@@ -46,15 +46,15 @@ _IDLE_QUEUE_SECONDS: Final = 2.0
 _IDLE_CHANNEL_SECONDS: Final = 60.0
 _FEW_IN_FLIGHT: Final = 5
 """Requests of a channel in flight, from which on batches wait to share a request with those of other partitions."""
-_MOST_IN_FLIGHT: Final = 96
+_MAX_IN_FLIGHT: Final = 96
 """The limit if a partition has several batches waiting, because a request takes only one batch of each partition."""
-_MOST_BYTES: Final = 8 * 1024 * 1024
+_MAX_BYTES: Final = 8 * 1024 * 1024
 """Size of a request at which no further batch is added."""
 _SLOTS: Final = 8
 """Channels for one client id, which many producers share: librdkafka's default is `rdkafka`."""
-_MOST_CHANNELS: Final = 256
+_MAX_CHANNELS: Final = 256
 _SHARED: Final = Sender("", 0)
-"""Producers beyond `_MOST_CHANNELS` share a channel with the link's own client id."""
+"""Producers beyond `_MAX_CHANNELS` share a channel with the link's own client id."""
 
 
 @dataclass(slots=True, eq=False)
@@ -215,7 +215,7 @@ class WriteForwarder:
         return ready
 
     def _channel(self, broker: int, sender: Sender) -> _ProducerChannel:
-        if (broker, sender) not in self._channels and len(self._channels) >= _MOST_CHANNELS:
+        if (broker, sender) not in self._channels and len(self._channels) >= _MAX_CHANNELS:
             sender = _SHARED
         channel = self._channels.get((broker, sender))
         if channel is None:
@@ -234,7 +234,7 @@ class WriteForwarder:
             return
         if not channel.in_flight:
             channel.active_at = self._clock.monotonic()
-        while streams and channel.in_flight < _MOST_IN_FLIGHT:
+        while streams and channel.in_flight < _MAX_IN_FLIGHT:
             if channel.in_flight >= _FEW_IN_FLIGHT and all(len(stream.queue.waiting) == 1 for stream in streams):
                 return
             channel.in_flight += 1
@@ -246,7 +246,7 @@ class WriteForwarder:
         chosen: dict[MirrorWrites, tuple[_Stream, ForwardedBatch]] = {}
         size = 0
         for stream in streams:
-            if size < _MOST_BYTES and stream.writes not in chosen:
+            if size < _MAX_BYTES and stream.writes not in chosen:
                 batch = stream.queue.send()
                 batch.leader_epoch = stream.writes.partition.replica.leader_epoch
                 size += len(batch.records)

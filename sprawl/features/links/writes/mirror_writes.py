@@ -19,7 +19,7 @@ from sprawl.base.runtime import Clock
 from sprawl.broker.partitions.partition import Partition
 from sprawl.broker.partitions.waiting import Appended
 from sprawl.cluster.metadata.image import TopicIdPartition
-from sprawl.features.links.writes.forward_queue import MOST_WAITING_BYTES, BatchRefusal, ForwardQueue, QueuedBatch
+from sprawl.features.links.writes.forward_queue import MAX_WAITING_BYTES, BatchRefusal, ForwardQueue, QueuedBatch
 from sprawl_protocol.errors import ApiError, ErrorCode
 
 _APPENDED_AT_ONCE: Final = 64
@@ -91,7 +91,7 @@ class MirrorWrites:
         now = self._clock.monotonic()
         queue = self.queues.get(sender)
         if queue is not None and queue.is_full:
-            why = f"{self.partition}: {MOST_WAITING_BYTES >> 20} MB of this producer wait for the source: slow down"
+            why = f"{self.partition}: {MAX_WAITING_BYTES >> 20} MB of this producer wait for the source: slow down"
             refusal = ApiError(ErrorCode.LEADER_NOT_AVAILABLE, why)
             self.partition.rejected.note(batch.header, refusal, now)
             raise refusal

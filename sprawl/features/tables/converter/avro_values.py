@@ -48,8 +48,8 @@ _PRIMITIVES: Final = {
     "bytes": pa.binary(),
 }
 _MOMENTS: Final = {"timestamp": pa.timestamp("us", "UTC"), "local-timestamp": pa.timestamp("us")}
-_MOST_DIGITS: Final = 38
-_MOST_DIGITS_BEHIND_POINT: Final = 18
+_MAX_DIGITS: Final = 38
+_MAX_DIGITS_BEHIND_POINT: Final = 18
 """For schemas that allow more digits than a column has, such as Kafka Connect's 64. Their values rarely use them."""
 _EXACT_DECIMAL: Final = "sprawl-exact-decimal"
 """fastavro rounds decimals that have more digits than the schema says. Its readers serve the whole process, which may
@@ -264,9 +264,9 @@ class _AvroTypes:
             digits, scale = int(schema.get("precision", 0)), int(schema.get("scale", 0))
             is_valid = digits > 0 and 0 <= scale <= digits
             self.is_plain = self.is_plain and is_valid
-            if is_valid and digits <= _MOST_DIGITS:
+            if is_valid and digits <= _MAX_DIGITS:
                 return pa.decimal128(digits, scale)
-            return pa.decimal128(_MOST_DIGITS, min(max(scale, 0), _MOST_DIGITS_BEHIND_POINT))
+            return pa.decimal128(_MAX_DIGITS, min(max(scale, 0), _MAX_DIGITS_BEHIND_POINT))
         if logical == "uuid" and (kind == "string" or schema.get("size") == 16):
             return pa.uuid()
         if logical == "date" and kind == "int":

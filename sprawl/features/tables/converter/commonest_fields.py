@@ -15,7 +15,7 @@ import pyarrow as pa
 from sprawl.features.tables.converter.field_kinds import DEEPEST, FieldCounts, type_for
 from sprawl.features.tables.converter.schema import (
     ELEMENT,
-    MOST_COLUMNS,
+    MAX_COLUMNS,
     arrow_schema,
     chosen_type,
     column_name,
@@ -47,14 +47,14 @@ def with_commonest_fields(
 ) -> TableSchema:
     """Returns the schema with renewed columns, or the same one. `fixed` are the columns of schemas, which stay."""
     present = {path for claim in _claims(pa.struct(arrow_schema(schema)), None, None) for path in claim.paths}
-    if len(present) < MOST_COLUMNS - DEEPEST:  # a field needs room for the objects around it, too
+    if len(present) < MAX_COLUMNS - DEEPEST:  # a field needs room for the objects around it, too
         return schema
     counts = FieldCounts(fields={column_name(name): part for name, part in root.fields.items()})
     staying = {name for name in arrow_schema(schema).names if name in fixed or source_name(name) is None}
     columns = pa.struct([column for column in value_type(schema) if column.name not in staying])
     wanted = _with_new_fields(columns, counts, staying)
     claims = list(_claims(wanted, columns, counts))
-    least = max((part.total for part in root.fields.values()), default=0) / _RAREST_SHARE
+    minimum = max((part.total for part in root.fields.values()), default=0) / _RAREST_SHARE
 
     def priority(claim: _ColumnClaim) -> tuple[float, bool]:
         if claim.has_column and chosen_type(chosen, claim.paths[-1]):
@@ -65,8 +65,8 @@ def with_commonest_fields(
     kept = {name_in_queries(path): path for path in (*others, REST)}
     for claim in sorted(claims, key=priority, reverse=True):
         new = {name_in_queries(path): path for path in claim.paths if kept.get(name_in_queries(path)) != path}
-        has_room = len(kept) + len(new) <= MOST_COLUMNS
-        if (claim.has_column or claim.values >= least) and has_room and kept.keys().isdisjoint(new):
+        has_room = len(kept) + len(new) <= MAX_COLUMNS
+        if (claim.has_column or claim.values >= minimum) and has_room and kept.keys().isdisjoint(new):
             kept.update(new)
     paths = set(kept.values())
     if paths <= present | {REST}:
@@ -95,22 +95,22 @@ def _claims(
     counts: FieldCounts | None,
     paths: tuple[str, ...] = (),
     prefix: str = "",
-    most: float = inf,
+    maximum: float = inf,
 ) -> Iterator[_ColumnClaim]:
     """`most`: the number of values of the object around. Fields in long lists must not count more."""
     if pa.types.is_map(wanted):
-        yield from _claims(wanted.item_type, None, None, paths, f"{prefix}value.", most)
+        yield from _claims(wanted.item_type, None, None, paths, f"{prefix}value.", maximum)
     elif pa.types.is_list(wanted):
         items = None if present is None else present.value_type
-        yield from _claims(wanted.value_type, items, counts and counts.items, paths, f"{prefix}{ELEMENT}.", most)
+        yield from _claims(wanted.value_type, items, counts and counts.items, paths, f"{prefix}{ELEMENT}.", maximum)
     elif not pa.types.is_struct(wanted):
-        yield _ColumnClaim(most, paths, present is not None)
+        yield _ColumnClaim(maximum, paths, present is not None)
     else:
         columns = {} if present is None else {part.name: part.type for part in present}
         for part in wanted:
             if part.name and "\0" not in part.name:
                 inner = None if counts is None else counts.fields.get(part.name)
-                values = 0 if inner is None or has_no_content(part) else min(inner.total, most)
+                values = 0 if inner is None or has_no_content(part) else min(inner.total, maximum)
                 path = prefix + part.name
                 yield from _claims(part.type, columns.get(part.name), inner, (*paths, path), f"{path}.", values)
 

@@ -23,7 +23,7 @@ import pyarrow as pa
 from pyarrow import compute
 
 from sprawl.features.tables.converter.fitting import has_content
-from sprawl.features.tables.converter.schema import MOST_COLUMNS, column_name, has_no_content, source_name, value_type
+from sprawl.features.tables.converter.schema import MAX_COLUMNS, column_name, has_no_content, source_name, value_type
 from sprawl.features.tables.converter.simple_kinds import (
     EXACT_DECIMAL,
     EXACT_FLOAT,
@@ -41,9 +41,9 @@ UNITS: Final = (1, 1000, 1_000_000, 1_000_000_000)
 """Parts of a second in which times may be counted."""
 _UNIT_ENDS: Final = tuple(7_258_118_400 * unit for unit in UNITS[:-1])
 """The year 2200 in each unit."""
-_MOST_FIELDS: Final = 2 * MOST_COLUMNS
+_MAX_FIELDS: Final = 2 * MAX_COLUMNS
 """Fields whose counts are stored."""
-_MOST_COUNTED: Final = 100_000
+_MAX_COUNTED: Final = 100_000
 """Fields whose counts are in memory, until `forget_rare_fields` is called."""
 _MISTAKES: Final = 10
 _VALUES_PER_MISTAKE: Final = 100
@@ -127,12 +127,12 @@ class FieldKinds:
 
     def forget_rare_fields(self, schema: TableSchema, tolerated: int = 0) -> None:
         """Keeps the counts of all columns, and of the commonest other fields. Of equal fields, the newer ones stay."""
-        if self._size <= _MOST_FIELDS + tolerated:
+        if self._size <= _MAX_FIELDS + tolerated:
             return
         columns = pa.struct([column.with_name(source_name(column.name) or "") for column in value_type(schema)])
         others = list(_without_column(self.root, columns, inf))
         others.sort(key=lambda other: other[0])
-        for _, parent, name in others[: self._size - _MOST_FIELDS]:
+        for _, parent, name in others[: self._size - _MAX_FIELDS]:
             del parent.fields[name]
         self._size = _size(self.root)
 
@@ -173,7 +173,7 @@ class FieldKinds:
         counts = parent.fields.get(name)
         if counts is None:
             counts = FieldCounts()
-            if self._size < _MOST_COUNTED and is_unicode(name):
+            if self._size < _MAX_COUNTED and is_unicode(name):
                 parent.fields[name] = counts
                 self._size += 1
         return counts
@@ -253,16 +253,16 @@ def _size(counts: FieldCounts | None) -> int:
 
 
 def _without_column(
-    counts: FieldCounts, column: pa.DataType | None, most: float
+    counts: FieldCounts, column: pa.DataType | None, maximum: float
 ) -> Iterator[tuple[float, FieldCounts, str]]:
     """Yields the number of values, the parent and the name of each field without a column, each after its own fields.
     No field counts more than its parent, or than `most`."""
     if counts.items is not None:
         items = column.value_type if column is not None and pa.types.is_list(column) else None
-        yield from _without_column(counts.items, items, most)
+        yield from _without_column(counts.items, items, maximum)
     columns = {part.name: part.type for part in column} if column is not None and pa.types.is_struct(column) else {}
     for name, part in counts.fields.items():
-        total = min(part.total, most)
+        total = min(part.total, maximum)
         yield from _without_column(part, columns.get(name), total)
         if name not in columns:
             yield total, counts, name

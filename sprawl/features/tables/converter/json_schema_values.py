@@ -22,7 +22,7 @@ from sprawl.features.tables.converter.resolution import (
     map_type,
     record_type,
 )
-from sprawl.features.tables.converter.schema import MOST_MESSAGES
+from sprawl.features.tables.converter.schema import MAX_MESSAGES
 
 _KINDS: Final = {"boolean": pa.bool_(), "integer": pa.int64(), "number": pa.float64(), "string": pa.string()}
 _FORMATS: Final = {"date": pa.date32(), "date-time": pa.timestamp("us", "UTC"), "uuid": pa.uuid()}
@@ -38,7 +38,7 @@ class JsonSchemaValues:
     def __init__(self, text: str, references: Mapping[str, str]) -> None:
         root = json.loads(text)
         self._others = {name: json.loads(reference) for name, reference in references.items()}
-        self._left = iter(range(MOST_MESSAGES))
+        self._left = iter(range(MAX_MESSAGES))
         column = self._kind(root, root, ())
         self._is_object = pa.types.is_struct(column)
         self._type = _type_of(column if self._is_object else pa.struct([(WHOLE, column)]))

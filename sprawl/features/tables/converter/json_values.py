@@ -20,7 +20,7 @@ from sprawl.features.tables.converter.arrays import projected
 from sprawl.features.tables.converter.field_kinds import DEEPEST
 from sprawl.features.tables.converter.resolution import Narrowed
 from sprawl.features.tables.converter.schema import (
-    MOST_COLUMNS,
+    MAX_COLUMNS,
     NO_CONTENT,
     NO_TYPES,
     arrow_schema,
@@ -92,7 +92,7 @@ class JsonColumns:
         for document in objects:
             _joined(shape, _shape(document, DEEPEST))
         _joined(self._empty, _unsettled(shape))
-        if _size(self._empty) > MOST_COLUMNS:
+        if _size(self._empty) > MAX_COLUMNS:
             self._empty = {}  # Arrow gets slow with so many
         schema = self._extended(schema, shape)
         return self._extended(schema, _numbers(shape))  # other values of a field must not hide its numbers

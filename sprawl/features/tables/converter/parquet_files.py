@@ -132,10 +132,12 @@ class _OpenFile:
         kafka = table[KAFKA]
         for name, number in _BOUNDED.items():
             found = compute.min_max(compute.struct_field(kafka, name))
-            least, most = (found[each].cast(pa.int64()).as_py() for each in ("min", "max"))  # times in microseconds
-            if least is not None and most is not None:
-                self._lower[number] = min(least, self._lower.get(number, least))
-                self._upper[number] = max(most, self._upper.get(number, most))
+            minimum, maximum = (
+                found[each].cast(pa.int64()).as_py() for each in ("min", "max")
+            )  # times in microseconds
+            if minimum is not None and maximum is not None:
+                self._lower[number] = min(minimum, self._lower.get(number, minimum))
+                self._upper[number] = max(maximum, self._upper.get(number, maximum))
 
     def close(self) -> WrittenFile:
         self._writer.close()

@@ -26,7 +26,7 @@ from sprawl.features.tables.converter.resolution import (
     map_type,
     record_type,
 )
-from sprawl.features.tables.converter.schema import MOST_MESSAGES
+from sprawl.features.tables.converter.schema import MAX_MESSAGES
 from sprawl.features.tables.converter.simple_kinds import EXACT_DECIMAL
 
 Reader = Callable[[Any], Any]
@@ -107,7 +107,7 @@ class ProtobufValues:
 
     def _message(self, descriptor: Descriptor) -> tuple[ValueType, Reader]:
         if descriptor.full_name not in self._messages:
-            kind, reader = _message(descriptor, (), iter(range(MOST_MESSAGES)))
+            kind, reader = _message(descriptor, (), iter(range(MAX_MESSAGES)))
             self._messages[descriptor.full_name] = kind or record_type([]), reader
         return self._messages[descriptor.full_name]
 
@@ -134,22 +134,22 @@ def _cast(source: ValueType, target: ValueType) -> Convert:
         return lambda value: as_bytes(value).decode(errors="replace")
     numbers = {name: number for number, name in source.details.get("symbols", {}).items()}
     bits = _UNSIGNED.get(kind) or (64 if target.column == pa.int64() else 32)
-    least = 0 if kind in _UNSIGNED else -(1 << bits - 1)
+    minimum = 0 if kind in _UNSIGNED else -(1 << bits - 1)
 
     def cast(value: Any) -> Any:
         number = int(numbers.get(value, value))
         if kind == FieldDescriptor.TYPE_BOOL:
             return number != 0
         if kind == FieldDescriptor.TYPE_SINT32:  # its sign is the lowest bit
-            number = number % (1 << 31) + (least if number < 0 else 0)
-        number = (number - least) % (1 << bits) + least
+            number = number % (1 << 31) + (minimum if number < 0 else 0)
+        number = (number - minimum) % (1 << bits) + minimum
         return target.details["symbols"].get(number, str(number)) if kind == FieldDescriptor.TYPE_ENUM else number
 
     return cast
 
 
 def _message(kind: Descriptor, around: tuple[str, ...], left: Iterator[int]) -> tuple[ValueType | None, Reader]:
-    """`around`: messages in which this one is. One that contains itself is JSON. `left`: see `MOST_MESSAGES`."""
+    """`around`: messages in which this one is. One that contains itself is JSON. `left`: see `MAX_MESSAGES`."""
     name = kind.full_name
     if name == "google.protobuf.Timestamp":
         return ValueType(pa.timestamp("us", "UTC")), _moment

@@ -16,9 +16,9 @@ import pyarrow as pa
 from sprawl.features.tables.converter.simple_kinds import EXACT_DECIMAL, WHOLE_DECIMAL
 from sprawl.features.tables.table_columns import KAFKA, REST, Column, TableSchema
 
-MOST_COLUMNS: Final = 500
+MAX_COLUMNS: Final = 500
 """Readers get slow with more, and each costs memory in every file."""
-MOST_MESSAGES: Final = 5000
+MAX_MESSAGES: Final = 5000
 """Objects of a schema that are searched for columns. Types that contain each other have millions; the rest is JSON."""
 _FIELD_ID: Final = b"PARQUET:field_id"
 _DOC: Final = b"doc"
@@ -43,7 +43,7 @@ _NAMES: Final = {kind: name for name, kind in _PRIMITIVES.items()}
 _TYPE_WORDS: Final = frozenset((*_PRIMITIVES, "decimal", "fixed", "list", "map", "struct"))
 ELEMENT: Final = "element"
 """Step of a path into a list."""
-_MOST_NAMES: Final = 10
+_MAX_NAMES: Final = 10
 """Names that are tried for a field whose type has changed."""
 _WHOLE: Final = ("int", "long")
 _NUMBERS: Final = (*_WHOLE, "float", "double")
@@ -204,7 +204,7 @@ def names_for(name: str, kind: pa.DataType) -> Iterator[str]:
     """Yields the names that a field's column may have: its own first, then others with the type."""
     yield name
     other = f"{name}_{_word(kind)}"
-    for _ in range(_MOST_NAMES):
+    for _ in range(_MAX_NAMES):
         yield other
         other += "_"
 
@@ -298,7 +298,7 @@ class _Extension:
         Names cannot be empty or have a zero character, at which DuckDB ends them.
         """
         here = name_in_queries(f"{path}{field.name}")
-        too_many = field.name != REST and len(self._paths) >= MOST_COLUMNS
+        too_many = field.name != REST and len(self._paths) >= MAX_COLUMNS
         if not field.name or "\0" in field.name or here in self._paths or too_many:
             return False
         self._paths.add(here)

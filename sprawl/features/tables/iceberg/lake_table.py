@@ -56,7 +56,7 @@ _DELETED: Final = "deleted/metadata"
 manifest by the last two parts of its path. So it finds an empty one in `metadata` instead, while a cluster is
 upgraded."""
 _DIRECTORIES: Final = ("data", "metadata", _DELETED)
-_MOST_MANIFESTS: Final = 100
+_MAX_MANIFESTS: Final = 100
 """More become one: each commit reads and writes their list."""
 _FILES_PER_MANIFEST: Final = 1000
 _YOUNG_MS: Final = 86_400_000
@@ -249,10 +249,10 @@ class LakeTable:
         present = await self._manifests(base)
         for manifest in present:
             small = manifest["added_files_count"] + manifest["existing_files_count"] < _FILES_PER_MANIFEST
-            if gone or (small and len(present) > _MOST_MANIFESTS):
+            if gone or (small and len(present) > _MAX_MANIFESTS):
                 inside = await self._entries(manifest)
                 kept = [entry for entry in inside if entry.file.path not in gone]
-                if len(kept) < len(inside) or (small and len(present) > _MOST_MANIFESTS):
+                if len(kept) < len(inside) or (small and len(present) > _MAX_MANIFESTS):
                     entries += kept
                     continue
             manifests.append(manifest)

@@ -31,7 +31,7 @@ SNAPSHOT_AGE: Final = "history.expire.max-snapshot-age-ms"
 """Iceberg's property for the age at which snapshots leave."""
 SNAPSHOT_AGE_MS: Final = 432_000_000
 _FEWEST_SNAPSHOTS: Final = 100
-_MOST_SNAPSHOTS: Final = 3000
+_MAX_SNAPSHOTS: Final = 3000
 """Two days with a commit each minute. Each commit writes all of them, and each query reads them: 400 bytes each."""
 
 
@@ -210,7 +210,7 @@ class TableVersion:
         newest = len(snapshots) - _FEWEST_SNAPSHOTS
         kept = [
             each
-            for at, each in enumerate(snapshots[-_MOST_SNAPSHOTS:], max(0, len(snapshots) - _MOST_SNAPSHOTS))
+            for at, each in enumerate(snapshots[-_MAX_SNAPSHOTS:], max(0, len(snapshots) - _MAX_SNAPSHOTS))
             if at >= newest or each["timestamp-ms"] > now_ms - snapshot_age_ms
         ]
         used = {each["schema-id"] for each in kept}

@@ -38,7 +38,7 @@ log = logging.getLogger("sprawl.lake.table_files")
 M = TypeVar("M", bound=Message)
 
 FILES_AT_ONCE: Final = 16
-_MOST_BYTES: Final = 32 * 1024 * 1024
+_MAX_BYTES: Final = 32 * 1024 * 1024
 """Size of files that stay as they are. The process that merges has them in memory."""
 _NO_ENDS: Final[Mapping[int, int]] = {}
 
@@ -171,9 +171,9 @@ def files_to_merge(files: Sequence[ManifestEntry], at_once: int = FILES_AT_ONCE)
     """Returns neighbours, or nothing. `files` come in the order of their rows."""
     largest = 1
     while largest < max((entry.file.rows for entry in files), default=0) * at_once:
-        least, largest = largest, largest * at_once
+        minimum, largest = largest, largest * at_once
         run = _newest_up_to(files, largest)
-        if sum(entry.file.rows >= least for entry in run) >= at_once:
+        if sum(entry.file.rows >= minimum for entry in run) >= at_once:
             return run
     return ()
 
@@ -183,6 +183,6 @@ def _newest_up_to(files: Sequence[ManifestEntry], rows: int) -> Sequence[Manifes
     size = 0
     for at, entry in enumerate(reversed(files)):
         size += entry.file.size
-        if entry.file.rows >= rows or size > _MOST_BYTES:
+        if entry.file.rows >= rows or size > _MAX_BYTES:
             return files[len(files) - at :]
     return files

@@ -126,9 +126,9 @@ def test_an_empty_group_expires_only_with_its_last_offset_and_without_pending_me
     request = JoinRequest("", None, "c", "/h", 10_000, 10_000, "consumer", (Strategy("range", b""),), "c-1")
     shard.groups["busy"].join(Ticket(1), request, NOW)
 
-    def expiry(now: Instant, most: int = 10) -> dict[str, list[GroupsRecord]]:
+    def expiry(now: Instant, maximum: int = 10) -> dict[str, list[GroupsRecord]]:
         found = {
-            group_id: shard.expiry_of(group_id, now, 10_000, most, MetadataImage("cluster"))
+            group_id: shard.expiry_of(group_id, now, 10_000, maximum, MetadataImage("cluster"))
             for group_id in shard.group_ids()
         }
         return {group_id: records for group_id, records in found.items() if records}
@@ -139,7 +139,7 @@ def test_an_empty_group_expires_only_with_its_last_offset_and_without_pending_me
         "g": [offset("g", 0, None), offset("g", 1, None), GroupRecord("g", None)],
         "bare": [GroupRecord("bare", None)],
     }
-    assert expiry(late, most=1)["g"] == [offset("g", 0, None)]
+    assert expiry(late, maximum=1)["g"] == [offset("g", 0, None)]
 
 
 def test_new_coordinator_restores_rebalance_history_from_log() -> None:

@@ -8,7 +8,7 @@ from sprawl.base.contract.client_facts import ClientFact, ClientFactKind, Client
 from sprawl.base.contract.diagnosis import DoctorCheck, Level
 from sprawl.base.contract.unread import KeySample, UnreadFacts
 from sprawl.base.contract.verdicts import MemberChangeKind, VerdictKind
-from sprawl.base.reporting.client_journal import MOST_CLIENTS, MOST_FACTS, ClientJournal
+from sprawl.base.reporting.client_journal import MAX_CLIENTS, MAX_FACTS, ClientJournal
 from sprawl.broker.groups.health.client_index import ClientIndex
 from sprawl.broker.groups.health.facts import GroupFacts, PartitionLag
 from sprawl.broker.groups.health.judge import GroupJudge
@@ -254,11 +254,11 @@ def test_two_troubles_are_both_shown() -> None:
 
 def test_the_journal_is_bounded_and_one_client_displaces_no_other() -> None:
     journal = ClientJournal(float)
-    for number in range(2 * MOST_CLIENTS):
+    for number in range(2 * MAX_CLIENTS):
         journal.note(ClientFact(ClientFactKind.THROTTLED, ClientName(str(number), "host")))
     for number in range(1000):
         journal.note(ClientFact(ClientFactKind.DENIED, CLIENT, topic=str(number)))
-    assert len(journal.facts()) == MOST_CLIENTS - 1 + MOST_FACTS
+    assert len(journal.facts()) == MAX_CLIENTS - 1 + MAX_FACTS
 
 
 def test_strangers_and_dead_sessions_do_not_count() -> None:

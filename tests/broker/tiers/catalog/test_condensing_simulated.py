@@ -56,5 +56,5 @@ def test_nodes_that_start_late_come_to_the_same_catalog() -> None:
             assert same(catalog_of(world, node), world.catalog())
         world.check_bucket()
 
-    with mock.patch("sprawl.broker.tiers.catalog.condensing.LEAST_RECORDS", FEW):
+    with mock.patch("sprawl.broker.tiers.catalog.condensing.MIN_RECORDS", FEW):
         tell(71, story, nodes=3, limit=1000)

@@ -280,12 +280,12 @@ def test_a_snapshot_from_before_the_conversion_is_replaced() -> None:
 
         await fill(world)
         index = home_of(world.leader.topic_id, 0)
-        with patch.multiple(condensing, LEAST_RECORDS=5, _FOR_EACH=1):
+        with patch.multiple(condensing, MIN_RECORDS=5, _FOR_EACH=1):
             await asyncio.sleep(3)
         before = start()
         member.config["sprawl.tier.page.segments"] = "12"
         member.restart()
-        with patch.multiple(condensing, LEAST_RECORDS=5, _FOR_EACH=1):
+        with patch.multiple(condensing, MIN_RECORDS=5, _FOR_EACH=1):
             await asyncio.sleep(10)
         assert start() > before > 0
 

@@ -38,7 +38,7 @@ class Tier:
         self.runtime = RealRuntime()
         self.bucket, self.faults = Bucket(), StoreFaults(latency=(0.0, 0.0))
         backend = Faulty(InMemory(self.bucket, self.runtime), self.faults, self.runtime)
-        self.store = ObjectStore(backend, self.runtime, Policy(deadline=10.0, attempt=5.0, least_pause=0.001))
+        self.store = ObjectStore(backend, self.runtime, Policy(deadline=10.0, attempt=5.0, min_pause=0.001))
         self.cache = ChunkCache(self.runtime, str(path / "cache"), 1 << 20, in_memory=0)
         self.counters = TierCounters()
         self.fetching = TierFetching(self.store, self.cache, self.runtime, self.counters)
