@@ -71,7 +71,7 @@ def play(seed: int) -> Morning:
         expected = foreseen(online, step, load[:, step])
         outlook = outlook_of(image, step, load[:, step], expected)
         now_ms = step * GRID.step_seconds * 1000
-        for made in balancer.look(now_ms, survey(image, outlook, {}, _node)).moves:
+        for made in balancer.poll(now_ms, survey(image, outlook, {}, _node)).moves:
             if made.what is MoveKind.LEADER:
                 image = _moved(image, made)
                 balancer.journal.add(made)

@@ -310,7 +310,7 @@ class KafkaDirectory:
     passed_over: tuple[str, ...]
 
 
-def look_into(
+def scan_directories(
     directories: Collection[Path], topics: frozenset[str] = frozenset(), partitions: frozenset[int] = frozenset()
 ) -> KafkaDirectory:
     """Finds partitions in directories, each of one partition (`orders-0`) or one of the broker's `log.dirs`.
@@ -325,16 +325,16 @@ def look_into(
         if not directory.is_dir():
             raise ClusterRefusedError(f"{directory} is no directory", NOT_FOUND)
         try:
-            looked = _look_into(directory, topics, partitions)
+            scanned = _scan_directory(directory, topics, partitions)
         except OSError as problem:
             raise ClusterRefusedError(f"{directory} cannot be read: {problem}") from None
-        for each in looked.partitions:
+        for each in scanned.partitions:
             other = found.setdefault((each.topic, each.partition), each)
             if other.path != each.path:
                 raise ClusterRefusedError(
                     f"{each} is in {other.path} and in {each.path}: name the one to import", CONFLICT
                 )
-        passed_over += looked.passed_over
+        passed_over += scanned.passed_over
     missing = [
         *(f"topic {name}" for name in sorted(topics - {name for name, _ in found})),
         *(f"partition {number}" for number in sorted(partitions - {number for _, number in found})),
@@ -349,7 +349,7 @@ def look_into(
     return KafkaDirectory(tuple(found[name] for name in sorted(found)), tuple(passed_over))
 
 
-def _look_into(directory: Path, topics: frozenset[str], partitions: frozenset[int]) -> KafkaDirectory:
+def _scan_directory(directory: Path, topics: frozenset[str], partitions: frozenset[int]) -> KafkaDirectory:
     alone = _PARTITION.fullmatch(directory.name) is not None and bool(_segments(directory))
     above = directory.parent if alone else directory
     starts, committed = _checkpoint(above / _STARTS), _checkpoint(above / _COMMITTED)

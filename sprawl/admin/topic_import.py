@@ -13,7 +13,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
-from sprawl.admin.kafka_logs import Examined, KafkaLogError, KafkaPartition, batches, examine, look_into
+from sprawl.admin.kafka_logs import Examined, KafkaLogError, KafkaPartition, batches, examine, scan_directories
 from sprawl.admin.operations.cluster_queries import ClusterQueries
 from sprawl.admin.operations.errors import CONFLICT, NOT_FOUND, ClusterRefusedError, must_succeed
 from sprawl.admin.operations.groups.groups import committed
@@ -303,7 +303,7 @@ def _longest_offsets_logs(directories: Collection[Path]) -> list[tuple[KafkaPart
     longest: dict[int, tuple[KafkaPartition, Examined]] = {}
     for directory in directories:
         try:
-            logs = look_into([directory], frozenset({TOPIC})).partitions
+            logs = scan_directories([directory], frozenset({TOPIC})).partitions
         except ClusterRefusedError as problem:
             if problem.exit_code != NOT_FOUND:
                 raise

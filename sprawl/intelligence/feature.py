@@ -55,7 +55,7 @@ class IntelligenceFeature(OptionalFeature):
             events,
             runtime,
             (lambda: None) if monitor is None else monitor.outlook,
-            self.scaling.looked,
+            self.scaling.evaluated,
             metadata.calls,
             recent_load.outlook,
         )

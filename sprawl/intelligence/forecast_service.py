@@ -108,7 +108,7 @@ class Forecasting:
                 worker.check()
                 try:
                     if not await self._feed(worker):
-                        await self._look_ahead(worker)
+                        await self._forecast_once(worker)
                 except (ApiError, ClientError) as problem:
                     log.debug("load topic not readable, retrying: %s", problem)
                     if isinstance(problem, ApiError) and problem.code is ErrorCode.OFFSET_OUT_OF_RANGE:
@@ -142,7 +142,7 @@ class Forecasting:
         if await self._ask(worker, Take(clock.wall_ms(), batches)) == messages.OUTDATED:
             self._foresee_at = self._learn_at = clock.wall_ms() + _HAND_OVER_MS
 
-    async def _look_ahead(self, worker: Worker) -> None:
+    async def _forecast_once(self, worker: Worker) -> None:
         """Requests a forecast or a learning step, once all reports are passed on. Raises `OSError`, `TimeoutError`."""
         now = self._runtime.clock.wall_ms()
         if now >= self._foresee_at:

@@ -108,9 +108,9 @@ class LoadMonitor:
         outlook = self._cluster_load.outlook(self._clock.wall_ms(), self._quorum.image, recent)
         if outlook is None or (expected := self.latest()) is None:
             return outlook
-        from sprawl.intelligence.load.present import looking_ahead
+        from sprawl.intelligence.load.present import with_forecast
 
-        return looking_ahead(outlook, expected)
+        return with_forecast(outlook, expected)
 
     def recent_report(self) -> bytes | None:
         return self._reporter.recent()
@@ -140,12 +140,12 @@ class LoadMonitor:
 
     async def _report_load(self) -> None:
         """Measures at full ten seconds, so that minutes are the same on all nodes."""
-        await sleep(max(0.0, self._until_look() - _LAGS_SECONDS))
+        await sleep(max(0.0, self._until_poll() - _LAGS_SECONDS))
         lags = await self._lags()
-        await sleep(self._until_look())
+        await sleep(self._until_poll())
         watched = (each for each in self._partitions() if each.topic != LOAD_TOPIC)
         now, now_ms, cpu_seconds = self._clock.monotonic(), self._clock.wall_ms(), self._cpu_seconds()
-        latest = await finish_in_turns(self._reporter.looking(now, now_ms, watched, cpu_seconds, lags))
+        latest = await finish_in_turns(self._reporter.sampling(now, now_ms, watched, cpu_seconds, lags))
         if latest is not None:
             self._waiting.append(latest)
         if not self._waiting:
@@ -174,7 +174,7 @@ class LoadMonitor:
             log.debug("consumer lags unknown for now: %s", problem)
             return {}
 
-    def _until_look(self) -> float:
+    def _until_poll(self) -> float:
         return SPAN_SECONDS - self._clock.wall_ms() / 1000 % SPAN_SECONDS
 
     async def _keep_own(self) -> None:

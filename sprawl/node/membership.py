@@ -247,7 +247,7 @@ class Membership:
         while not self._wanted.is_set():
             self._compare_clock(())
             await set_within(self._wanted, _COMPARE_SECONDS)
-        began = looked = clock.monotonic()
+        began = checked_at = clock.monotonic()
         offset = clock.offset_ms
         paused, pause = -math.inf, _FIRST_NEWS_PAUSE
         known: dict[int, int] = {}
@@ -255,9 +255,9 @@ class Membership:
             await sleep(pause)
             now = clock.monotonic()
             before, offset = offset, clock.offset_ms
-            if now - looked > 3 * _COMPARE_SECONDS or abs(offset - before) > AGREEMENT_MS:
+            if now - checked_at > 3 * _COMPARE_SECONDS or abs(offset - before) > AGREEMENT_MS:
                 paused = now  # the process or the machine slept, and old news make other clocks seem wrong
-            looked = now
+            checked_at = now
             if self._gossip is not None:
                 known.update(self._gossip.clocks())
             # Stopped nodes count, too: alone, a node with a wrong clock would trust it, and delete all records.

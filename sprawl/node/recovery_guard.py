@@ -39,8 +39,8 @@ _JOIN_ANEW: Final = (
     "old directory"
 )
 _ANSWER_SECONDS: Final = 2.0
-_LOOK_SECONDS: Final = 10.0
-_LOOKING_MS: Final = 7 * 86_400_000
+_POLL_SECONDS: Final = 10.0
+_SEARCH_MS: Final = 7 * 86_400_000
 """Time after a recovery in which nodes call the former addresses."""
 
 
@@ -158,12 +158,12 @@ class RecoveryGuard:
         """Ends with the node."""
         while True:
             await self._call_former_nodes(peers)
-            await sleep(_LOOK_SECONDS)
+            await sleep(_POLL_SECONDS)
 
     async def _call_former_nodes(self, peers: PeerConnections) -> None:
         async def call(address: tuple[str, int]) -> None:
             with suppress(ClientError, TimeoutError):  # the handshake does all
                 await asyncio.wait_for(peers.identity_at(*address), _ANSWER_SECONDS)
 
-        recent = (each for each in self._own().recoveries if self._clock.wall_ms() < each.time_ms + _LOOKING_MS)
+        recent = (each for each in self._own().recoveries if self._clock.wall_ms() < each.time_ms + _SEARCH_MS)
         await asyncio.gather(*map(call, sorted({address for recovery in recent for address in recovery.addresses})))

@@ -484,7 +484,7 @@ class LogManager:
         while True:
             await sleep(_TICK_SECONDS)
             try:
-                await self._look_for_room()
+                await self._wait_for_free_space()
             except OSError as error:
                 log_.error("index of the logs: does not open, retrying: %s", error)
             now_ms, now = clock.wall_ms(), clock.monotonic()
@@ -558,7 +558,7 @@ class LogManager:
             except (ApiError, OSError) as error:
                 log_.error("%s: %s", log, error)
 
-    async def _look_for_room(self) -> None:
+    async def _wait_for_free_space(self) -> None:
         assert self._store is not None
         free = self._files.free_bytes(self.directory)
         if any(log.full and not log.closed for log in self._full):

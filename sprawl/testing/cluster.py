@@ -38,7 +38,7 @@ from sprawl_protocol.identifiers import new_uuid, text_of
 R = TypeVar("R")
 
 _ASK_TIMEOUT: Final = 15.0
-_LOOK_SECONDS: Final = 0.01
+_POLL_SECONDS: Final = 0.01
 _READ_AGAIN: Final = LED_ELSEWHERE | {
     ErrorCode.UNKNOWN_TOPIC_OR_PARTITION,
     ErrorCode.UNKNOWN_TOPIC_ID,
@@ -470,7 +470,7 @@ def _wait(lacking: Callable[[], str], what: str, deadline: float) -> None:
             return
         if _CLOCK.monotonic() > deadline:
             raise NotReadyError(f"timed out waiting {what}; last state: {problem}")
-        time.sleep(_LOOK_SECONDS)
+        time.sleep(_POLL_SECONDS)
 
 
 def _identity(configs: Sequence[BrokerConfig]) -> tuple[str, bytes]:

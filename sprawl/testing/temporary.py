@@ -35,7 +35,7 @@ from sprawl.testing.settings import HOST
 
 _TIMEOUT: Final = 120.0
 """Seconds for the start and for each action. Build machines can be very slow."""
-_LOOK_SECONDS: Final = 0.1
+_POLL_SECONDS: Final = 0.1
 
 
 def main(arguments: Sequence[str]) -> int:
@@ -86,7 +86,7 @@ async def _serve(cluster: Cluster, must_end: Callable[[], bool]) -> None:
         sys.stdout.write(json.dumps({"control_url": f"http://{HOST}:{port}/{token}", **described(cluster)}) + "\n")
         sys.stdout.flush()
         while not must_end():
-            await sleep(_LOOK_SECONDS)
+            await sleep(_POLL_SECONDS)
     finally:
         await server.stop()
 

@@ -67,9 +67,9 @@ async def test_the_reason_is_looked_for_when_no_replica_moves(monkeypatch: pytes
     places = iter([[placed(3)], [placed(3)], [placed(3)], [placed(1)]])
     monkeypatch.setattr(brokers, "check_drain", layout)
     monkeypatch.setattr(brokers, "layout", layout)
-    monkeypatch.setattr(brokers, "_LOOK_EVERY", 0)
-    monkeypatch.setattr(brokers, "_STALLED_LOOKS", 2)
+    monkeypatch.setattr(brokers, "_POLL_SECONDS", 0)
+    monkeypatch.setattr(brokers, "_STALLED_POLLS", 2)
     monkeypatch.setattr(drain_obstacles, "obstacle_of", obstacle_of)
     seen: list[tuple[int, int, str]] = []
-    await brokers.drain(Stalled(), [3], lambda *look: seen.append(look))  # type: ignore[arg-type]
+    await brokers.drain(Stalled(), [3], lambda *poll: seen.append(poll))  # type: ignore[arg-type]
     assert seen == [(1, 1, ""), (1, 1, ""), (1, 1, "no room"), (0, 0, "")]

@@ -20,7 +20,7 @@ BUSY = [0.4, 0.3, 0.3, 0.3]
 
 
 def proposed(balancer: Balancer, image: MetadataImage = ALL_ON_1, now_ms: int = 0) -> Proposal:
-    return balancer.look(now_ms, of(image, outlook(BUSY)))
+    return balancer.poll(now_ms, of(image, outlook(BUSY)))
 
 
 def events(journal: MoveJournal) -> list[dict[str, object]]:
@@ -83,4 +83,4 @@ def test_when_its_time_has_come_a_move_is_judged_by_what_its_nodes_use() -> None
 def test_nothing_is_proposed_while_a_node_is_emptied() -> None:
     balancer = Balancer(300, MoveJournal())
     survey = replace(of(ALL_ON_1, outlook(BUSY)), settled=False)
-    assert (balancer.look(0, survey).moves, balancer.look(0, survey).held) == ((), HoldReason.NODES)
+    assert (balancer.poll(0, survey).moves, balancer.poll(0, survey).held) == ((), HoldReason.NODES)

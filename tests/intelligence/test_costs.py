@@ -19,7 +19,7 @@ from sprawl.intelligence.forecast.messages import Expectation
 from sprawl.intelligence.load.costs import CostModel, NodeMinute
 from sprawl.intelligence.load.meter import Carried, Span
 from sprawl.intelligence.load.picture import ClusterLoad
-from sprawl.intelligence.load.present import Present, looking_ahead
+from sprawl.intelligence.load.present import Present, with_forecast
 from sprawl.intelligence.load.report import pack, parse
 from sprawl.intelligence.metrics import ExpectedLoadMetrics
 from sprawl.intelligence.scaling.advice import ScalingRules, Sizing, demand_of
@@ -66,13 +66,13 @@ def forecast(now: Outlook, growth: float) -> Outlook:
         return Expectation(0, now.partitions, np.stack([rates * growth] * 3), np.stack([rates * growth] * 3), "model")
 
     batches = expected(now.traffic[2] + now.traffic[3])
-    return looking_ahead(now, replace(expected(now.load[Goal.NETWORK]), batches=batches))
+    return with_forecast(now, replace(expected(now.load[Goal.NETWORK]), batches=batches))
 
 
 def planned(
     outlook: Outlook, image: MetadataImage = HOT, journal: MoveJournal | None = None, at_ms: int = 0
 ) -> Proposal:
-    return Balancer(300, journal or MoveJournal()).look(at_ms, of(image, outlook))
+    return Balancer(300, journal or MoveJournal()).poll(at_ms, of(image, outlook))
 
 
 def leader_ahead(outlook: Outlook, image: MetadataImage) -> tuple[float, float]:
@@ -189,7 +189,7 @@ def test_traffic_far_beyond_the_past_gives_a_range_and_no_alert() -> None:
     assert median < 0.2 < 1 < upper
     assert ExpectedLoadMetrics(Registry(), lambda: outlook, lambda: image).hottest()["t", 0] < 0.2
     sizing = Sizing()
-    *_, advice = [sizing.look(300.0 * look, demand_of(of(image, outlook)), ScalingRules()) for look in range(3)]
+    *_, advice = [sizing.poll(300.0 * poll, demand_of(of(image, outlook)), ScalingRules()) for poll in range(3)]
     assert advice is not None
     assert advice.nodes == 3
     assert re.match(r"3 to \d+ nodes are needed: the expected traffic is far beyond", advice.reason)

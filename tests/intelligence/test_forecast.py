@@ -12,7 +12,7 @@ from numpy.lib.stride_tricks import sliding_window_view
 
 from sprawl.intelligence.forecast import shipped, sums, trees
 from sprawl.intelligence.forecast.baselines import CANDIDATES, BaselineKind, Baselines, tuned
-from sprawl.intelligence.forecast.features import ahead, look_back, names, topic_context
+from sprawl.intelligence.forecast.features import ahead, names, recent_history, topic_context
 from sprawl.intelligence.forecast.grid import Array, Grid, Integers, SeriesRings, filled
 from sprawl.intelligence.forecast.judge import Answers, Calibration, ForecastSource, Judge, LoadForecast, Selection
 from sprawl.intelligence.forecast.online import Online, Whose
@@ -32,7 +32,7 @@ def features_at(values: Array, step: int, horizon: int) -> Array:
     window = padded[:, step + 1 : step + 1 + GRID.history]
     topic = topic_context(window[:, -37:], np.zeros(len(values), dtype=np.int64))
     times = np.full(len(values), 300.0 * step)
-    return ahead(look_back(window, GRID), times, horizon, GRID, topic, window[:, -1:])
+    return ahead(recent_history(window, GRID), times, horizon, GRID, topic, window[:, -1:])
 
 
 def test_features_do_not_change_with_what_comes_later() -> None:
@@ -274,7 +274,7 @@ def counts(days: int, seed: int = 5) -> Array:
 
 def logs_of(series: Array, steps: Integers, times: float = 1.0) -> sums.Logs:
     padded = np.hstack([np.full(GRID.history - 1, NAN), series * times])
-    return sums.look_back(look_back(sliding_window_view(padded, GRID.history)[steps], GRID), GRID)
+    return sums.recent_history(recent_history(sliding_window_view(padded, GRID.history)[steps], GRID), GRID)
 
 
 def test_a_weighted_sum_smooths_counts_better_than_a_rolling_median() -> None:

@@ -79,22 +79,22 @@ def test_forecaster_process_is_fed_queried_and_restarted(
     async def story() -> None:
         runtime = world.driver.runtime
         runtime.files.make_dirs("/data")
-        looking = Forecasting(runtime, cast(CommonTopic, Topic(runtime)), "/data", MEMORY)
-        assert looking.latest() is None
-        running = asyncio.create_task(looking.run(lambda: runtime.clock.monotonic() < stop))
+        sampling = Forecasting(runtime, cast(CommonTopic, Topic(runtime)), "/data", MEMORY)
+        assert sampling.latest() is None
+        running = asyncio.create_task(sampling.run(lambda: runtime.clock.monotonic() < stop))
         stop = runtime.clock.monotonic() + 1200
-        while (first := looking.latest()) is None:
+        while (first := sampling.latest()) is None:
             await asyncio.sleep(1)
         assert (len(first.partitions), first.by) == (2, "baseline")
         assert first.median[:, 0] == pytest.approx(5000, rel=0.01)
         assert 0 <= runtime.clock.wall_ms() - first.at_ms < 330_000
-        while looking.starts < 2:
-            assert looking.latest() is not None, "what was expected holds for a while"
+        while sampling.starts < 2:
+            assert sampling.latest() is not None, "what was expected holds for a while"
             await asyncio.sleep(1)
-        while (later := looking.latest()) is None or later.at_ms == first.at_ms:
+        while (later := sampling.latest()) is None or later.at_ms == first.at_ms:
             await asyncio.sleep(1)
         await running
-        assert looking.starts == 2
+        assert sampling.starts == 2
 
     with Simulation(3, strict=False) as world:
         world.run(story(), limit=3000)
@@ -119,8 +119,8 @@ class Noting(RealRuntime):
         return worker
 
 
-async def foreseen(looking: Forecasting, after: Expectation | None) -> Expectation:
-    while (found := looking.latest()) is None or found is after:
+async def foreseen(sampling: Forecasting, after: Expectation | None) -> Expectation:
+    while (found := sampling.latest()) is None or found is after:
         await asyncio.sleep(0.05)
     return found
 
@@ -129,15 +129,15 @@ async def foreseen(looking: Forecasting, after: Expectation | None) -> Expectati
 def test_a_real_forecaster_that_is_killed_is_started_again_and_foresees(tmp_path: Path) -> None:
     async def story() -> None:
         runtime = Noting()
-        looking = Forecasting(runtime, cast(CommonTopic, Topic(runtime)), str(tmp_path), MEMORY)
-        looking.backoff = Backoff(first=0.01)
-        running = asyncio.create_task(looking.run(lambda: True))
+        sampling = Forecasting(runtime, cast(CommonTopic, Topic(runtime)), str(tmp_path), MEMORY)
+        sampling.backoff = Backoff(first=0.01)
+        running = asyncio.create_task(sampling.run(lambda: True))
         first_pid = await runtime.started.get()
-        first = await foreseen(looking, None)
+        first = await foreseen(sampling, None)
         assert first.median[:, 0] == pytest.approx(5000, rel=0.01)
         os.kill(first_pid, signal.SIGKILL)
         second_pid = await runtime.started.get()
-        second = await foreseen(looking, first)
+        second = await foreseen(sampling, first)
         assert second.partitions == first.partitions
         running.cancel()
         await asyncio.gather(running, return_exceptions=True)

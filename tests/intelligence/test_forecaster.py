@@ -17,7 +17,7 @@ from sprawl.intelligence.forecast.grid import Grid
 from sprawl.intelligence.forecast.messages import Begin, Expectation, Foresee, Learn, Take
 from sprawl.intelligence.load.hottest import hottest
 from sprawl.intelligence.load.meter import Carried, Span
-from sprawl.intelligence.load.present import Present, looking_ahead
+from sprawl.intelligence.load.present import Present, with_forecast
 from sprawl.intelligence.load.report import pack, parse
 from sprawl_protocol.records import Record, build_batch
 from tests.intelligence.test_load import image
@@ -269,7 +269,7 @@ def test_more_batches_with_the_same_bytes_are_expected_to_need_more_cpu() -> Non
     present.take(parse(minute_report(now - 1)))
     outlook = present.outlook(now * 60_000, image(1, 1))
     assert outlook is not None
-    outlook = looking_ahead(outlook, expected)
+    outlook = with_forecast(outlook, expected)
     np.testing.assert_allclose(outlook.expected[Goal.NETWORK].median[-1], outlook.load[Goal.NETWORK], rtol=0.01)
     growth = outlook.expected[Goal.CPU].median[-1] / outlook.load[Goal.CPU]
     assert growth[0] > 4

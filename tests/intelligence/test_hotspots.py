@@ -24,7 +24,7 @@ from sprawl.intelligence.forecast.messages import Expectation, HotspotFindings
 from sprawl.intelligence.hotspots import hotspot_texts as texts
 from sprawl.intelligence.hotspots.hotspot_ranking import expected_peaks, far_above, ranked
 from sprawl.intelligence.load.meter import Carried, Span
-from sprawl.intelligence.load.present import Present, looking_ahead
+from sprawl.intelligence.load.present import Present, with_forecast
 from sprawl.intelligence.load.report import pack, parse
 from tests.intelligence.test_forecaster import BEGIN, DAY, TOPIC, Load, begun, foresee, report, tell
 from tests.intelligence.test_load import image
@@ -122,7 +122,7 @@ def test_peak_of_a_node_follows_its_measured_costs_as_far_as_they_reach(growth: 
     size, batches = (np.full((3, 1), growth * rate) for rate in (100_000.0, 200.0))
     keys = outlook.partitions
     expected = Expectation(now, keys, size, size, "model", batches=Expectation(now, keys, batches, batches, "model"))
-    peak = expected_peaks(looking_ahead(outlook, expected), image(1), 1_000_000)[1]
+    peak = expected_peaks(with_forecast(outlook, expected), image(1), 1_000_000)[1]
     assert (peak.full, peak.network) == (full, growth / 10)
 
 

@@ -36,37 +36,37 @@ class Partition:
 
 def test_traffic_before_first_measurement_is_not_reported() -> None:
     meter, partition = TrafficMeter(), Partition(appends=5, bytes_in=5000)
-    finish(meter.looking(100, [partition], 1.0, {}))
+    finish(meter.sampling(100, [partition], 1.0, {}))
     assert meter.close_minute() == Span(0, None, {(ORDERS, 0): Carried()})
     partition.appends, partition.bytes_in, partition.bytes_out = 7, 6000, 300
-    finish(meter.looking(110, [partition], 3.5, {}))
+    finish(meter.sampling(110, [partition], 3.5, {}))
     assert meter.close_minute() == Span(10, 2.5, {(ORDERS, 0): Carried(1000, 300, 2, 0)})
 
 
 def test_a_partition_without_traffic_costs_nothing() -> None:
     meter, idle = TrafficMeter(), Partition()
     for now in range(0, 60, 10):
-        finish(meter.looking(now, [idle], None, {}))
+        finish(meter.sampling(now, [idle], None, {}))
     assert meter.close_minute() == Span(50, None, {(ORDERS, 0): Carried()}), "that it is led is told once"
-    finish(meter.looking(60, [idle], None, {}))
+    finish(meter.sampling(60, [idle], None, {}))
     assert not meter.close_minute().partitions
 
 
 def test_a_partition_that_is_led_elsewhere_by_now_is_told_to_the_end() -> None:
     meter, partition = TrafficMeter(), Partition()
-    finish(meter.looking(0, [partition], None, {}))
+    finish(meter.sampling(0, [partition], None, {}))
     partition.bytes_in, partition.appends, partition.leading = 400, 1, False
-    finish(meter.looking(10, [partition], None, {}))
+    finish(meter.sampling(10, [partition], None, {}))
     assert meter.close_minute().partitions == {(ORDERS, 0): Carried(400, 0, 1, 0, leads=False)}
     partition.reads, partition.bytes_out = 3, 900
-    finish(meter.looking(20, [partition], None, {}))
+    finish(meter.sampling(20, [partition], None, {}))
     assert not meter.close_minute().partitions, "what followers give is not what leading costs"
 
 
 def test_a_partition_that_is_gone_is_led_no_more() -> None:
     meter = TrafficMeter()
-    finish(meter.looking(0, [Partition()], None, {}))
-    finish(meter.looking(10, [], None, {}))
+    finish(meter.sampling(0, [Partition()], None, {}))
+    finish(meter.sampling(10, [], None, {}))
     assert meter.close_minute().partitions == {(ORDERS, 0): Carried(leads=False)}
 
 
@@ -125,7 +125,7 @@ def test_an_idle_node_says_so_once_and_then_once_an_hour() -> None:
     for second in range(0, 4 * 3600, 10):
         if second == 600:
             partition.bytes_in, partition.appends = 60_000, 60
-        report = finish(telling.looking(second, second * 1000, [partition], None, {}))
+        report = finish(telling.sampling(second, second * 1000, [partition], None, {}))
         if report is not None:
             told.append(parse(report))
     assert [each.minute for each in told] == [0, 1, 9, 10, 61, 121, 181]
@@ -136,7 +136,7 @@ def test_lags_are_told_when_they_change_and_once_an_hour() -> None:
     telling, told = LoadReporter(node_id=1), []
     for second in range(0, 3 * 3600, 10):
         lags = {(ORDERS, 0): 7 if second < 600 else 3} | ({(USERS, 1): 0} if second < 1200 else {})
-        report = finish(telling.looking(second, second * 1000, [], None, lags))
+        report = finish(telling.sampling(second, second * 1000, [], None, lags))
         if report is not None:
             found = parse(report)
             told.append((found.minute, dict(zip(found.lag_partition.tolist(), found.lag.tolist(), strict=True))))
@@ -243,7 +243,7 @@ def test_follower_that_leads_nothing_reports_while_it_has_work(full: float, minu
     reporter = LoadReporter(node_id=1)
     followed = SimpleNamespace(topic_id=ORDERS, index=0, appends=0, bytes_in=0, reads=0, bytes_out=0, leading=False)
     reports = [
-        finish(reporter.looking(second, second * 1000, [followed], full * second, {})) for second in range(0, 600, 10)
+        finish(reporter.sampling(second, second * 1000, [followed], full * second, {})) for second in range(0, 600, 10)
     ]
     assert [parse(report).minute for report in reports if report is not None] == minutes
 
@@ -254,7 +254,7 @@ def test_recent_report_has_the_last_twenty_seconds() -> None:
     assert reporter.recent() is None
     for second in range(0, 80, 10):
         led.bytes_in += 10 * (9000 if second > 50 else 100)
-        finish(reporter.looking(second, second * 1000, [led], None, {}))
+        finish(reporter.sampling(second, second * 1000, [led], None, {}))
     assert parse(reporter.recent() or b"").load[0].tolist() == [pytest.approx(9000, rel=1e-3)]
 
 

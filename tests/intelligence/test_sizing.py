@@ -15,15 +15,15 @@ def demand(soon: float, nodes: int = 4, now: float | None = None, replicas: int 
     return Demand(nodes, replicas, {"cpu": Use(soon if now is None else now, soon)})
 
 
-def after(sizing: Sizing, needs: Demand, looks: int, begin: float = 0.0, rules: ScalingRules = RULES) -> Advice:
-    for at in range(looks):
-        advice = sizing.look(begin + at * LOOK, needs, rules)
+def after(sizing: Sizing, needs: Demand, polls: int, begin: float = 0.0, rules: ScalingRules = RULES) -> Advice:
+    for at in range(polls):
+        advice = sizing.poll(begin + at * LOOK, needs, rules)
     assert advice is not None
     return advice
 
 
 def test_nothing_is_advised_while_nothing_is_known() -> None:
-    assert Sizing().look(0, Demand(3, 3, {}), RULES) is None
+    assert Sizing().poll(0, Demand(3, 3, {}), RULES) is None
 
 
 def test_sizing_adds_nodes_only_after_two_high_measurements() -> None:
@@ -73,18 +73,18 @@ def test_sizing_forecasts_next_hours_from_yesterday() -> None:
 
     course = [(ago * 600.0, 70 * used(6 - ago / 6)) for ago in range(150, 0, -1)]
     needs = demand(used(6), nodes=6)
-    advice = Sizing().look(0, needs, RULES, {"cpu": course})
+    advice = Sizing().poll(0, needs, RULES, {"cpu": course})
     assert advice is not None
     assert list(advice.hours) == [1, 2, 3, 4, 5, 6]
     assert advice.hours[1] < advice.hours[6] == 5, "3.2 of 0.85 each are four, and one may be away"
-    young = Sizing().look(0, needs, RULES, {"cpu": course[-100:]})
+    young = Sizing().poll(0, needs, RULES, {"cpu": course[-100:]})
     assert young is not None
     assert not young.hours, "nobody knows what came after this time yesterday"
 
 
 def test_sizing_forecast_keeps_current_demand_without_history() -> None:
     full = Demand(5, 2, {"cpu": Use(0.1, 0.1), "disk": Use(3.0, 3.0)})
-    advice = Sizing().look(0, full, RULES, {"cpu": [(ago * 600.0, 5.0) for ago in range(150, 0, -1)]})
+    advice = Sizing().poll(0, full, RULES, {"cpu": [(ago * 600.0, 5.0) for ago in range(150, 0, -1)]})
     assert advice is not None
     assert set(advice.hours.values()) == {5}, "disks of 3.0 nodes need four, and one may be away"
 
@@ -132,7 +132,7 @@ def test_wording_of_enough_nodes_says_what_is_unknown_or_uneven() -> None:
 
 def test_only_regular_evaluations_add_nodes() -> None:
     sizing = Sizing()
-    advised = [sizing.look(20.0 * at, demand(4.0), RULES, is_regular=False) for at in range(5)]
+    advised = [sizing.poll(20.0 * at, demand(4.0), RULES, is_regular=False) for at in range(5)]
     assert {advice and advice.nodes for advice in advised} == {4}
 
 

@@ -56,9 +56,9 @@ class Morning:
     def __init__(self, nodes: list[Watched]) -> None:
         self.nodes = nodes
         self.services = [each.built[0] for each in nodes]
-        self._looked = asyncio.Event()
+        self._checked_at = asyncio.Event()
         for each in self.services:
-            each.feature(IntelligenceFeature).balancer.looked = lambda *_: self._looked.set()
+            each.feature(IntelligenceFeature).balancer.evaluated = lambda *_: self._checked_at.set()
 
     async def begin(self) -> None:
         await self.services[0].quorum.until(self._complete)
@@ -116,13 +116,13 @@ class Morning:
         answer = await self.nodes[node - 1].client.request(request, expect=ProduceResponse, version=12, timeout=60.0)
         return {each.index for topic in answer.responses for each in topic.partition_responses if each.error_code}
 
-    async def looks(self, outlook: Outlook) -> None:
+    async def polls(self, outlook: Outlook) -> None:
         """Returns once the balancer has seen the outlook and made its moves."""
         for each in self.services:
             each.feature(IntelligenceFeature).balancer.outlook = lambda: outlook
         for _ in range(2):  # the first look may have begun before
-            self._looked.clear()
-            await self._looked.wait()
+            self._checked_at.clear()
+            await self._checked_at.wait()
         for each in self.services:
             if each.quorum.leading:
                 await each.feature(IntelligenceFeature).balancer.history()  # which waits for the moves
@@ -151,7 +151,7 @@ async def test_leaders_move_before_the_peak_of_a_day_that_runs_fast(tmp_path: Pa
             measured = await morning.send(load[:, step])
             seen.append((carried(began, measured).max(), carried(led, measured).max(), led != began))
             outlook = outlook_of(morning.image, step, measured, foreseen(online, step, measured))
-            await morning.looks(outlook)
+            await morning.polls(outlook)
     alone, balanced, moved = (list(each) for each in zip(*seen, strict=True))
     assert max(alone) > 1, "without the balancer a node would have too much"
     assert moved.index(True) < next(at for at, used in enumerate(alone) if used > 1)

@@ -143,13 +143,13 @@ async def story(world: Simulation) -> None:
         assert await first_offset(client, OFFSETS) == 0, "retention passes by a topic of the same settings"
         await client.close()
 
-    async def look_again() -> None:
+    async def recheck() -> None:
         client = await connected(clients.runtime)
         await coordinated(client)
         assert await committed(client) == 7
         await client.close()
 
-    for act in (change_everything, look_again):
+    for act in (change_everything, recheck):
         life = broker.run(serve(broker.runtime))
         await clients.run(act())
         broker.kill()

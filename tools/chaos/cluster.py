@@ -93,7 +93,7 @@ class ChaosCluster:
             with self._lock:
                 self._down.discard(node.number)
 
-    def look(self) -> None:
+    def poll(self) -> None:
         """Notes nodes that ended by themselves, and starts them again as a service manager would."""
         with self._lock:
             for node in self.nodes:

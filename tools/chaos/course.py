@@ -166,7 +166,7 @@ class Run:
         if plan.java:
             self.programs.append(java(*place, rate=plan.rate, padding=plan.padding))
         self.stage = "first records"
-        _, wrong = waited([self._idle_clients, self._observer.out_of_sync], _FIRST_RECORDS, self._look)
+        _, wrong = waited([self._idle_clients, self._observer.out_of_sync], _FIRST_RECORDS, self._scan)
         if wrong:
             raise RuntimeError(f"before any harm: {'; '.join(wrong)}")
         self.timeline.note("clients run")
@@ -181,7 +181,7 @@ class Run:
             end = time.monotonic() + length
             while time.monotonic() < end:
                 time.sleep(0.2)
-                self._look()
+                self._scan()
             self.stage = "peace"
             self.nemesis.rest()
             self.timeline.note("peace")
@@ -197,7 +197,7 @@ class Run:
             lambda: self._observer.not_writable(TOPIC, self.plan.partitions),
             lambda: self._observer.unstable(groups),
         ]
-        seconds, wrong = waited(checks, self.plan.liveness_seconds, self._look)
+        seconds, wrong = waited(checks, self.plan.liveness_seconds, self._scan)
         self.outcome.settled.append(seconds)
         if wrong:
             self._wrong(f"round {self.round}: {seconds:.0f} s after the last fault: {'; '.join(wrong[:6])}")
@@ -209,19 +209,19 @@ class Run:
         self.stage = "last records"
         for program in self.programs:
             program.halt()
-        _, wrong = waited([self._busy_writers], _HALT_SECONDS, self._look)
+        _, wrong = waited([self._busy_writers], _HALT_SECONDS, self._scan)
         if wrong:
             self._wrong("; ".join(wrong))
         self.stage = "last reading"
         ends = self._read_all()
         self.stage = "groups read on"
         groups = list(GROUPS[: len(self.programs)])
-        _, wrong = waited([lambda: self._observer.behind(groups, TOPIC, ends)], self.plan.liveness_seconds, self._look)
+        _, wrong = waited([lambda: self._observer.behind(groups, TOPIC, ends)], self.plan.liveness_seconds, self._scan)
         if wrong:
             self._wrong(f"{self.plan.liveness_seconds:.0f} s after the last record: {'; '.join(wrong)}")
         if self.store is not None:
             self.stage = "the tier is verified"
-            _, wrong = waited([self._tier_troubles], _TIER_SECONDS, self._look)
+            _, wrong = waited([self._tier_troubles], _TIER_SECONDS, self._scan)
             if wrong:
                 self._wrong("; ".join(wrong))
         self.outcome.counts = self.counts
@@ -247,8 +247,8 @@ class Run:
 
     # -- what it asks -----------------------------------------------------------------------------------------
 
-    def _look(self) -> None:
-        self.cluster.look()
+    def _scan(self) -> None:
+        self.cluster.poll()
         for program in self.programs:
             program.check()
 

@@ -27,7 +27,7 @@ from tools.chaos.switch import OUTSIDE
 
 _HOST: Final = "127.0.0.1"
 _PIECE: Final = 65_536
-_LOOK_AGAIN: Final = 0.05
+_RECHECK_SECONDS: Final = 0.05
 _SENT_AGAIN: Final = 0.25
 """Seconds until TCP would send a lost packet again."""
 
@@ -122,7 +122,7 @@ class ChaosRelays:
                     await asyncio.sleep(arrival - now)
                 return
             self.dropped += 1
-            await asyncio.sleep(_LOOK_AGAIN if self._rules.blocked(source, target) else _SENT_AGAIN)
+            await asyncio.sleep(_RECHECK_SECONDS if self._rules.blocked(source, target) else _SENT_AGAIN)
 
     def _owner(self, port: int) -> int:
         """Returns the node that owns the socket, or the number for clients."""

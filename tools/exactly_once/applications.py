@@ -71,7 +71,7 @@ class Fleet:
             each.start()
         self._next_kill = time.monotonic() + self._pause
 
-    def look(self, *, may_kill: bool) -> None:
+    def poll(self, *, may_kill: bool) -> None:
         """Starts what is down, and kills an application if it is time."""
         now = time.monotonic()
         for each in self._applications:

@@ -55,7 +55,7 @@ class Coins(ExactlyOnceWorkload):
             raise RuntimeError(f"{left} coins were not written")
         return [Application(name, self._command(name), self.place.directory) for name in self._names]
 
-    def look(self, fleet: Fleet) -> list[str]:
+    def poll(self, fleet: Fleet) -> list[str]:
         if time.monotonic() < self._next_audit:
             return []
         with fleet.all_killed():

@@ -133,9 +133,9 @@ def _harm(
     end = time.monotonic() + plan.seconds
     while time.monotonic() < end:
         time.sleep(0.2)
-        cluster.look()
-        fleet.look(may_kill=True)
-        for wrong in workload.look(fleet):
+        cluster.poll()
+        fleet.poll(may_kill=True)
+        for wrong in workload.poll(fleet):
             problem(wrong)
     nemesis.rest()
 
@@ -147,15 +147,15 @@ def _finish(
     workload: ExactlyOnceWorkload,
     problem: Callable[[str], None],
 ) -> None:
-    def look() -> None:
-        cluster.look()
-        fleet.look(may_kill=False)
+    def poll() -> None:
+        cluster.poll()
+        fleet.poll(may_kill=False)
 
     for checks, seconds in (
         ([observer.not_ready, observer.out_of_sync], _WHOLE_SECONDS),
         ([workload.unfinished], workload.patience),
     ):
-        _, wrong = waited(checks, seconds, look)
+        _, wrong = waited(checks, seconds, poll)
         if wrong:
             problem(f"{seconds:.0f} s after the last fault: {'; '.join(wrong[:6])}")
     fleet.stop()

@@ -38,7 +38,7 @@ class ExactlyOnceWorkload(ABC):
     def begin(self) -> Sequence[Application]:
         """Creates the topics and starts to write the input. Returns the applications, which are not started yet."""
 
-    def look(self, fleet: Fleet) -> list[str]:
+    def poll(self, fleet: Fleet) -> list[str]:
         """Called several times a second during the faults. Returns problems."""
         return []
 

@@ -88,12 +88,12 @@ def roll(trace: TrainingTrace, effort: Effort, tell: Tell = lambda part: None) -
             for number in range(len(horizons)):
                 simple[number, :, each, begin:end] = past.simple(tuning, each, number, np.arange(begin, end)).T
             steps_here = np.arange(origin, end)
-            recent = past.look_back(each, steps_here)
+            recent = past.recent_history(each, steps_here)
             scale[each, origin:end] = recent.scale
             if trace.grid == shipped.GRID:
                 day = recent.window[:, -shipped.WINDOW :]
                 from_shipped[:, :, each, origin:end] = shipped.forecast(shipped.load(), day)
-            logs, times = sums.look_back(recent, trace.grid), past.times(each, steps_here)
+            logs, times = sums.recent_history(recent, trace.grid), past.times(each, steps_here)
             for number in range(len(horizons) if model is not None else 0):
                 assert model is not None
                 assert model.weights is not None

@@ -13,7 +13,7 @@ import numpy as np
 
 from sprawl.intelligence.forecast import shipped, sums, trees
 from sprawl.intelligence.forecast.baselines import BaselineKind
-from sprawl.intelligence.forecast.features import ahead, look_back, topic_context
+from sprawl.intelligence.forecast.features import ahead, recent_history, topic_context
 from sprawl.intelligence.forecast.grid import MAIN_HORIZONS, NEAREST_MAIN, Array, Grid
 
 PARTITIONS: Final = 2_000
@@ -37,8 +37,8 @@ def measure(partitions: int = PARTITIONS, rounds: int = trees.ROUNDS) -> Speed:
     topics = np.arange(partitions) // 10
 
     def features() -> list[tuple[Array, Array]]:
-        recent = look_back(windows, grid)
-        logs = sums.look_back(recent, grid)
+        recent = recent_history(windows, grid)
+        logs = sums.recent_history(recent, grid)
         topic = topic_context(windows[:, -37:], topics)
         times = np.full(partitions, 1_700_000_000.0)
         return [

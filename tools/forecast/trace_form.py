@@ -16,7 +16,7 @@ from itertools import islice, product
 from typing import Final
 
 COLUMNS: Final = ("series", "timestamp", "count")
-_LOOKED_AT: Final = 20_000
+_MAX_EXAMINED: Final = 20_000
 """Lines."""
 _HEAD: Final = 50
 """Lines among which the header is looked for."""
@@ -76,7 +76,7 @@ class TraceForm:
 
 def form_of(lines: Iterable[str]) -> TraceForm:
     """Raises `FormError`, `csv.Error`."""
-    looked_at = list(islice(lines, _LOOKED_AT))
+    looked_at = list(islice(lines, _MAX_EXAMINED))
     separator, places, header = _table(looked_at[:_HEAD])
     rows = islice(csv.reader(looked_at, delimiter=separator), header, None)
     cells = [(row[places[1]].strip(), row[places[2]].strip()) for row in rows if len(row) > max(places)]

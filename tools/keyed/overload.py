@@ -37,7 +37,7 @@ from tools.keyed.librdkafka import end_offsets
 _PARTITIONS: Final = 100
 _QUEUED_RECORDS: Final = 200_000
 """Of all producers together."""
-_LOOK_SECONDS: Final = 0.5
+_POLL_SECONDS: Final = 0.5
 _THROTTLE_PERIOD: Final = 0.1
 """That of a cgroup's CPU limit."""
 _PATIENCE: Final = 120.0
@@ -118,7 +118,7 @@ class ReadingMember:
             self.positions.append((now, offsets))
             if self.assigned.is_set() and self._committing_since is None and now >= commit_at:
                 self._committing_since = now
-                commit_at = now + _LOOK_SECONDS
+                commit_at = now + _POLL_SECONDS
                 self._consumer.commit(offsets=[TopicPartition(self._topic, *pair) for pair in enumerate(offsets)])
         if self._committing_since is not None:
             self.commit_seconds.append(time.monotonic() - self._committing_since)
@@ -154,16 +154,16 @@ class OverloadTrial:
         flooded = threading.Event()
         ended = threading.Event()
         epoch_before = self._quorum_epoch()
-        looks = [self._look_at_ends, self._look_at_leaders, self._look_at_memory, self._look_at_alerts]
-        looks += [partial(self._look_at_readiness, port) for port in self._http_ports]
+        polls = [self._look_at_ends, self._look_at_leaders, self._look_at_memory, self._look_at_alerts]
+        polls += [partial(self._look_at_readiness, port) for port in self._http_ports]
         spawning = multiprocessing.get_context("spawn")
-        with ProcessPoolExecutor(1, spawning) as flooding, ThreadPoolExecutor(len(looks) + len(_GROUPS) + 1) as threads:
+        with ProcessPoolExecutor(1, spawning) as flooding, ThreadPoolExecutor(len(polls) + len(_GROUPS) + 1) as threads:
             try:
                 tasks = [threads.submit(member.run, ended) for member in self._members]
                 if not all(member.assigned.wait(_PATIENCE) for member in self._members):
                     raise TimeoutError("the groups got no partitions")
                 began = time.monotonic()
-                tasks += [threads.submit(_repeat, look, flooded) for look in looks]
+                tasks += [threads.submit(_repeat, poll, flooded) for poll in polls]
                 if core < 1:
                     tasks.append(threads.submit(_throttle, family(*self._broker.server.pids), core, ended))
                 full = flooding.submit(flood, self._broker.server.bootstrap, self._topic, producers, seconds).result()
@@ -239,10 +239,10 @@ def _page(port: int, path: str) -> str:
         return str(response.read().decode())
 
 
-def _repeat(look: Callable[[], None], ended: threading.Event) -> None:
-    look()
-    while not ended.wait(_LOOK_SECONDS):
-        look()
+def _repeat(poll: Callable[[], None], ended: threading.Event) -> None:
+    poll()
+    while not ended.wait(_POLL_SECONDS):
+        poll()
 
 
 def _throttle(processes: Sequence[psutil.Process], core: float, ended: threading.Event) -> None:

@@ -202,7 +202,7 @@ class SimulatedCommitter:
             return
         if self._runtime.rng.random() < 0.5:
             await self._commit(client)
-        elif not await self.look(client):
+        elif not await self.poll(client):
             self._coordinator = ""
 
     async def _client(self) -> KafkaClient | None:
@@ -236,7 +236,7 @@ class SimulatedCommitter:
             self.unknown.discard(wanted)
             self.journal.acknowledged(wanted, self._runtime.clock.monotonic())
 
-    async def look(self, client: KafkaClient) -> bool:
+    async def poll(self, client: KafkaClient) -> bool:
         """Returns True if there was an answer. Raises `HistoryError` if an acknowledged record is missing."""
         before = self.acknowledged
         topic = OffsetFetchRequestTopics(name=self._topic, partition_indexes=[self._partition])

@@ -78,7 +78,7 @@ class Invariants:
         self._images: dict[int, MetadataImage] = {}
         self._newest: MetadataImage | None = None
         """Newest image ever seen. The node that has it may be down."""
-        self._looked_at: dict[Partition, _Looks] = {}
+        self._polled_at: dict[Partition, _Looks] = {}
         """The state of each open replica at the last look. What has not changed is not checked again."""
         self._writers: dict[int, JournalWriter] = {}
         """The writer of each node's journal at the last look."""
@@ -90,7 +90,7 @@ class Invariants:
 
     # -- at every look ----------------------------------------------------------------------------------------------
 
-    def look(self) -> None:
+    def poll(self) -> None:
         """Raises `InvariantError`."""
         self.looks += 1
         replicas: dict[TopicIdPartition, dict[int, Partition]] = defaultdict(dict)
@@ -107,13 +107,13 @@ class Invariants:
                 self._look_at_journal(member, services.tiers.service.diskless.writer)
             for partition in services.records.partitions:
                 replicas[partition.topic_id, partition.index][member.node_id] = partition
-                looked_at[partition] = looks = _looks(partition)
-                if looks == self._looked_at.get(partition):
+                looked_at[partition] = looks = _polls(partition)
+                if looks == self._polled_at.get(partition):
                     continue
-                if partition not in self._looked_at:
+                if partition not in self._polled_at:
                     _look_at_recovered(member, partition.log)
                 self._look_at_watermark(member, partition)
-                self._look_at_disk(member, partition)
+                self._check_disk(member, partition)
                 if partition.leading:
                     _look_at_stable_offset(member, partition)
                     key = (partition.topic_id, partition.index)
@@ -123,11 +123,11 @@ class Invariants:
         image = self.newest_image()
         if image is not None and (self._newest is None or image.offset > self._newest.offset):
             self._newest = image
-        if self._newest is not image_before or looked_at != self._looked_at:
+        if self._newest is not image_before or looked_at != self._polled_at:
             self._look_at_committed(replicas)
             for by_node in replicas.values():
                 self._look_at_fencing(by_node)
-        self._looked_at = looked_at
+        self._polled_at = looked_at
 
     def _look_at_quorum(self, member: SimulatedMember) -> None:
         assert member.node is not None
@@ -212,7 +212,7 @@ class Invariants:
     def _look_at_fencing(self, replicas: Mapping[int, Partition]) -> None:
         """The leader has no record of an earlier epoch behind the start of its own, so it cannot have sent one."""
         for node, follower in replicas.items():
-            before, log = self._looked_at.get(follower), follower.log
+            before, log = self._polled_at.get(follower), follower.log
             leader = replicas.get(follower.replica.leader)
             if before is None or before.damaged or leader is None or leader is follower or not leader.leading:
                 continue
@@ -225,7 +225,7 @@ class Invariants:
                     f"{log.log_end_offset} from the leader of epoch {log.last_epoch}"
                 )
 
-    def _look_at_disk(self, member: SimulatedMember, partition: Partition) -> None:
+    def _check_disk(self, member: SimulatedMember, partition: Partition) -> None:
         log = partition.log
         if log.config.durability is not Durability.FSYNC:
             return
@@ -524,7 +524,7 @@ def _look_at_recovered(member: SimulatedMember, log: Log) -> None:
             raise InvariantError(f"node {member.node_id} relies on bytes of {path} that a failed sync has lost")
 
 
-def _looks(partition: Partition) -> _Looks:
+def _polls(partition: Partition) -> _Looks:
     """Returns everything that the conditions of one replica depend on."""
     replica, log = partition.replica, partition.log
     insync = replica.insync

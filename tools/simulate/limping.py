@@ -123,7 +123,7 @@ class LimpingDisks:
                 for member in self._cluster.members.values():
                     slow_down(member, 0.0)
 
-    def look(self) -> None:
+    def poll(self) -> None:
         """Raises `InvariantError`."""
         if self._problems:
             raise InvariantError(self._problems[0])

@@ -43,13 +43,13 @@ LOOKS: Final = 16.0
 _EVENTS: Final = "__sprawl_events"
 
 
-async def eventually(what: str, look: Callable[[], Awaitable[T]], holds: Callable[[T], object] = lambda _: True) -> T:
-    """Repeats `look` until it succeeds and its result `holds`."""
+async def eventually(what: str, poll: Callable[[], Awaitable[T]], holds: Callable[[T], object] = lambda _: True) -> T:
+    """Repeats `poll` until it succeeds and its result `holds`."""
     loop, found = asyncio.get_running_loop(), None
     until = loop.time() + _PATIENCE
     while loop.time() < until:
         with suppress(ClientError, OSError, KeyError):
-            if holds(found := await look()):
+            if holds(found := await poll()):
                 return found
         await asyncio.sleep(0.5)
     raise AssertionError(f"expected {what}; found {str(found)[:200]}")

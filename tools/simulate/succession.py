@@ -18,7 +18,7 @@ from tools.simulate.cluster import SimulatedCluster, SimulatedMember
 _BEHIND: Final = 0.3
 """Seconds for which the heir gets no records."""
 _UNTIL_ELECTED: Final = 10.0
-_LOOK_EVERY: Final = 0.002
+_POLL_SECONDS: Final = 0.002
 
 
 class Succession:
@@ -52,7 +52,7 @@ class Succession:
         with suppress(TimeoutError):
             async with asyncio.timeout(_UNTIL_ELECTED):
                 while not _leads(heir, partition):
-                    await asyncio.sleep(_LOOK_EVERY)
+                    await asyncio.sleep(_POLL_SECONDS)
         if not _leads(heir, partition):
             return False
         others = [name for name in self._all_names() if name != heir.name]

@@ -33,7 +33,7 @@ _CLIENTS: Final = ("java", "java-new", "librdkafka", "librdkafka-new", "kafka-py
 """The suffix `-new` selects the group protocol of KIP-848."""
 _LIMIT: Final = 300.0
 _KILL_SECONDS: Final = 60.0
-_LOOK_SECONDS: Final = 5.0
+_POLL_SECONDS: Final = 5.0
 _SETTINGS: Final = (
     "offsets.topic.num.partitions=1",
     "sprawl.group.max.delay.ms=120000",
@@ -156,7 +156,7 @@ def main(
                 if (subject, kind) not in named:
                     named[subject, kind] = seconds
                     print(f"{seconds:3.0f} s: {kind}: {message}", flush=True)
-            time.sleep(_LOOK_SECONDS)
+            time.sleep(_POLL_SECONDS)
         missing = sorted(expected - named.keys())
         for subject in sorted({subject for subject, _ in missing if not subject.startswith("camera")}):
             print(f"not named: {subject}: {get(f'/v1/verdicts?group={subject}')}")

@@ -9,7 +9,7 @@ import click
 
 from sprawl.admin.declarations import CommandSet, Option
 from sprawl.admin.errors import fail, fail_by
-from sprawl.admin.kafka_logs import look_into
+from sprawl.admin.kafka_logs import scan_directories
 from sprawl.admin.operations.access.renaming import check_new_name
 from sprawl.admin.operations.errors import USAGE, ClusterRefusedError
 from sprawl.admin.options import (
@@ -91,7 +91,7 @@ def topic_import(
     request = ImportRequest(to, count, replicas, settings_in(settings or ()), accept_loss, skip_existing)
     some = numbers_in(",".join(partitions or ()), "partitions are numbers: --partitions 0,1")
     try:
-        found = look_into(directories, frozenset(topics or ()), frozenset(some))
+        found = scan_directories(directories, frozenset(topics or ()), frozenset(some))
         if to is not None and len({partition.topic for partition in found.partitions}) > 1:
             fail("--to needs a single topic, but there are several: choose one with --topic.", USAGE)
         size = sum(partition.size for partition in found.partitions)

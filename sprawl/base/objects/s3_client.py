@@ -21,7 +21,7 @@ from botocore.loaders import create_loader
 from sprawl.base.runtime import Runtime
 
 _CONNECTIONS: Final = 32
-_LOOK_AGAIN: Final = 5.0
+_RECHECK_SECONDS: Final = 5.0
 _TRUST: Final = 20.0
 """Seconds for which new credentials are kept although the store refuses them: some sources make new ones each time."""
 
@@ -39,7 +39,7 @@ class S3Client:
         self._open = AsyncExitStack()
         self._former = AsyncExitStack()
         """The former client. Requests may still use it, so it is closed at the next change."""
-        self._next_look = 0.0
+        self._next_poll = 0.0
 
     async def get(self) -> Any:
         if self._client is None:
@@ -57,13 +57,13 @@ class S3Client:
             if refused is not self._client:
                 return True
             now = self._runtime.clock.monotonic()
-            if now < self._next_look:
+            if now < self._next_poll:
                 return False
-            self._next_look = now + _LOOK_AGAIN
+            self._next_poll = now + _RECHECK_SECONDS
             session = await self._runtime.in_thread(partial(new_session, self._profile))
             if await secret_of(session) == self._secret:
                 return False
-            self._next_look = now + _TRUST
+            self._next_poll = now + _TRUST
             await self._former.aclose()
             self._former, self._open = self._open, AsyncExitStack()
             self._session, self._client = session, None

@@ -21,7 +21,7 @@ from sprawl.base.reporting.producer_traffic import ProducingClient
 from sprawl_protocol.errors import ApiError, ErrorCode
 
 _WINDOW_SECONDS: Final = 300.0
-_LOOKS: Final = 3
+_POLLS: Final = 3
 """Looks in the window that must have seen the event, so that one start of many clients is no harm."""
 _MANY: Final = 600
 _FLOOD: Final = 5000
@@ -91,19 +91,19 @@ class _HarmKey(NamedTuple):
 class _HarmCounts:
     new: int = 0
     """Events since the last look."""
-    looks: deque[tuple[float, int]] = field(default_factory=deque)
+    polls: deque[tuple[float, int]] = field(default_factory=deque)
     """Time and events of the looks in the window that had any."""
     client_ids: Counter[str] = field(default_factory=Counter)
     may_have_stopped: bool = False
 
-    def look(self, now: float) -> int:
+    def poll(self, now: float) -> int:
         """Returns the events in the window."""
         if self.new:
-            self.looks.append((now, self.new))
+            self.polls.append((now, self.new))
             self.new = 0
-        while self.looks and now - self.looks[0][0] > _WINDOW_SECONDS:
-            self.looks.popleft()
-        return sum(count for _, count in self.looks)
+        while self.polls and now - self.polls[0][0] > _WINDOW_SECONDS:
+            self.polls.popleft()
+        return sum(count for _, count in self.polls)
 
 
 @dataclass(frozen=True, slots=True)
@@ -175,12 +175,12 @@ class ClientHarm:
         counts.client_ids[client_id] += 1
         return counts
 
-    def look(self, now: float, wall_seconds: float) -> Mapping[HarmKind, Sequence[ActiveCondition]]:
+    def poll(self, now: float, wall_seconds: float) -> Mapping[HarmKind, Sequence[ActiveCondition]]:
         """Returns the harm of each kind. Call it every few seconds."""
         harm: dict[HarmKind, list[ActiveCondition]] = {kind: [] for kind in HarmKind}
         for key, counts in list(self._counts.items()):
-            total = counts.look(now)
-            goes_on = len(counts.looks) >= _LOOKS and (key.kind is HarmKind.REFUSED or total >= _MANY)
+            total = counts.poll(now)
+            goes_on = len(counts.polls) >= _POLLS and (key.kind is HarmKind.REFUSED or total >= _MANY)
             is_flood = total >= _FLOOD and not key.transactional_id  # one restart fences all batches in flight
             if goes_on or is_flood or (total and counts.may_have_stopped):
                 harm[key.kind].append(_condition(key, counts, total))

@@ -41,7 +41,7 @@ _BEARER: Final = re.compile(r"auth=bearer +([A-Za-z0-9._~+/-]+=*)", re.IGNORECAS
 _LATEST_MS: Final = 2**53
 log = logging.getLogger("sprawl.security.bearer_tokens")
 _FETCH_SECONDS: Final = 5.0
-_LOOK_SECONDS: Final = 1.0
+_POLL_SECONDS: Final = 1.0
 _MAX_KEYS_BYTES: Final = 1024 * 1024
 _UNREADABLE: Final = (JoseError, KeyError, TypeError, ValueError, AttributeError, RecursionError)
 
@@ -221,7 +221,7 @@ class SigningKeys:
         """Fetches the keys whenever they are old, so that no login with a known key waits for the issuer."""
         self._is_kept_fresh = True
         while True:
-            await sleep(_LOOK_SECONDS)
+            await sleep(_POLL_SECONDS)
             await self._fetch_if_due(None)
 
     async def present(self, *, without: KeySet | None = None) -> KeySet:

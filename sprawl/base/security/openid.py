@@ -71,7 +71,7 @@ class OpenIdProvider:
         self.rules = rules
         self._runtime = runtime
         self._known: tuple[float, _Endpoints] | None = None
-        self._looking = asyncio.Lock()
+        self._polling = asyncio.Lock()
 
     async def login_url(self, redirect_url: str, state: str, nonce: str, challenge: str) -> str:
         """Returns the address at which the provider asks a person to log in. Raises `ProviderUnavailable`."""
@@ -176,7 +176,7 @@ class OpenIdProvider:
 
     async def _endpoints(self) -> _Endpoints:
         """Raises `ProviderUnavailable`."""
-        async with self._looking:
+        async with self._polling:
             now = self._runtime.clock.monotonic()
             if self._known is None or now >= self._known[0] + _KEPT:
                 self._known = now, await self._look_up()

@@ -24,8 +24,8 @@ from sprawl.base.wire.peers import CONNECT_SECONDS
 
 log = logging.getLogger("sprawl.wire.certificates")
 
-LOOK_SECONDS: Final = 10.0
-_LOOKS: Final = 10
+POLL_SECONDS: Final = 10.0
+_POLLS: Final = 10
 """Looks for changed settings between two looks at the files."""
 
 
@@ -59,8 +59,8 @@ class Certificates:
         """Polls for new certificates until the broker stops."""
         while True:
             seen = self.present()
-            for _ in range(_LOOKS):
-                await sleep(LOOK_SECONDS / _LOOKS)
+            for _ in range(_POLLS):
+                await sleep(POLL_SECONDS / _POLLS)
                 if self.present() is not seen:
                     break
             await self.renew()

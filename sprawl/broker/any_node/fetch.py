@@ -107,8 +107,8 @@ class AnyNodeFetch(ConsumerFetch):
 
     # -- turns of a backlog -----------------------------------------------------------------------------------------
 
-    def begin_look(self) -> None:
-        super().begin_look()
+    def begin_scan(self) -> None:
+        super().begin_scan()
         self._ahead.clear()
         sessions = self._sessions()
         if sessions is not None and (behind := sessions.behind()) and self._allowance(sessions) > 0:
@@ -145,7 +145,7 @@ class AnyNodeFetch(ConsumerFetch):
 
     # -- one partition ----------------------------------------------------------------------------------------------
 
-    def look_at(self, wanted: Wanted) -> Work | None:
+    def examine(self, wanted: Wanted) -> Work | None:
         routing, sessions = self._routing, self._sessions()
         node: int = routing.forwarder.leader_of(wanted.topic.name, wanted.topic.id, wanted.place.partition)
         remote = None if sessions is None else sessions.partitions.get(wanted)
@@ -166,7 +166,7 @@ class AnyNodeFetch(ConsumerFetch):
                 self.session.due[wanted] = False  # the next position may need the leader
             else:
                 self._at_follower.pop(wanted, None)
-            slow_read = super().look_at(wanted)
+            slow_read = super().examine(wanted)
             if slow_read is None or routing.node_id not in self._ahead or wanted.partition is None:
                 return slow_read
             self.session.due[wanted] = False
@@ -271,8 +271,8 @@ class AnyNodeFetch(ConsumerFetch):
 
     # -- all leaders ------------------------------------------------------------------------------------------------
 
-    def _look(self, due: list[Wanted]) -> Work | None:
-        work = super()._look(due)
+    def _scan(self, due: list[Wanted]) -> Work | None:
+        work = super()._scan(due)
         if work is not None:
             return work
         if self._is_incomplete:
@@ -326,7 +326,7 @@ class AnyNodeFetch(ConsumerFetch):
             session.resume = news.set
             await set_within(news, seconds)
         if session.sent_until is self.sent_until:
-            self.begin_look()
+            self.begin_scan()
             due += session.take_due()
 
     def _ask_for_more(self) -> None:

@@ -62,7 +62,7 @@ _HANDOVER_SECONDS: Final = 5.0
 """Time in which a former leader that is alive must have ended its section. Then its journal is sealed."""
 _LED_SECONDS: Final = 10.0
 """Longest time for which a start, or the answer to the creation of a topic, waits for takeovers."""
-_LOOK_SECONDS: Final = 0.05
+_POLL_SECONDS: Final = 0.05
 _SHORTEN_SECONDS: Final = 2.0
 _MAX_BYTES: Final = 128 * 1024 * 1024
 """Records of this node that are in no segment. Its successors must read them, and store them again."""
@@ -519,7 +519,7 @@ class DisklessPartitions:
         while (until := self._catalog.left_until(key, standing.section)) < 0:
             if clock.monotonic() >= deadline or not self._will_leave(journal):
                 return await self._sealed(journal)
-            await sleep(_LOOK_SECONDS)
+            await sleep(_POLL_SECONDS)
         return until
 
     def _will_leave(self, journal: str) -> bool:

@@ -84,7 +84,7 @@ _FORMATTED: Final = (SECRET_FILE, STATE_FILE, COPY_FILE)
 _OWN_TOPICS: Final = INTERNAL_TOPICS | {METADATA_TOPIC}
 _OBJECTS: Final = 500
 """Journal objects after which a new copy is stored. A start reads no more of them."""
-_LOOK_SECONDS: Final = 10.0
+_POLL_SECONDS: Final = 10.0
 _COPY_TRIES: Final = 5
 _SURELY_OLDER_MS: Final = 600_000
 """More than the clocks of a store's servers differ."""
@@ -290,7 +290,7 @@ class StoredNode:
 
     async def _copy_for_ever(self, state: SmallState) -> None:
         while True:
-            await sleep(_LOOK_SECONDS)
+            await sleep(_POLL_SECONDS)
             try:
                 # Without new records, this node would not meet the seal, and go on answering consumers.
                 if (await self._store.head(_CURRENT)).etag != self._etag:

@@ -45,7 +45,7 @@ _BATCH: Final = 100
 _BATCH_BYTES: Final = 512 * 1024
 """Limits a write, because a topic takes batches of up to 1 MB. An event may name a thousand partitions."""
 _PAUSE: Final = 1.0
-_LOOK_SECONDS: Final = 2.0
+_POLL_SECONDS: Final = 2.0
 """Time after which a node with waiting events looks if it has become the controller."""
 _KEPT_MS: Final = 60_000
 """Time for which other nodes keep events that the controller should have written by then."""
@@ -191,7 +191,7 @@ class EventLog:
     async def _until_news(self) -> None:
         self._forget_old()
         self._wake.clear()
-        await set_within(self._wake, _LOOK_SECONDS if self._waiting else None)
+        await set_within(self._wake, _POLL_SECONDS if self._waiting else None)
 
     async def _write(self, due: list[_Event]) -> None:
         """Raises `ApiError`, `ClientError`."""

@@ -28,7 +28,7 @@ _THROTTLE_BYTES: Final = 4
 _FLEXIBLE_SINCE: Final = 9
 _ENCODED_AT_ONCE: Final = 100
 """Partitions that are encoded in one turn of the event loop: about 1 ms."""
-_LOOKED_AT: Final = 2000
+_MAX_EXAMINED: Final = 2000
 """Topics that are looked up in one turn."""
 _LISTS: Final = 10
 """Lists kept for clients that may see different topics. Each takes up to 100 bytes per partition."""
@@ -145,7 +145,7 @@ class EncodedTopics:
 
     def forget_former(self, image: MetadataImage) -> None:
         """Drops the encodings of deleted and changed topics, once they may make up most of the cache."""
-        if len(self._known) > 2 * max(len(image.topics), self._kept) + _LOOKED_AT:
+        if len(self._known) > 2 * max(len(image.topics), self._kept) + _MAX_EXAMINED:
             self._known = {key: known for key, known in self._known.items() if image.topics.get(key[0]) is known[0]}
             self._kept = len(self._known)
 
@@ -172,7 +172,7 @@ class EncodedTopics:
                     encoded.append(await self.topic(shown, topic, operations))
                 else:
                     encoded.append(known[1])
-            if fresh >= _ENCODED_AT_ONCE or number % _LOOKED_AT == 0:
+            if fresh >= _ENCODED_AT_ONCE or number % _MAX_EXAMINED == 0:
                 fresh = 0
                 await sleep(0)
         return _TopicList(image, b"".join(encoded), len(encoded))

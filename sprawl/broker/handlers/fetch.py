@@ -150,14 +150,14 @@ class ConsumerFetch(PendingFetch):
         client = context.principal, context.principal.groups, context.client_host, context.api_version
         self.session.agree_on((self.with_aborted, self._rights_version, client, choice))
 
-    def begin_look(self) -> None:
+    def begin_scan(self) -> None:
         node = self.node
         if node.authorizer.version != self._rights_version:
             self._rights_version = node.authorizer.version
             self._agree_on_terms()
         self.max_from_memory = min(MUCH, node.memory.room)
 
-    def look_at(self, wanted: Wanted) -> Work | None:
+    def examine(self, wanted: Wanted) -> Work | None:
         partition = wanted.partition
         if partition is None or wanted.leadership is not partition.replica.insync:
             partition = self._admit(wanted)
@@ -251,13 +251,13 @@ class FollowerFetch(PendingFetch):
         self._follower = follower
         self._broker_epoch = request.replica_state.replica_epoch
         session.agree_on(self._broker_epoch)
-        self._looks = 0 if session.due else 1
+        self._scans = 0 if session.due else 1
         """The first look, at the request's arrival, notes the follower's progress."""
 
-    def begin_look(self) -> None:
-        self._looks += 1
+    def begin_scan(self) -> None:
+        self._scans += 1
 
-    def look_at(self, wanted: Wanted) -> Work | None:
+    def examine(self, wanted: Wanted) -> Work | None:
         partition = wanted.partition
         if partition is None or wanted.leadership is not partition.replica.insync:
             partition = self._admit(wanted)
@@ -271,7 +271,7 @@ class FollowerFetch(PendingFetch):
                 f"{partition}: offset {offset} is in the cloud tier; replicas can fetch from offset "
                 f"{log.local_start_offset} on",
             )
-        if self._looks == 1:
+        if self._scans == 1:
             if wanted.place.last_fetched_epoch >= 0 and _diverged(self, wanted, partition):
                 return None
             if log.log_start_offset <= offset <= log.log_end_offset:

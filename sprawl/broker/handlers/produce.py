@@ -176,10 +176,10 @@ class ProduceHandlers(ApiHandlers):
             if step is None:
                 return answer.outcome()
         if queue is None:
-            queue = producer.queue = AppendQueue(partial(self._look, connection))
+            queue = producer.queue = AppendQueue(partial(self._inspect, connection))
         return self._answer_later(queue.add(appending, step), answer, request)
 
-    async def _look(self, connection: RequestContext, work: Work) -> Any:
+    async def _inspect(self, connection: RequestContext, work: Work) -> Any:
         """Validates records in a thread."""
         try:
             return await self._in_thread(work)

@@ -16,7 +16,7 @@ from sprawl.storage.manager import LogManager
 
 log = logging.getLogger("sprawl.partitions.deleted_logs")
 
-_LOOK_SECONDS: Final = 0.5
+_POLL_SECONDS: Final = 0.5
 """Time between two looks at the free space, while logs are kept."""
 
 
@@ -49,7 +49,7 @@ class DeletedLogs:
             await self._settled(self._image().offset)
             async for topic_id in in_turns(self._logs.kept_topics()):
                 await self._logs.free_kept(topic_id, self._unneeded(topic_id))
-            while not await set_within(self._changed, _LOOK_SECONDS if self._logs.kept_topics() else None):
+            while not await set_within(self._changed, _POLL_SECONDS if self._logs.kept_topics() else None):
                 await self._make_room()
             await self._make_room()
 

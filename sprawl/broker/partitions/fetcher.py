@@ -106,7 +106,7 @@ class ReplicaFetcher:
     async def run(self) -> None:
         requests = self._requests
         while True:
-            undurable = self._look_at_changes()
+            undurable = self._check_changes()
             if not requests.places:
                 await self._followed.back_off()
                 continue
@@ -145,7 +145,7 @@ class ReplicaFetcher:
             await self._take(answer)
             requests.answered(answer.session_id)
 
-    def _look_at_changes(self) -> list[tuple[Partition, int]]:
+    def _check_changes(self) -> list[tuple[Partition, int]]:
         """Computes the fetch positions of changed partitions.
 
         Returns the partitions whose records below that position, fetched or appended as a recent leader, are not yet

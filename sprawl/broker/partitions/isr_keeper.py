@@ -91,9 +91,9 @@ class IsrKeeper:
         """Rechecks the leaders whose followers could not join, because those brokers may be eligible now."""
         slow_before, self._slow = self._slow, stepped_aside(new)
         if self._incomplete and (old is None or old.brokers is not new.brokers or self._slow != slow_before):
-            self._look_at(self._incomplete)
+            self._examine(self._incomplete)
 
-    def _look_at(self, replicas: Iterable[Replica]) -> None:
+    def _examine(self, replicas: Iterable[Replica]) -> None:
         self._due.update(dict.fromkeys(replicas))
         self._news.set()
 
@@ -101,9 +101,9 @@ class IsrKeeper:
         """Schedules a recheck, because producers must not wait for a follower that stops fetching."""
         if replica.expect_joining(partial(self._eligible, replica)) and replica not in self._expecting:
             self._expecting.add(replica)
-            asyncio.get_running_loop().call_later(JOIN_SECONDS, self._look_again, replica)
+            asyncio.get_running_loop().call_later(JOIN_SECONDS, self._recheck, replica)
 
-    def _look_again(self, replica: Replica) -> None:
+    def _recheck(self, replica: Replica) -> None:
         self._expecting.discard(replica)
         self._expect_joining(replica)
 
@@ -223,7 +223,7 @@ class IsrKeeper:
             others = f" and {len(replicas) - 1} others" if len(replicas) > 1 else ""
             log.info("%s%s: in-sync sets not changed, refused by the controller: %s", replicas[0], others, error.name)
             if error in _NOT_MADE:  # the image that allows them may have come while the request was under way
-                asyncio.get_running_loop().call_later(JOIN_SECONDS, self._look_at, replicas)
+                asyncio.get_running_loop().call_later(JOIN_SECONDS, self._examine, replicas)
         if changed:
             others = f"; {len(changed) - 1} other partitions have changed too" if len(changed) > 1 else ""
             log.info("%s: in-sync replicas are %s%s", *changed[0], others)

@@ -194,7 +194,7 @@ class Replica(LogOwner):
         self._accept()
         self.log.owner = LogOwner()
         self.waiting.refuse(reason)
-        self.waiting.look_again()
+        self.waiting.recheck()
         self.watchers.changed()
 
     # -- what clients may do ------------------------------------------------------------------------------------
@@ -503,14 +503,14 @@ class Replica(LogOwner):
     async def truncate_to(self, offset: int) -> None:
         """Truncates the log to `offset`, where it diverges from the leader's. Raises `ApiError`, `OSError`."""
         await self.log.truncation.truncate_to(offset)
-        self.waiting.look_again()
+        self.waiting.recheck()
         self.high_watermark = min(self.high_watermark, self.log.log_end_offset)
         self.log.transactions_replicated(self.high_watermark)
 
     async def reset_to(self, offset: int) -> None:
         """Removes all records, because the leader's log starts after them, at `offset`. Raises like `truncate_to`."""
         await self.log.truncation.reset_to(offset)
-        self.waiting.look_again()
+        self.waiting.recheck()
         self.high_watermark = offset
 
     async def begin_behind_tier(self, beginning: Beginning, log_start_offset: int) -> None:
@@ -521,7 +521,7 @@ class Replica(LogOwner):
         await self.log.truncation.begin_behind_tier(
             beginning.offset, log_start_offset, beginning.epochs, beginning.producers
         )
-        self.waiting.look_again()
+        self.waiting.recheck()
         self.high_watermark = beginning.offset
         self.log.transactions_replicated(self.high_watermark)
 
@@ -560,7 +560,7 @@ class Replica(LogOwner):
         """Called when the log's durable offset has advanced, or the log has failed."""
         log, waiting = self.log, self.waiting
         if log.failed is not None:
-            waiting.look_again()
+            waiting.recheck()
             waiting.refuse(ApiError(ErrorCode.KAFKA_STORAGE_ERROR, f"{self}: {log.failed}"))
             return
         if waiting.durables:

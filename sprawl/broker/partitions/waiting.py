@@ -178,7 +178,7 @@ class WaitingRoom:
         """Fails the commits of the records that were rolled back, from `first_offset` onward."""
         self.commits = self._without_refused(self.commits, first_offset, reason)
         self.writes = self._without_refused(self.writes, first_offset, reason)
-        self.look_again()
+        self.recheck()
 
     def _without_refused(self, waiting: list[Commit], first_offset: int, reason: ApiError) -> list[Commit]:
         kept: list[Commit] = []
@@ -189,7 +189,7 @@ class WaitingRoom:
                 commit.settle(reason, self._round)
         return kept
 
-    def look_again(self) -> None:
+    def recheck(self) -> None:
         """Wakes the requests that are waiting for records to become durable, because those may have been removed."""
         durable, self.durables = self.durables, []
         for _, future in durable:

@@ -37,7 +37,7 @@ from sprawl_protocol.messages import FetchRequest, FetchResponse, PartitionData
 from sprawl_protocol.primitives import Buffer
 
 _STORAGE_ERROR_SINCE: Final = 6
-_LOOK_BYTES: Final = PASS_BYTES // TURN
+_SCAN_BYTES: Final = PASS_BYTES // TURN
 """A look at a partition counts as so many bytes of a turn."""
 BATCH_PREFIX: Final = struct.Struct(">qI")
 """An offset, and the size of the batch's rest. A relay gets only this of a batch that exceeds its window."""
@@ -91,11 +91,11 @@ class PendingFetch(Later):
 
     # -- what the kinds of readers decide ---------------------------------------------------------------------------
 
-    def begin_look(self) -> None:
+    def begin_scan(self) -> None:
         """Prepares a scan of all due partitions."""
         raise NotImplementedError
 
-    def look_at(self, wanted: Wanted) -> Work | None:
+    def examine(self, wanted: Wanted) -> Work | None:
         """Adds one partition's changes to the response, or returns the work that does. Raises `ApiError`.
 
         A partition that needs another scan without having changed must be marked as due again.
@@ -151,9 +151,9 @@ class PendingFetch(Later):
         if session.sent_until is not self.sent_until:
             return FetchResponse(session_id=session.id)
         if session.due:
-            self.begin_look()
+            self.begin_scan()
             due = session.take_due()
-            work = self._look(due)
+            work = self._scan(due)
             if work is not None:
                 return self._proceed_slowly(due, work, session.latest_fetch.at + self.request.max_wait_ms / 1000)
         if is_last or self.size >= self.request.min_bytes or self.size >= self.max_bytes or self.is_urgent:
@@ -189,24 +189,24 @@ class PendingFetch(Later):
                     return FetchResponse(session_id=session.id)
                 is_last = is_last or self.node.clock.monotonic() >= deadline
                 if work is None:
-                    self.begin_look()
+                    self.begin_scan()
                     due = session.take_due()
-                work = self._look(due)
+                work = self._scan(due)
             if slow.is_behind:
                 await self.node.read_scheduler.reader_may()  # to send old records takes as long as to read them
             return self._respond() if session.sent_until is self.sent_until else FetchResponse(session_id=session.id)
         finally:
             self._abandon()
 
-    def _look(self, due: list[Wanted]) -> Work | None:
+    def _scan(self, due: list[Wanted]) -> Work | None:
         """Scans partitions until none is left, one needs a slow read, or it is time to yield to other requests."""
         while due:
-            self._turn_ends -= _LOOK_BYTES
+            self._turn_ends -= _SCAN_BYTES
             if self.size >= self._turn_ends:
                 return self._give_turn
             wanted = due.pop()
             try:
-                work = self.look_at(wanted)
+                work = self.examine(wanted)
                 if work is not None:
                     return work
             except ApiError as error:

@@ -53,16 +53,16 @@ class ReadScheduler:
         self._producing -= 1
         self._produced = True
         if self._readers:
-            self._look()
+            self._scan()
 
     async def reader_may(self) -> None:
         """Waits until the caller may use the event loop, which it can then do until its next await."""
         turn: asyncio.Future[None] = asyncio.get_running_loop().create_future()
         self._readers.append(turn)
-        self._look()
+        self._scan()
         await turn  # goes on at once if it is done
 
-    def _look(self) -> None:
+    def _scan(self) -> None:
         """Releases the next reader if it is allowed to pass."""
         if self._resting or not self._readers:
             return
@@ -99,4 +99,4 @@ class ReadScheduler:
 
     def _rested(self) -> None:
         self._resting = False
-        self._look()
+        self._scan()

@@ -54,18 +54,18 @@ class RequestTimeouts:
         line = self._lines.get(seconds)
         if line is None:
             line = self._lines[seconds] = {}
-            asyncio.get_running_loop().call_later(min(seconds, _LONGEST_WAIT), self._look, seconds)
+            asyncio.get_running_loop().call_later(min(seconds, _LONGEST_WAIT), self._scan, seconds)
         timeout = RequestTimeout(give_up, self.now() + seconds, line)
         line[timeout] = None
         return timeout
 
-    def _look(self, seconds: float) -> None:
+    def _scan(self, seconds: float) -> None:
         loop, line = asyncio.get_running_loop(), self._lines[seconds]
         now = loop.time()
         for timeout in list(takewhile(lambda waiting: waiting.deadline <= now + _ROUNDING, line)):
             del line[timeout]
             loop.call_soon(timeout.expire)
         if line:
-            loop.call_later(min(next(iter(line)).deadline - now, _LONGEST_WAIT), self._look, seconds)
+            loop.call_later(min(next(iter(line)).deadline - now, _LONGEST_WAIT), self._scan, seconds)
         else:
             del self._lines[seconds]

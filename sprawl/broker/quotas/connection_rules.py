@@ -16,7 +16,7 @@ from sprawl.broker.quotas.client_quotas import ClientQuotas
 from sprawl.broker.quotas.rates import WindowedRate, Windows
 
 log = logging.getLogger("sprawl.quotas.connection_rules")
-_LOOK_AGAIN_SECONDS: Final = 60.0
+_RECHECK_SECONDS: Final = 60.0
 
 
 class ConnectionRules:
@@ -104,7 +104,7 @@ class HostAddresses:
 
     def of(self, name: str) -> frozenset[str]:
         """Returns the addresses that are known at present. Looks them up again if the last lookup is old."""
-        if self._now() - self._asked.get(name, -math.inf) >= _LOOK_AGAIN_SECONDS:
+        if self._now() - self._asked.get(name, -math.inf) >= _RECHECK_SECONDS:
             self._asked[name] = self._now()
             search = asyncio.get_running_loop().create_task(self._search(name), name=f"addresses of {name}")
             self._searches.add(search)

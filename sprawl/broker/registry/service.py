@@ -41,7 +41,7 @@ _MOVED: Final = (
     ErrorCode.BROKER_NOT_AVAILABLE,
 )
 """Refusals because another node leads, or the leader is starting. A change that was in doubt is decided again."""
-_LOOKS: Final = 0.5
+_POLLS: Final = 0.5
 """Seconds between two looks whether the asked node still leads."""
 
 
@@ -120,7 +120,7 @@ class RegistryService:
         """Does not wait for a node that has lost its leadership: it may be gone."""
         asking = asyncio.ensure_future(self._calls.ask_node(leader, ASK_REGISTRY, request, requester))
         try:
-            while not (await asyncio.wait({asking}, timeout=_LOOKS))[0]:
+            while not (await asyncio.wait({asking}, timeout=_POLLS))[0]:
                 if self._leading_node() != leader:
                     raise ApiError(ErrorCode.NOT_LEADER_OR_FOLLOWER)
             return asking.result()

@@ -32,7 +32,7 @@ from sprawl.broker.share.open_delivery import describe_fetched
 from sprawl.broker.share.queued_share_partition import KeyedRun, QueuedSharePartition, runs_of
 from sprawl.broker.share.reading import Delivered, DeliveryLimits
 from sprawl.broker.share.record_states import KeyOrderMode
-from sprawl.storage.files.large_batches import InThread, look_inside
+from sprawl.storage.files.large_batches import InThread, inspect_content
 from sprawl.storage.log.reading import LogRead
 from sprawl_protocol.batches import HEADER_SIZE, BatchHeader, with_records
 from sprawl_protocol.compression import TooLargeError
@@ -359,7 +359,7 @@ class QueueReader:
         try:
             with suppress(TooLargeError):
                 kept = min(max(_KEPT_RATIO * header.size, _PIECE_BYTES // 2), 2 * _KEPT_BYTES)
-                return await look_inside(batch, header, partial(_open, batch, header, order), self._in_thread, kept)
+                return await inspect_content(batch, header, partial(_open, batch, header, order), self._in_thread, kept)
             opened: OpenBatch = await self._in_thread(partial(_open, batch, header, order, _NOTHING))
             return opened
         except ProtocolError as problem:

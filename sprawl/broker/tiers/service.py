@@ -79,7 +79,7 @@ log = logging.getLogger("sprawl.tiers.service")
 _LAST_BACKUP_SECONDS: Final = 2.0
 _MIN_BACKUP_SECONDS: Final = 0.25
 _LOST_MARKER_SECONDS: Final = 86_400.0
-_LOOKS_FOR_PAGES: Final = 5
+_POLLS_FOR_PAGES: Final = 5
 _MONTH: Final = 30 * 86_400
 _PLACED_SHARE: Final = 0.5
 """Share of the cache for segments that are read often. The rest is for chunks that were read last."""
@@ -165,12 +165,12 @@ class TierService:
         self._first_backups: Backups | None = None
         """Writes the backup in the first region; None while the store is not usable."""
         self._uploading: Archivers | None = None
-        age_ms, look_ms = config.sprawl_tier_backup_age_ms, config.remote_log_manager_task_interval_ms
+        age_ms, poll_ms = config.sprawl_tier_backup_age_ms, config.remote_log_manager_task_interval_ms
         self._ages = BackupAges(
             partitions,
             self.catalogs,
             runtime.clock,
-            look_ms / 1000,
+            poll_ms / 1000,
             None if age_ms < 0 else age_ms / 1000,
             lambda: self.fence.segment_tag,
         )
@@ -354,8 +354,8 @@ class TierService:
             tasks.create_task(self._ages.run())
             tasks.create_task(self.compacted_replicas.run(lambda: self._present().log_cleaner_backoff_ms / 1000))
             tasks.create_task(self._condensing().run())
-            size, look_ms = self._config.sprawl_tier_page_segments, self._config.remote_log_manager_task_interval_ms
-            tasks.create_task(turn_pages_on(self._quorum, self.catalogs, size, _LOOKS_FOR_PAGES * look_ms / 1000))
+            size, poll_ms = self._config.sprawl_tier_page_segments, self._config.remote_log_manager_task_interval_ms
+            tasks.create_task(turn_pages_on(self._quorum, self.catalogs, size, _POLLS_FOR_PAGES * poll_ms / 1000))
             if self.diskless is not None:
                 tasks.create_task(self.diskless.run())
             await self.fence.run(self._work)
@@ -407,7 +407,7 @@ class TierService:
             await uploading.upload_before_stop()
         try:
             async with asyncio.timeout(_LAST_BACKUP_SECONDS):
-                await self._ages.look()
+                await self._ages.poll()
                 self.fence.stamp_soon()
                 await backups.last_round()
         except TimeoutError as problem:

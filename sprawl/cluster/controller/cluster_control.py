@@ -241,12 +241,12 @@ class Heartbeats:
     `HeartbeatTimes.lease` seconds. This lease ends before any controller may have fenced the broker.
     """
 
-    def __init__(self, times: HeartbeatTimes, me: int, look_interval: float) -> None:
-        """`me` is the controller's own broker, which counts as alive. `look_interval` is the time between calls of
+    def __init__(self, times: HeartbeatTimes, me: int, poll_interval: float) -> None:
+        """`me` is the controller's own broker, which counts as alive. `poll_interval` is the time between calls of
         `awake` while the controller runs."""
         self.times: Final = times
         self._me = me
-        self._longest_gap = 2 * look_interval
+        self._longest_gap = 2 * poll_interval
         self._awake_at: float | None = None
         self._slept = 0.0
         self._contacts: dict[int, _Contact] = {}

@@ -29,7 +29,7 @@ _CAUGHT_UP_WITHIN: Final = 1.0
 """Seconds: a replica that had all metadata within this time may become a voter."""
 _CHANGE_TIMEOUT: Final = 5.0
 _HANDOVER_SECONDS: Final = 2.0
-_LOOK_AGAIN: Final = 0.1
+_RECHECK_SECONDS: Final = 0.1
 _FEWEST: Final = 3
 """Least number of voters, once the cluster has had as many nodes."""
 
@@ -59,7 +59,7 @@ class VoterChanges:
             if self._clock.monotonic() >= deadline:
                 told = f"{key} has not caught up with the metadata in {timeout:g} s."
                 raise ApiError(ErrorCode.REQUEST_TIMED_OUT, told)
-            await sleep(_LOOK_AGAIN)
+            await sleep(_RECHECK_SECONDS)
             self._check_leading()
         if self._quorum.voters.key_of(key.node_id) is not None:
             raise ApiError(ErrorCode.DUPLICATE_VOTER, f"{key} has become a voter in the meantime.")
@@ -147,7 +147,7 @@ class VoterChanges:
                     awaited = self._clock.monotonic() < patient_until and self._next(lambda _: True) is not None
                     if quorum.voters_settled and quorum.voters == before and not awaited:
                         return
-                    await sleep(_LOOK_AGAIN)
+                    await sleep(_RECHECK_SECONDS)
 
     def forget(self) -> None:
         """Another controller begins."""

@@ -50,7 +50,7 @@ _PACE: Final = 0.05
 _FREE_SECONDS: Final = 60.0
 """Seconds between two deletions of copied records."""
 _MOVED_AFTER_MS: Final = 12 * 3_600_000
-_LOOK_AGAIN: Final = 30.0
+_RECHECK_SECONDS: Final = 30.0
 """Longest pause, because the wall clock may jump."""
 _PAUSES: Final = (0.1, 0.3, 1.0, 2.0)
 """Seconds before the next attempt. The last one repeats."""
@@ -216,7 +216,7 @@ class DelayCopier:
                 await sleep(max(began + _PACE - clock.monotonic(), 0))
             else:
                 wait_ms = inf if self._due_ms is None else max(self._due_ms - clock.agreed_ms(), 1)
-                await more.within(min(wait_ms / 1000, _LOOK_AGAIN))
+                await more.within(min(wait_ms / 1000, _RECHECK_SECONDS))
         self._plan = None  # a client has deleted records that may wait
 
     async def _deliver(self, partition: Partition, plan: CopyPlan, now_ms: int) -> bool:

@@ -20,7 +20,7 @@ from sprawl.cluster.metadata.image import MetadataImage
 from sprawl.cluster.metadata.link_settings import LinkSettings
 from sprawl.cluster.metadata.records import MetadataRecord, RemoveAccessControlEntryRecord
 from sprawl.cluster.metadata.security_image import acl_record
-from sprawl.features.links.source import SourceCluster, keep_looking
+from sprawl.features.links.source import SourceCluster, keep_polling
 from sprawl_protocol.errors import ApiError, ErrorCode
 from sprawl_protocol.messages import DescribeAclsRequest, DescribeAclsResponse
 
@@ -53,14 +53,14 @@ class AclFollower:
 
     async def run(self) -> None:
         """Copies until it is cancelled."""
-        await keep_looking(self, _EVERY, f"link {self._link}: ACLs not copied")
+        await keep_polling(self, _EVERY, f"link {self._link}: ACLs not copied")
 
     def without_login(self) -> list[str]:
         """Returns copied principals that have no SCRAM password here, because passwords cannot be copied."""
         users = {f"User:{name}" for name, _ in self._image().security.scram}
         return sorted({entry.principal for entry in self._wanted or ()} - users - {"User:*"})
 
-    async def look(self) -> None:
+    async def poll(self) -> None:
         """Raises `ApiError`, `ClientError`."""
         news = await self._source.news("acls", ALL_ACLS, partial(read_acls, self._source.settings.follows_acls))
         if news is not None:

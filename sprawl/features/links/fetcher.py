@@ -168,7 +168,7 @@ class MirrorFetcher:
         """Fetches until it is cancelled."""
         requests = self._requests
         while True:
-            self._look_at_changes()
+            self._check_changes()
             if not requests.places:
                 await self._followed.back_off()
                 continue
@@ -215,7 +215,7 @@ class MirrorFetcher:
             forgotten.topic = self._names[forgotten.topic_id]
         return request
 
-    def _look_at_changes(self) -> None:
+    def _check_changes(self) -> None:
         for key, mirror in self._followed.take_changes().items():
             if key in self._followed.paused or not mirror.partition.leading:
                 self._requests.leave_out(key)

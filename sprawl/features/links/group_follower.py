@@ -48,7 +48,7 @@ from sprawl.features.links.group_offsets import (
     share_start,
     without_setbacks,
 )
-from sprawl.features.links.source import SourceCluster, keep_looking
+from sprawl.features.links.source import SourceCluster, keep_polling
 from sprawl.features.links.source_groups import (
     SHARE,
     SourceGroup,
@@ -145,21 +145,21 @@ class GroupFollower:
         """Ends of the records that were written back; None: not asked for in this look."""
         self._reads_states = True
         """False once the source has refused to tell the states of a share group's records."""
-        self._looked_at = services.clock.monotonic()
+        self._polled_at = services.clock.monotonic()
         """Beginning of the latest complete look."""
         self._waiting: dict[str, float] = {}
         """Groups whose first member was refused, with the time of the first refusal."""
-        self._looking = asyncio.Lock()
+        self._polling = asyncio.Lock()
         self.problem = ""
         """Reason why the latest look failed."""
 
     async def run(self) -> None:
         """Looks until it is cancelled."""
-        await keep_looking(self, _EVERY, f"link {self._link}: positions of groups not copied")
+        await keep_polling(self, _EVERY, f"link {self._link}: positions of groups not copied")
 
-    async def look(self) -> None:
+    async def poll(self) -> None:
         """Raises `ApiError`, `ClientError`."""
-        async with self._looking:
+        async with self._polling:
             await self._exchange_all()
         lasting = [finding for finding in self._left_out if finding.kind is not FindingKind.UNCHECKED]
         for failure in (*(followed.failure for followed in self._groups.values()), *lasting):
@@ -171,7 +171,7 @@ class GroupFollower:
 
         `only_there`: the oldest records of partitions that only the source has. Raises `ApiError`, `ClientError`."""
         lacking = {TopicNamePartition(offsets.topic, offsets.partition): offsets for offsets in only_there}
-        async with self._looking:
+        async with self._polling:
             await self._exchange_all()
             findings = list(self._left_out)
             async for followed in in_turns(list(self._groups.values()), 32):
@@ -239,7 +239,7 @@ class GroupFollower:
         if isinstance(problem, ApiError) and not problem.code.retriable:
             return False
         now = self._services.clock.monotonic()
-        since = min(self._waiting.get(name, now), self._looked_at)
+        since = min(self._waiting.get(name, now), self._polled_at)
         if now - since > _LONGEST_WAIT or not self._source.settings.follows_group(name):
             return False
         image = self._services.image()
@@ -250,7 +250,7 @@ class GroupFollower:
         here = _FollowedGroup(SourceGroup(name, -1, "" if listing is None else listing.group_type))
         if self._group_here(here, {}).had_members or await self._positions_here(here):
             return False
-        if self._waiting.setdefault(name, now) >= self._looked_at or problem is not None:
+        if self._waiting.setdefault(name, now) >= self._polled_at or problem is not None:
             return True
         followed = self._groups.get(name, here)
         if followed.failure is not None:
@@ -285,7 +285,7 @@ class GroupFollower:
                     followed.failure = await self._exchange(followed, positions, sends=not followed.group.has_members)
                 except ApiError as refusal:
                     followed.failure = _not_copied(name, refusal, positions)
-        self._looked_at = began
+        self._polled_at = began
         self._waiting = {name: since for name, since in self._waiting.items() if began - since < 2 * _LONGEST_WAIT}
 
     async def _coordinated_here(self) -> list[_FollowedGroup]:

@@ -22,7 +22,7 @@ from sprawl.cluster.controller.topic_changes import DecisionContext
 from sprawl.cluster.metadata.image import ConfigKind
 from sprawl.cluster.metadata.own_settings import group_settings
 from sprawl.cluster.metadata.records import MetadataRecord
-from sprawl.features.links.source import SourceCluster, keep_looking, settings_requests
+from sprawl.features.links.source import SourceCluster, keep_polling, settings_requests
 from sprawl.features.links.source_groups import SHARE, STREAMS, list_groups
 from sprawl.features.links.topic_settings import SourceSettings, read_settings
 from sprawl_protocol.errors import ApiError, ErrorCode
@@ -120,9 +120,9 @@ class GroupSettingsFollower:
 
     async def run(self) -> None:
         """Copies until it is cancelled."""
-        await keep_looking(self, _EVERY, f"link {self._link}: settings of groups not copied")
+        await keep_polling(self, _EVERY, f"link {self._link}: settings of groups not copied")
 
-    async def look(self) -> None:
+    async def poll(self) -> None:
         """Raises `ApiError`, `ClientError`."""
         groups = await read_group_settings(self._source, self._controller.context())
         async for group in in_turns(list(groups), 16):

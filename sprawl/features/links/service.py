@@ -95,12 +95,12 @@ class _RunningLink:
         )
         self._watching: list[asyncio.Task[None]] = []
 
-    def watch(self, image: Callable[[], MetadataImage], controller: Controller, clock: Clock, look: Survey) -> None:
+    def watch(self, image: Callable[[], MetadataImage], controller: Controller, clock: Clock, poll: Survey) -> None:
         """Does the work of the active controller."""
         watcher = self.watcher = LinkWatcher(self._name, self.source, controller, image, clock)
 
         async def run() -> None:
-            await until_room(self._name, self.source, image, look, partial(setattr, watcher, "problem"))
+            await until_room(self._name, self.source, image, poll, partial(setattr, watcher, "problem"))
             await watcher.run()
 
         self._watching = [restarting(run, f"topics of link {self._name}")]
@@ -174,7 +174,7 @@ class LinkService:
                 for name in {*image.changed_topics(before), *self._unready}:
                     self._change_topic(image, name)
                 for link in self._links.values():
-                    link.forwarder.look_again()
+                    link.forwarder.recheck()
                 before = image
                 self._share_limits(image)
                 with suppress(TimeoutError):

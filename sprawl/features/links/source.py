@@ -79,15 +79,15 @@ class SourceObserver(Protocol):
     problem: str
     """Reason why the latest look failed."""
 
-    async def look(self) -> None:
+    async def poll(self) -> None:
         """Raises `ApiError`, `ClientError`."""
 
 
-async def keep_looking(observer: SourceObserver, pause: float, consequence: str) -> None:
+async def keep_polling(observer: SourceObserver, pause: float, consequence: str) -> None:
     """Looks until it is cancelled. Logs each new problem once, with its consequence."""
     while True:
         try:
-            await observer.look()
+            await observer.poll()
             observer.problem = ""
         except (ApiError, ClientError) as problem:
             if observer.problem != str(problem):

@@ -199,13 +199,13 @@ def why_no_room(needed: int | None, room: int | None, settings: LinkSettings) ->
 
 
 async def until_room(
-    link: str, source: SourceCluster, image: Callable[[], MetadataImage], look: Survey, tell: Callable[[str], None]
+    link: str, source: SourceCluster, image: Callable[[], MetadataImage], poll: Survey, tell: Callable[[str], None]
 ) -> None:
     """Returns when a link may create its first mirrors, and logs its plan. `tell` gets the reason for waiting."""
     known = ""
     while not mirrors_of(image(), link) and not promoted_topics(image(), link):
         try:
-            plan = await look(link, source)
+            plan = await poll(link, source)
         except (ApiError, ClientError) as refusal:
             plan = LinkPlan(link, source_id=None, topics=[], summary="", problem=str(refusal))
         if not plan.problem:

@@ -24,7 +24,7 @@ from sprawl.cluster.metadata.records import MetadataRecord
 from sprawl.features.links.changes import SourceTopic, follow_topic, leave_topics, why_not_followed
 from sprawl.features.links.facts import SourceIdentity, remember_source, source_identity
 from sprawl.features.links.group_settings import GroupSettingsFollower
-from sprawl.features.links.source import SourceCluster, keep_looking, settings_requests
+from sprawl.features.links.source import SourceCluster, keep_polling, settings_requests
 from sprawl.features.links.topic_settings import WATCHED, SourceSettings, read_settings, settings_to_copy, why_unknown
 from sprawl_protocol.errors import ApiError, ErrorCode
 from sprawl_protocol.messages import (
@@ -68,7 +68,7 @@ class LinkWatcher:
         """Settings of topics at the source, or its reason for not telling them."""
         self._defaults: tuple[BrokerConfig, TopicConfig] | None = None
         """The settings of this node, with what topics inherit from them."""
-        self._looks = 0
+        self._polls = 0
         self._done: tuple[object, ...] = ()
         """Parts of the image at the end of the latest look, if nothing was left to do."""
         self._settled: dict[str, tuple[SourceTopic, TopicImage | None, OwnTopicSettings]] = {}
@@ -87,9 +87,9 @@ class LinkWatcher:
         self._source.forget_answers()
         async with asyncio.TaskGroup() as tasks:
             tasks.create_task(GroupSettingsFollower(self._name, self._source, self._controller).run())
-            await keep_looking(self, _EVERY, f"link {self._name}: the source cannot be followed now")
+            await keep_polling(self, _EVERY, f"link {self._name}: the source cannot be followed now")
 
-    async def look(self) -> None:
+    async def poll(self) -> None:
         """Does nothing for topics that are as at the last look, because there may be thousands.
 
         Raises `ApiError`, `ClientError`."""
@@ -194,8 +194,8 @@ class LinkWatcher:
         """Asks for the settings of new topics at each look, and for those of all topics at each second one.
 
         Returns True if some have changed. Raises `ClientError`."""
-        self._looks += 1
-        asks_all = self._looks % 2 == 1
+        self._polls += 1
+        asks_all = self._polls % 2 == 1
         wanted = topics if asks_all else [topic for topic in topics if not isinstance(self._settings.get(topic), dict)]
         changed = False
         for at, request in enumerate(settings_requests(wanted, WATCHED)):

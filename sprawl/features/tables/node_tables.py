@@ -44,7 +44,7 @@ from sprawl_protocol.message import Response
 log = logging.getLogger("sprawl.lake.node_tables")
 R = TypeVar("R", bound=Response)
 
-_LOOK_SECONDS: Final = 1.0
+_POLL_SECONDS: Final = 1.0
 """Shortest time between two looks at changed metadata."""
 _CATCH_UP_SECONDS: Final = 10.0
 """Longest time that a query waits for the newest records."""
@@ -134,7 +134,7 @@ class NodeTables:
                 await self._deletions.follow(
                     image, {each.id: each.topic for each in tables if each.deleted_with_topic}, written_here
                 )
-                await set_within(self._wanted, _LOOK_SECONDS)
+                await set_within(self._wanted, _POLL_SECONDS)
                 self._wanted.clear()
                 await changed.wait()
         finally:

@@ -16,7 +16,7 @@ from sprawl_protocol.messages import OffsetFetchRequest, OffsetFetchRequestGroup
 
 log = logging.getLogger("sprawl.lake.unwritten_records")
 
-_LOOK_SECONDS: Final = 60.0
+_POLL_SECONDS: Final = 60.0
 
 
 async def follow_table_offsets(cluster: NodeRequests, unwritten: UnwrittenRecords) -> None:
@@ -29,7 +29,7 @@ async def follow_table_offsets(cluster: NodeRequests, unwritten: UnwrittenRecord
                 log.debug("table of %s: cannot fetch its offsets: %s", topic.name, problem)
                 offsets |= {key: offset for key, offset in unwritten.next_offsets.items() if key[0] == topic.id}
         unwritten.next_offsets = offsets
-        await sleep(_LOOK_SECONDS)
+        await sleep(_POLL_SECONDS)
 
 
 async def _committed(cluster: NodeRequests, topic: TopicImage) -> dict[tuple[UUID, int], int]:

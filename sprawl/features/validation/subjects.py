@@ -70,8 +70,8 @@ class SubjectLookup:
         if not fitting:
             return SchemaVerdict(use.subject(names[0]), f"schema {use.schema} belongs to another subject")
         messages = None if fitting == names else frozenset(fitting)
-        looks_inside = use.rule.checks_content or messages is not None
-        return SchemaVerdict(use.subject(fitting[0]), codec=codec if looks_inside else None, messages=messages)
+        checks_content = use.rule.checks_content or messages is not None
+        return SchemaVerdict(use.subject(fitting[0]), codec=codec if checks_content else None, messages=messages)
 
     async def _find(self, path: str, *, is_optional: bool = False, at_present: bool = False) -> Any:
         """A `FindInRegistry` whose answers are always the present ones."""

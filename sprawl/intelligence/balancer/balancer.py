@@ -53,7 +53,7 @@ class Balancer:
         self._balancer = BalancingPolicy(HORIZON_MINUTES, max(1, round(step_seconds)), settings or PolicySettings())
         self._partitions: tuple[TopicIdPartition, ...] = ()
 
-    def look(self, now_ms: int, survey: ClusterSurvey, *, step: bool = True) -> Proposal:
+    def poll(self, now_ms: int, survey: ClusterSurvey, *, step: bool = True) -> Proposal:
         """Proposes moves. `step` is True for a regular evaluation."""
         if survey.partitions != self._partitions:
             self._balancer.renumber(renumbered(self._partitions, survey.partitions))

@@ -75,12 +75,12 @@ class BalancerService:
         events: EventLog,
         runtime: Runtime,
         outlook: Callable[[], Outlook | None],
-        looked: Callable[[ClusterSurvey, bool], None],
+        evaluated: Callable[[ClusterSurvey, bool], None],
         calls: NodeCalls,
         recent_outlook: Callable[[], Awaitable[Outlook | None]],
     ) -> None:
         """`outlook` returns the present and expected load of the partitions. `recent_outlook` does so with the load of
-        the last seconds. `looked` is called after each of the balancer's own evaluations, with True for a regular one.
+        the last seconds. `evaluated` is called after each of the balancer's own evaluations, with True for a regular one.
         """
         self._dependencies, self._quorum = dependencies, dependencies.quorum
         self._controller = controller
@@ -100,7 +100,7 @@ class BalancerService:
         """The last evaluation; None before the first one of this term."""
         self.node_id = self._quorum.node_id
         self.outlook = outlook
-        self.looked = looked
+        self.evaluated = evaluated
 
     @property
     def mode(self) -> BalancerMode:
@@ -182,10 +182,10 @@ class BalancerService:
 
     async def _step(self, *, is_regular: bool) -> None:
         async with self._busy:
-            look = await self._look(step=is_regular)
-            self.looked(look.survey, is_regular)
-            self._record_outcomes(look)
-            proposal = look.proposal
+            poll = await self._evaluate(step=is_regular)
+            self.evaluated(poll.survey, is_regular)
+            self._record_outcomes(poll)
+            proposal = poll.proposal
             if not proposal.moves or self.paused:
                 return
             if self.mode is BalancerMode.AUTO:
@@ -202,7 +202,7 @@ class BalancerService:
     async def plan(self) -> Evaluation:
         """Plans now without moving anything. Raises `ApiError`, `ClientError`."""
         async with self._busy:
-            return await self._look(step=False)
+            return await self._evaluate(step=False)
 
     async def approve(self, plan: str) -> PlanResult:
         """Carries out the plan with this id. Raises `ApiError`."""
@@ -245,7 +245,7 @@ class BalancerService:
             self._balancer = Balancer(self._settings.static.sprawl_balancer_interval_ms / 1000, journal)
         return self._balancer
 
-    async def _look(self, *, step: bool) -> Evaluation:
+    async def _evaluate(self, *, step: bool) -> Evaluation:
         balancer, image = await self._of_this_term(), self._quorum.image
         disks = await disks_of([each.id for each in image.brokers.values() if each.active], self._dependencies)
         outlook = (await self._recent_outlook() if self._watch.needs_recent_load else None) or self.outlook()
@@ -255,7 +255,7 @@ class BalancerService:
             from sprawl.intelligence.balancer.survey import survey
 
             found = survey(image, outlook, disks, self._node_of)
-            return Evaluation(now_ms, outlook, found, balancer.look(now_ms, found, step=step))
+            return Evaluation(now_ms, outlook, found, balancer.poll(now_ms, found, step=step))
 
         self.last = await self._runtime.in_thread(work)
         return self.last
@@ -295,9 +295,9 @@ class BalancerService:
             self.last = replace(self.last, proposal=replace(self.last.proposal, moves=()))
         return done
 
-    def _record_outcomes(self, look: Evaluation) -> None:
+    def _record_outcomes(self, poll: Evaluation) -> None:
         from sprawl.intelligence.balancer.move_journal import OUTCOME, outcome_in_words
 
         assert self._balancer is not None, "the evaluation has created it"
-        for made, used in self._balancer.outcomes(look.time_ms, look.survey):
+        for made, used in self._balancer.outcomes(poll.time_ms, poll.survey):
             self._events.note(OUTCOME, made.subject, outcome_in_words(made, used), move=made.id, used=list(used))

@@ -39,7 +39,7 @@ class Recent:
         return Recent(self.window[rows], self.level[rows], self.scale[rows], self.shared[rows])
 
 
-def look_back(window: Array, grid: Grid) -> Recent:
+def recent_history(window: Array, grid: Grid) -> Recent:
     """Computes the features that do not depend on the horizon. `window` is `[row, grid.history]`."""
     day = window[:, -grid.day :]
     hours = window[:, -36:]

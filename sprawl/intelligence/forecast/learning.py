@@ -15,7 +15,7 @@ from numpy.lib.stride_tricks import sliding_window_view
 
 from sprawl.intelligence.forecast import sums, trees
 from sprawl.intelligence.forecast.baselines import Baselines, Tuning, tune
-from sprawl.intelligence.forecast.features import Recent, ahead, look_back, topic_context
+from sprawl.intelligence.forecast.features import Recent, ahead, recent_history, topic_context
 from sprawl.intelligence.forecast.grid import MAIN_HORIZONS, Array, Grid, Integers, Mask, filled
 
 GAP: Final = 12
@@ -81,9 +81,9 @@ class Past:
         """Returns UTC seconds."""
         return np.asarray(self.trace.starts[series] + steps * self.trace.grid.step_seconds, dtype=np.float64)
 
-    def look_back(self, series: int, steps: Integers) -> Recent:
+    def recent_history(self, series: int, steps: Integers) -> Recent:
         windows = sliding_window_view(self._padded[series], self.trace.grid.history)
-        return look_back(windows[steps], self.trace.grid)
+        return recent_history(windows[steps], self.trace.grid)
 
     def table(self, recent: Recent, tuning: Tuning, series: int, number: int, steps: Integers) -> FeatureTable:
         grid = self.trace.grid
@@ -114,8 +114,8 @@ def rows(past: Past, tuning: Tuning, origin: int, maximum: int, rng: np.random.G
         if not known.size:
             continue
         steps = np.sort(rng.choice(known, min(len(known), maximum), replace=False))
-        recent = past.look_back(each, steps)
-        logs = sums.look_back(recent.at(slice(None, None, _SUMMED)), grid)
+        recent = past.recent_history(each, steps)
+        logs = sums.recent_history(recent.at(slice(None, None, _SUMMED)), grid)
         for parts, number in zip(tables, MAIN_HORIZONS, strict=True):
             horizon = grid.horizons[number]
             table = past.table(recent, tuning, each, number, steps)

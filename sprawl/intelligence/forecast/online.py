@@ -19,7 +19,7 @@ from numpy.lib.stride_tricks import sliding_window_view
 
 from sprawl.intelligence.forecast import shipped, sums
 from sprawl.intelligence.forecast.baselines import CANDIDATES, BaselineKind, Baselines, Tuning, tune, untuned
-from sprawl.intelligence.forecast.features import ahead, look_back, scale_of, topic_context, usable
+from sprawl.intelligence.forecast.features import ahead, recent_history, scale_of, topic_context, usable
 from sprawl.intelligence.forecast.grid import (
     AHEAD_MINUTES,
     NEAREST_MAIN,
@@ -108,7 +108,7 @@ class Online:
         return self._step(values, at, topics, self._shipped_now)
 
     def _step(self, values: Array, at: float, topics: Integers | None, ask: Callable[[], _Shipped]) -> LoadForecast:
-        self._look_at_errors(values)
+        self._check_errors(values)
         candidates = self._baselines.observe(values)
         self._candidates.append(candidates.astype(np.float32))
         self._rings.add(values)
@@ -147,9 +147,9 @@ class Online:
         if self.trees is None or topics is None or not rows.size:
             return Answers(simple, model, spread, self._scales(rows))
         window = self._rings.window()
-        recent = look_back(window[rows], self._grid)
+        recent = recent_history(window[rows], self._grid)
         self._scale[rows] = recent.scale
-        logs = sums.look_back(recent, self._grid)
+        logs = sums.recent_history(recent, self._grid)
         summed = np.full(model.shape, np.nan)
         context = topic_context(window[:, -37:], topics)[rows]
         times = np.full(len(rows), at)
@@ -178,7 +178,7 @@ class Online:
             self._scale[due] = scale_of(self._rings.window(self._grid.day)[due], self._grid)
         return np.where(np.isnan(self._scale), 1.0, self._scale)
 
-    def _look_at_errors(self, came: Array) -> None:
+    def _check_errors(self, came: Array) -> None:
         """Compares earlier forecasts with the values that arrived now."""
         known = ~np.isnan(came)
         for number, horizon in enumerate(self._grid.horizons):

@@ -68,7 +68,7 @@ class SumRows:
     target: Array
 
 
-def look_back(past: Recent, grid: Grid) -> Logs:
+def recent_history(past: Recent, grid: Grid) -> Logs:
     added = _ADDED * past.scale
     logs = np.log(past.window[:, -grid.day :] + added[:, None])
     unknown = np.isnan(logs)

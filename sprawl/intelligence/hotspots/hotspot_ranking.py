@@ -33,7 +33,7 @@ from sprawl.intelligence.balancer.survey import ClusterSurvey, NodeFacts, survey
 from sprawl.intelligence.forecast.grid import Array, Grid
 from sprawl.intelligence.forecast.messages import Expectation, NotedPartition
 from sprawl.intelligence.hotspots.hotspot_texts import has_room
-from sprawl.intelligence.load.present import looking_ahead, unchanged, work_of
+from sprawl.intelligence.load.present import unchanged, with_forecast, work_of
 from sprawl.intelligence.load.report import MINUTE_MS
 
 _FAR_ABOVE: Final = 3.0
@@ -131,7 +131,7 @@ def expected_peaks(
     full_at: dict[int, int] = {}
     if expected is not None:
         full_at = _full_at(survey(image, _grown(outlook, expected), {}, facts), outlook.at_ms)
-        outlook = looking_ahead(outlook, expected.with_all_steps())
+        outlook = with_forecast(outlook, expected.with_all_steps())
     present = survey(image, outlook, {}, facts)
     full, network = (
         {node: round(max(used), 2) for node, used in _used(present, goal).items()} for goal in (Goal.CPU, Goal.NETWORK)
@@ -154,7 +154,7 @@ def _grown(outlook: Outlook, expected: Expectation) -> Outlook:
         return Expectation(outlook.at_ms, outlook.partitions, traffic, traffic, expected.by)
 
     size, batches = _traffic(outlook)
-    return looking_ahead(outlook, replace(grown(size, expected), batches=grown(batches, expected.batches)))
+    return with_forecast(outlook, replace(grown(size, expected), batches=grown(batches, expected.batches)))
 
 
 def _full_at(grown: ClusterSurvey, now_ms: int) -> dict[int, int]:

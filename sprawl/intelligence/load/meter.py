@@ -91,7 +91,7 @@ class TrafficMeter:
         self.lags: Lags = {}
         """Lags of the last measurement."""
 
-    def looking(
+    def sampling(
         self, now: float, partitions: Iterable[Counting], cpu_seconds: float | None, lags: Lags
     ) -> Generator[None, None, None]:
         """Takes a measurement at `now`, in seconds. The first one only sets the starting counts.

@@ -184,7 +184,7 @@ class PartitionLags:
             del self._reported[key]
 
 
-def looking_ahead(now: Outlook, expected: Expectation) -> Outlook:
+def with_forecast(now: Outlook, expected: Expectation) -> Outlook:
     """Adds the forecast to the outlook.
 
     Partitions without a forecast keep their present load. The CPU follows from bytes and batches by the measured costs.

@@ -156,7 +156,7 @@ class LoadReporter:
         span = joined(self.meter.recent)
         return pack(self._node_id, self._minute, replace(span, lags={})) if span.seconds else None
 
-    def looking(
+    def sampling(
         self,
         now: float,
         now_ms: int,
@@ -165,7 +165,7 @@ class LoadReporter:
         lags: Lags,
     ) -> Generator[None, None, bytes | None]:
         """Takes a measurement, in turns. Returns a report if a minute has ended and there is something to report."""
-        yield from self.meter.looking(now, partitions, cpu_seconds, lags)
+        yield from self.meter.sampling(now, partitions, cpu_seconds, lags)
         before, self._minute = self._minute, now_ms // MINUTE_MS
         if before in (-1, self._minute):
             return None

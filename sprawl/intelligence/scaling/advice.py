@@ -26,7 +26,7 @@ FULL: Final = 0.85
 """Part of its capacity that a node may use, with 90% probability."""
 SPARE: Final = 0.7
 """Limit for the remaining nodes before one node is removed."""
-_RISE_LOOKS: Final = 2
+_RISE_POLLS: Final = 2
 """Number of consecutive evaluations that must ask for more nodes, so that one burst does not add a machine."""
 _CPU: Final = Goal.CPU.name.lower()
 _DAY: Final = 86_400.0
@@ -105,7 +105,7 @@ class Sizing:
         self._rising = 0
         self._calm_since: float | None = None
 
-    def look(
+    def poll(
         self,
         now: float,
         demand: Demand,
@@ -139,7 +139,7 @@ class Sizing:
         elif self._calm_since is None:
             self._calm_since = now
         reason = ""
-        if self._rising >= _RISE_LOOKS:
+        if self._rising >= _RISE_POLLS:
             current = needed
         elif self._calm_since is not None and now - self._calm_since >= rules.calm_seconds:
             current, self._calm_since = current - 1, now

@@ -81,7 +81,7 @@ class ScalingService:
         found = self._nodes()
         return len(set(found.active) - set(found.drained))
 
-    def looked(self, survey: ClusterSurvey, is_regular: bool) -> None:
+    def evaluated(self, survey: ClusterSurvey, is_regular: bool) -> None:
         """Updates the recommendation after an evaluation of the balancer."""
         from sprawl.intelligence.scaling.advice import ScalingRules, Sizing, demand_of
 
@@ -93,7 +93,7 @@ class ScalingService:
             config.sprawl_autoscale_calm_ms / 1000,
         )
         now = self._runtime.clock.monotonic()
-        self._advice = self._sizing.look(now, demand_of(survey), rules, self._past(), is_regular=is_regular)
+        self._advice = self._sizing.poll(now, demand_of(survey), rules, self._past(), is_regular=is_regular)
         advice = self.advice
         if advice is not None and advice.nodes != before:
             hours = {str(hour): nodes for hour, nodes in advice.hours.items()}

@@ -93,7 +93,7 @@ class Traffic:
         for key, handler in routes.items():
             name = "".join(word.capitalize() for word in key.name.split("_"))
             counts = self.requests[key] = RequestTraffic(name, self._seconds)
-            routes[key] = self._counting(counts, handler, self._look_at_produced if key is ApiKey.PRODUCE else None)
+            routes[key] = self._counting(counts, handler, self._check_produced if key is ApiKey.PRODUCE else None)
 
     def update(self) -> dict[str, TopicTraffic]:
         """Returns traffic by topic, updated with the appends that partitions have counted since the last call."""
@@ -134,14 +134,14 @@ class Traffic:
 
     # -- counting requests ----------------------------------------------------------------------------------
 
-    def _counting(self, counts: RequestTraffic, handler: Handler, look_at: Callable[[Any], Any] | None) -> Handler:
-        """`look_at` gets the responses, and returns them."""
+    def _counting(self, counts: RequestTraffic, handler: Handler, examine: Callable[[Any], Any] | None) -> Handler:
+        """`examine` gets the responses, and returns them."""
 
         def handle(context: RequestContext, request: Any) -> Any:
             counts.total = total = counts.total + 1
             is_sample = total % SAMPLED == 1 or total <= counts.timed_until
-            if look_at is not None and (is_sample or not _has_produced(context.connection or context)):
-                self._look_at_writer(context, request)
+            if examine is not None and (is_sample or not _has_produced(context.connection or context)):
+                self._check_writer(context, request)
             try:
                 if is_sample:
                     began = self._now()
@@ -151,9 +151,9 @@ class Traffic:
             except ApiError:
                 counts.failed += 1
                 raise
-            if look_at is None:
+            if examine is None:
                 return result
-            return result.through(look_at) if isinstance(result, Later) else look_at(result)
+            return result.through(examine) if isinstance(result, Later) else examine(result)
 
         return handle
 
@@ -165,16 +165,16 @@ class Traffic:
         counts.took(self._now() - began)
         return result
 
-    def _look_at_writer(self, context: RequestContext, request: Any) -> None:
+    def _check_writer(self, context: RequestContext, request: Any) -> None:
         writer = TopicWriter(context.client_id, str(context.principal), context.client_host)
         for each in request.topic_data:
             topic = self._image().topics.get(each.name) or self._image().topics_by_id.get(each.topic_id)
             if topic is not None:
                 self._note_writer(topic.name, writer)
 
-    def _look_at_produced(self, answer: Any) -> Any:
+    def _check_produced(self, answer: Any) -> Any:
         if not isinstance(answer, Response):
-            return None if answer is None else _Watched(answer, self._look_at_produced)
+            return None if answer is None else _Watched(answer, self._check_produced)
         for topic in cast("ProduceResponse", answer).responses:
             for partition in topic.partition_responses:
                 if partition.error_code:
@@ -183,17 +183,17 @@ class Traffic:
 
 
 class _Watched:
-    """Awaits a response, and calls `look_at` with it. Needs no task of its own."""
+    """Awaits a response, and calls `examine` with it. Needs no task of its own."""
 
-    __slots__ = ("_look_at", "_work")
+    __slots__ = ("_examine", "_work")
 
-    def __init__(self, work: Awaitable[Any], look_at: Callable[[Any], None]) -> None:
+    def __init__(self, work: Awaitable[Any], examine: Callable[[Any], None]) -> None:
         self._work = work
-        self._look_at = look_at
+        self._examine = examine
 
     def __await__(self) -> Generator[Any, Any, Any]:
         response = yield from self._work.__await__()
-        self._look_at(response)
+        self._examine(response)
         return response
 
     def close(self) -> None:

@@ -55,7 +55,7 @@ if TYPE_CHECKING:
 
 log = logging.getLogger("sprawl.monitoring.watch")
 
-LOOK_SECONDS: Final = 10.0
+POLL_SECONDS: Final = 10.0
 _SECONDS_BETWEEN_JUDGEMENTS: Final = 1.0
 _MANY_LAGS: Final = 5000
 """Partitions of all groups. A look at so many takes about a quarter of a second."""
@@ -188,11 +188,11 @@ class Watch:
         self._webhook = webhook
         if webhook is not None:
             self._tasks.append(restarting(webhook.run, "alert webhook"))
-        self._starting = restarting(partial(self._look_at_start, step), "watch of the start")
+        self._starting = restarting(partial(self._check_start, step), "watch of the start")
 
-    async def _look_at_start(self, step: Callable[[], str]) -> None:
+    async def _check_start(self, step: Callable[[], str]) -> None:
         while True:
-            await sleep(LOOK_SECONDS)
+            await sleep(POLL_SECONDS)
             self.start_step = step()
             self._report(self._evaluate(partial(self._rules.of_start, self)))
 
@@ -232,7 +232,7 @@ class Watch:
         await self.quotas.measure()
         self.ailments = await finish_in_turns(self.partitions.counting_ailments())
         clock = self._runtime.clock
-        self.harm = self.services.listeners.harm.look(clock.monotonic(), clock.wall_ms() / 1000)
+        self.harm = self.services.listeners.harm.poll(clock.monotonic(), clock.wall_ms() / 1000)
         if self.filling.is_due(clock.monotonic()):
             logs = await limited_logs(self.services.logs.logs, clock.wall_ms())
             self.filling.note(clock.monotonic(), self.free_bytes(), logs)
@@ -309,11 +309,11 @@ class Watch:
             try:
                 await self.measure()
             except Exception:
-                log.exception("monitoring: measurement failed, retrying in %.0f s", LOOK_SECONDS)
+                log.exception("monitoring: measurement failed, retrying in %.0f s", POLL_SECONDS)
             # An overloaded node measures slowly, and its alert must not come later for that.
-            await self._until_next_look(max(began + LOOK_SECONDS - self._runtime.clock.monotonic(), LOOK_SECONDS / 2))
+            await self._until_next_poll(max(began + POLL_SECONDS - self._runtime.clock.monotonic(), POLL_SECONDS / 2))
 
-    async def _until_next_look(self, seconds: float) -> None:
+    async def _until_next_poll(self, seconds: float) -> None:
         """Waits for so long, or until the disk is full, because that alert must not wait."""
         logs = self.services.logs
         if logs.full:

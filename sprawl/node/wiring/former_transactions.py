@@ -26,7 +26,7 @@ from sprawl_protocol.messages import TopicPartitionIndexes, WritableTxnMarker, W
 
 log = logging.getLogger("sprawl.node.former_transactions")
 
-_LOOK_SECONDS: Final = 5.0
+_POLL_SECONDS: Final = 5.0
 
 
 class FormerTransactions:
@@ -38,7 +38,7 @@ class FormerTransactions:
     async def run(self) -> None:
         """Ends with the node."""
         while True:
-            await sleep(_LOOK_SECONDS)
+            await sleep(_POLL_SECONDS)
             try:
                 if first_valid := first_valid_producer_id(self._node.image()):
                     await self._abort_unknown(first_valid)

@@ -28,7 +28,7 @@ from sprawl_protocol.errors import ApiError
 
 log = logging.getLogger("sprawl.node.secret_feature")
 
-_LOOK_SECONDS: Final = 10.0
+_POLL_SECONDS: Final = 10.0
 _STEP_SECONDS: Final = 2.0
 _ROTATION: Final = Notes("cluster secret", key_type=str, value_type=int)
 _SEEN: Final = "rotating"
@@ -63,7 +63,7 @@ class SecretFeature(NodeFeature):
             self._file_changed.clear()
             if self.is_rotating:
                 await self._step()
-            await set_within(self._file_changed, _STEP_SECONDS if self.is_rotating else _LOOK_SECONDS)
+            await set_within(self._file_changed, _STEP_SECONDS if self.is_rotating else _POLL_SECONDS)
             await self._read_file()
 
     async def rotation(self, user: Requester | None) -> SecretRotation:

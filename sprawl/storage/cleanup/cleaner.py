@@ -28,7 +28,7 @@ from sprawl.base.runtime.turns import in_turns
 from sprawl.storage.cleanup.compaction import BYTES_PER_KEY, Compactor, KeyMap, Rules
 from sprawl.storage.cleanup.log_retention import WAITS_FOR_TABLE_MS, awaited_from
 from sprawl.storage.cleanup.walking import Pace, batches
-from sprawl.storage.files.large_batches import InThread, look_inside
+from sprawl.storage.files.large_batches import InThread, inspect_content
 from sprawl.storage.files.segment import DamagedError, Segment
 from sprawl.storage.files.segments import MAX_OFFSET_DELTA
 from sprawl.storage.files.tombstones import WaitingTombstones
@@ -145,7 +145,7 @@ async def learn_keys(
     if header.is_control or not header.record_count or aborted.transaction_of(header) is not None:
         return
     try:
-        await look_inside(batch, header, lambda content: keys.note(content, header), in_thread)
+        await inspect_content(batch, header, lambda content: keys.note(content, header), in_thread)
     except TooLargeError:
         keys.left_some = True
 
@@ -155,9 +155,9 @@ async def compacted(
 ) -> Iterator[Buffer]:
     """Returns the bytes to write now. Raises `ProtocolError`."""
     left: Buffer | None = batch
-    if compactor.looks_into(header):
+    if compactor.must_read(header):
         try:
-            left = await look_inside(
+            left = await inspect_content(
                 batch, header, lambda content: compactor.compacted(batch, header, content), in_thread
             )
         except TooLargeError:

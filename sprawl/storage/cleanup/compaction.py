@@ -166,7 +166,7 @@ class Compactor:
         """Offsets of removed abort markers. The index must not list these transactions, or consumers would wait for
         the markers."""
 
-    def looks_into(self, header: BatchHeader) -> bool:
+    def must_read(self, header: BatchHeader) -> bool:
         """Returns True if `take` needs the result of `compacted`."""
         return (
             bool(header.record_count)

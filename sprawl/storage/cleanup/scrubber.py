@@ -23,7 +23,7 @@ from sprawl_protocol.errors import ApiError
 
 log_ = logging.getLogger("sprawl.storage.scrubber")
 
-_LOOK_SECONDS: Final = 60.0
+_POLL_SECONDS: Final = 60.0
 _AT_ONCE: Final = 64
 """Logs in one turn of the event loop, because each needs a look into the index: 2 ms."""
 
@@ -50,7 +50,7 @@ class Scrubber:
         if interval_ms < 0:
             await asyncio.Event().wait()
         while True:
-            await sleep(min(_LOOK_SECONDS, interval_ms / 1000))
+            await sleep(min(_POLL_SECONDS, interval_ms / 1000))
             async for log in in_turns(self._logs(), _AT_ONCE):
                 if self._clock.wall_ms() - log.index.scrubbed_ms() >= interval_ms:
                     await self.scrub(log)

@@ -34,14 +34,14 @@ def cost_of(header: BatchHeader) -> int:
     return header.size + _LIKE * min(header.record_count, FEW_RECORDS)
 
 
-async def look_inside(
+async def inspect_content(
     batch: memoryview,
     header: BatchHeader,
-    look: Callable[[memoryview], T],
+    inspector: Callable[[memoryview], T],
     in_thread: InThread,
     limit: int = MAX_DECOMPRESSED,
 ) -> T:
-    """Calls `look` with the batch's decompressed records. Raises the errors of `content_of` and of `look`."""
+    """Calls `inspector` with the batch's decompressed records. Raises the errors of `content_of` and of `inspector`."""
     if header.record_count <= FEW_RECORDS:
         try:
             content = content_of(batch, 0, header, _SMALL)
@@ -50,8 +50,8 @@ async def look_inside(
         else:
             if header.codec_number and len(content) > _LONG:
                 await sleep(0)
-            return look(content)
-    found: T = await in_thread(lambda: look(content_of(batch, 0, header, limit)))
+            return inspector(content)
+    found: T = await in_thread(lambda: inspector(content_of(batch, 0, header, limit)))
     return found
 
 
@@ -96,7 +96,7 @@ async def _search(
     if not header.record_count:
         return find(())  # compaction has left the offsets only
     try:
-        return await look_inside(batch, header, lambda content: find(_times(content, header)), in_thread)
+        return await inspect_content(batch, header, lambda content: find(_times(content, header)), in_thread)
     except ProtocolError as error:
         # The checksum is correct, so a producer wrote it like this: treat the whole batch as one record.
         log.warning("the batch at offset %d cannot be searched by time: %s", header.base_offset, error)

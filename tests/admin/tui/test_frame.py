@@ -115,7 +115,7 @@ async def test_markup_control_and_wide_characters_stay_text(cluster: Cluster) ->
 
 @pytest.mark.long
 async def test_twenty_alerts_take_one_line_each_and_leave_the_rest_visible(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("sprawl.node.collectors.watch.LOOK_SECONDS", 0.5)
+    monkeypatch.setattr("sprawl.node.collectors.watch.POLL_SECONDS", 0.5)
     rule = CORE_RULES["SprawlTooFewReplicas"]
     monkeypatch.setitem(CORE_RULES, rule.kind.name, replace(rule, kind=replace(rule.kind, after=0)))
     async with Cluster(1, in_memory=True, console=True) as cluster:

@@ -29,7 +29,7 @@ class Many(View):
     columns: ClassVar = PartitionsView.columns
 
     def __init__(self) -> None:
-        self.looks = 0
+        self.polls = 0
         self.rows = [self._row(at, 0) for at in range(PARTITIONS)]
 
     def _row(self, at: int, end: int) -> Row:
@@ -38,9 +38,9 @@ class Many(View):
         return Row(f"{topic}-{partition}", cells)
 
     async def fetch(self, access: ClusterAccess) -> ViewContent:
-        self.looks += 1
+        self.polls += 1
         for at in range(0, PARTITIONS, 100):
-            self.rows[at] = self._row(at, 1_000 * self.looks)
+            self.rows[at] = self._row(at, 1_000 * self.polls)
         return ViewContent(tuple(self.rows))
 
 

@@ -28,16 +28,16 @@ def client(client_id: str = "shop", host: str = "10.0.0.1") -> SimpleNamespace:
 
 
 def texts(harm: ClientHarm, now: float) -> list[str]:
-    return [f"{held.cause}; {held.step}" for conditions in harm.look(now, now).values() for held in conditions]
+    return [f"{held.cause}; {held.step}" for conditions in harm.poll(now, now).values() for held in conditions]
 
 
 def test_a_producer_for_each_record_is_named_although_its_client_id_counts_up() -> None:
     harm = ClientHarm()
-    for look in range(4):
+    for poll in range(4):
         for number in range(200):
-            harm.new_producer(client(f"producer-{look * 200 + number}"))
+            harm.new_producer(client(f"producer-{poll * 200 + number}"))
         harm.new_producer(client("innocent"))
-        named = texts(harm, look * 10)
+        named = texts(harm, poll * 10)
     assert [text.split(" in 5 minutes")[0] for text in named] == [
         "client producer-N (User:ann on 10.0.0.1) has taken 804 new producer ids"
     ]
@@ -48,29 +48,29 @@ def test_a_fleet_that_starts_does_no_harm() -> None:
     harm = ClientHarm()
     for _ in range(2000):
         harm.new_producer(client())
-    for look in range(30):
+    for poll in range(30):
         for host in range(500):
             harm.disconnected(client(host=f"10.0.1.{host}"))
-        assert not texts(harm, look * 10)
+        assert not texts(harm, poll * 10)
 
 
 @pytest.mark.parametrize(("code", "count"), [(ErrorCode.MESSAGE_TOO_LARGE, 1), (ErrorCode.NOT_ENOUGH_REPLICAS, 0)])
 def test_refusals_are_named_if_they_go_on_and_a_retry_does_not_help(code: ErrorCode, count: int) -> None:
     harm, named = ClientHarm(), []
-    for look in range(3):
+    for poll in range(3):
         assert not named
         harm.refused(client(), "photos", ApiError(code, "may quote the record"))
-        named = texts(harm, look * 60)
+        named = texts(harm, poll * 60)
     assert len(named) == count
     assert all("client shop" in text and "max.message.bytes" in text and "quote" not in text for text in named)
 
 
 def test_a_rolling_restart_fences_many_producers_without_harm() -> None:
     harm = ClientHarm()
-    for look in range(30):
-        for _ in range(6000 if look == 0 else 1):
-            harm.producer_refused(client(), f"job-{look}", ErrorCode.INVALID_PRODUCER_EPOCH)
-        assert not texts(harm, look * 10)
+    for poll in range(30):
+        for _ in range(6000 if poll == 0 else 1):
+            harm.producer_refused(client(), f"job-{poll}", ErrorCode.INVALID_PRODUCER_EPOCH)
+        assert not texts(harm, poll * 10)
 
 
 @pytest.mark.parametrize(
@@ -78,9 +78,9 @@ def test_a_rolling_restart_fences_many_producers_without_harm() -> None:
 )
 def test_lasting_refusals_of_a_coordinator_are_named_although_the_id_changes(code: ErrorCode, count: int) -> None:
     harm = ClientHarm()
-    for look in range(3):
-        harm.producer_refused(client(), f"job-{look}", code)
-        named = texts(harm, look * 10)
+    for poll in range(3):
+        harm.producer_refused(client(), f"job-{poll}", code)
+        named = texts(harm, poll * 10)
     assert len(named) == count
 
 

@@ -90,7 +90,7 @@ def test_the_total_of_batches_is_current_within_a_period():
 
 def test_the_alert_ignores_the_start_fires_at_once_and_does_not_flap():
     condition, holds = NodeOverloaded.new_condition(), []
-    for look, full in enumerate((2.0, 1.5, 0.95, 1.02, 0.85, 0.7)):
+    for poll, full in enumerate((2.0, 1.5, 0.95, 1.02, 0.85, 0.7)):
         load = SimpleNamespace(latest=NodeLoad(busy=1.0, cores=1.0, full=full), small_batches=None)
-        holds.append(bool(list(condition(node_with({"load": load, "services.runtime.clock.monotonic()": 10 * look})))))
+        holds.append(bool(list(condition(node_with({"load": load, "services.runtime.clock.monotonic()": 10 * poll})))))
     assert (holds, NodeOverloaded.kind.after) == ([False, False, False, True, True, False], 0)

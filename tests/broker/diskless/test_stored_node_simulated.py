@@ -246,7 +246,7 @@ def test_a_node_may_start_again_if_its_cache_is_damaged(monkeypatch: pytest.Monk
 
 @pytest.mark.long
 def test_a_node_that_slept_deletes_nothing_of_its_successor(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(stored_node, "_LOOK_SECONDS", 1000)  # a suspended machine's timers stand still
+    monkeypatch.setattr(stored_node, "_POLL_SECONDS", 1000)  # a suspended machine's timers stand still
 
     async def story(it: TieredWorld) -> None:
         await it.start(configs=TOPIC)

@@ -72,7 +72,7 @@ def test_thousand_idle_groups_cost_under_two_dollars_and_a_new_offset_reaches_th
 
 def test_unused_groups_rest_until_their_lag_can_change(monkeypatch):
     for module in (resting, consumer_lag):
-        monkeypatch.setattr(module, "OFFSETS_PER_LOOK", 2)
+        monkeypatch.setattr(module, "OFFSETS_PER_POLL", 2)
     monkeypatch.setattr(resting, "_ABANDONED_SECONDS", 20)
     built, note_services = [], OpenNode.note_services
     monkeypatch.setattr(
@@ -87,7 +87,7 @@ def test_unused_groups_rest_until_their_lag_can_change(monkeypatch):
         watch = Watch(member.node.metrics, member.machine.runtime, NodeConditions())
         watch.installed(*built)
 
-        async def look():
+        async def poll():
             """Returns the number of measured groups, and the lag of all."""
             await member.machine.run(watch.measure())
             assert sorted(verdict.group for verdict in watch.health.verdicts) == groups
@@ -95,13 +95,13 @@ def test_unused_groups_rest_until_their_lag_can_change(monkeypatch):
             assert dict(watch.lag._sums()) == {(group, TOPIC): lags[group].records for group in groups}
             return len(watch.lag.lags), sum(lag.records for lag in lags.values())
 
-        assert [await look() for _ in range(3)] == [(6, 0), (2, 0), (2, 0)]
+        assert [await poll() for _ in range(3)] == [(6, 0), (2, 0), (2, 0)]
         await produce(world, b"k", b"first")
-        assert [await look() for _ in range(2)] == [(6, 6), (6, 6)]
+        assert [await poll() for _ in range(2)] == [(6, 6), (6, 6)]
         await asyncio.sleep(20)
         await produce(world, b"k", b"second")
-        assert [await look() for _ in range(3)] == [(2, 8), (2, 10), (2, 12)]
+        assert [await poll() for _ in range(3)] == [(2, 8), (2, 10), (2, 12)]
         await commit(world, groups[-1:], 2)
-        assert await look() == (3, 10)
+        assert await poll() == (3, 10)
 
     tell(2, story)

@@ -473,7 +473,7 @@ def test_resources_with_settings_are_listed() -> None:
 
 @pytest.mark.parametrize(("setting", "looks"), [("min.insync.replicas", 60), ("log.retention.ms", 0)])
 def test_a_brokers_setting_is_changed_as_fast_with_many_topics(
-    monkeypatch: pytest.MonkeyPatch, setting: str, looks: int
+    monkeypatch: pytest.MonkeyPatch, setting: str, polls: int
 ) -> None:
     calls: Counter[str] = Counter()
 
@@ -494,7 +494,7 @@ def test_a_brokers_setting_is_changed_as_fast_with_many_topics(
 
     serve(run)
     assert calls["with_dynamic"] <= 4, "all settings of a node are parsed again each time"
-    assert calls["topic"] == looks, "only what decides on leaders is compared for each topic"
+    assert calls["topic"] == polls, "only what decides on leaders is compared for each topic"
 
 
 def test_other_tasks_run_while_many_topics_are_described() -> None:

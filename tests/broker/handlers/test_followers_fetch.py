@@ -50,16 +50,16 @@ class Looks:
 
 
 @pytest.fixture
-def looks(monkeypatch: pytest.MonkeyPatch) -> Looks:
+def polls(monkeypatch: pytest.MonkeyPatch) -> Looks:
     """Counts how often a fetch looks at its partitions."""
-    looks, look_at = Looks(), FollowerFetch.look_at
+    polls, examine = Looks(), FollowerFetch.examine
 
     def counted(fetch: FollowerFetch, wanted: Any) -> Any:
-        looks.count += 1
-        return look_at(fetch, wanted)
+        polls.count += 1
+        return examine(fetch, wanted)
 
-    monkeypatch.setattr(FollowerFetch, "look_at", counted)
-    return looks
+    monkeypatch.setattr(FollowerFetch, "examine", counted)
+    return polls
 
 
 class Follower:
@@ -125,7 +125,7 @@ class Follower:
         return {topic.topic_id: len(topic.partitions[0].records or b"") for topic in answer.responses}
 
 
-async def test_only_partitions_with_news_are_looked_at(tmp_path: Path, looks: Looks) -> None:
+async def test_only_partitions_with_news_are_looked_at(tmp_path: Path, polls: Looks) -> None:
     async with (
         partition(tmp_path / "a", (1, 2), (1, 2)) as a,
         partition(tmp_path / "b", (1, 2), (1, 2)) as b,
@@ -137,24 +137,24 @@ async def test_only_partitions_with_news_are_looked_at(tmp_path: Path, looks: Lo
         follower = Follower(handlers)
         assert await follower.fetch(dict.fromkeys(TOPICS, 0)) == dict.fromkeys(TOPICS, 0)
         assert await follower.fetch({}) == {}
-        looks.count = 0
+        polls.count = 0
 
         waiting = asyncio.ensure_future(follower.fetch({}, max_wait_ms=60_000))
         while not b.watchers:
             await asyncio.sleep(0)
-        assert looks.count == 0, "it has all there is"
+        assert polls.count == 0, "it has all there is"
         commit = send(b)
         (found,) = (await waiting).items()
         assert found[0] == TOPICS[1]
         assert found[1] > 0
-        assert looks.count == 1
+        assert polls.count == 1
 
         assert TOPICS[1] in await follower.fetch({TOPICS[1]: 1}), "the new high watermark"
         await commit.wait()
-        assert looks.count == 2
+        assert polls.count == 2
         for _ in range(5):
             assert await follower.fetch({}) == {}
-        assert looks.count == 2
+        assert polls.count == 2
 
 
 async def test_a_follower_that_has_everything_waits_without_a_task(tmp_path: Path) -> None:
@@ -237,28 +237,28 @@ def lead(epoch: int = 3, replicas: tuple[int, ...] = (1, 2), isr: tuple[int, ...
     ids=["new epoch", "not in sync", "no replica", "deleted", "damaged", "full", "closed", "appended"],
 )
 async def test_a_partition_is_looked_at_after_each_change(
-    happens: Callable[..., None], tmp_path: Path, looks: Looks
+    happens: Callable[..., None], tmp_path: Path, polls: Looks
 ) -> None:
     async with partition(tmp_path, (1, 2), (1, 2)) as led:
         follower = await up_to_date(led)
-        before = looks.count
+        before = polls.count
         await follower.fetch({})
-        assert looks.count == before
+        assert polls.count == before
         happens(led)
         led.log.write_pending()
         await follower.fetch({})
-        assert looks.count > before or follower.errors
+        assert polls.count > before or follower.errors
 
 
-async def test_a_follower_that_may_not_join_yet_costs_nothing_more(tmp_path: Path, looks: Looks) -> None:
+async def test_a_follower_that_may_not_join_yet_costs_nothing_more(tmp_path: Path, polls: Looks) -> None:
     """A broker that restarts with thousands of partitions has all their records long before it is unfenced."""
     async with partition(tmp_path, (1, 2), (1, 2)) as led:
         follower = await up_to_date(led)
         lead(isr=(1,))(led)
         await follower.fetch({})
-        before = looks.count
+        before = polls.count
         await follower.fetch({})
-        assert looks.count == before
+        assert polls.count == before
         assert led.replica.wanted_isr(10.0, lambda *_: True) == (1, FOLLOWER)
 
 

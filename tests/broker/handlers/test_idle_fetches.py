@@ -31,7 +31,7 @@ class Consumer:
     def __init__(self, partitions: list[Partition], *, thorough: bool = False) -> None:
         """`thorough`: the node looks all partitions up again for each answer."""
         self.access = Denying()
-        self.looks = 0
+        self.polls = 0
         """Partitions that were due, or named, at the arrival of requests."""
         self._thorough = thorough
         self._sessions = FetchSessions(10, 60.0, random.Random(1))
@@ -61,7 +61,7 @@ class Consumer:
         if session is not None:
             if self._thorough:
                 session.agree_on(None)
-            self.looks += len({*(due.place.partition for due in session.due), *self._changed})
+            self.polls += len({*(due.place.partition for due in session.due), *self._changed})
         return self._handlers.fetch(RequestContext(VERSION, "test", "", ANONYMOUS, "PLAINTEXT", 0), request)
 
     async def poll(self, max_wait_ms: int = 1, isolation_level: int = 0) -> FetchResponse:
@@ -113,7 +113,7 @@ async def test_idle_fetch_returns_the_same_as_full_check(tmp_path: Path, seed: i
             response = await short.poll(isolation_level=isolation_level)
             expected = await thorough.poll(isolation_level=isolation_level)
             assert sorted_encoding(response) == sorted_encoding(expected), f"step {step}"
-        assert short.looks < thorough.looks
+        assert short.polls < thorough.polls
 
 
 async def test_a_poll_costs_nothing_for_partitions_without_changes(tmp_path: Path) -> None:
@@ -121,10 +121,10 @@ async def test_a_poll_costs_nothing_for_partitions_without_changes(tmp_path: Pat
         consumer = Consumer(partitions)
         for _ in range(3):
             await consumer.poll()
-        before = consumer.looks
+        before = consumer.polls
         for _ in range(5):
             await consumer.poll()
-        assert consumer.looks == before
+        assert consumer.polls == before
 
 
 @pytest.mark.parametrize("at", [0, 1])

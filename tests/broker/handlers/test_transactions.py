@@ -225,8 +225,8 @@ async def test_two_phase_commit_is_refused() -> None:
 async def test_a_producer_that_is_fenced_again_and_again_is_named(step: str, restarts: int, count: int) -> None:
     async with TransactionCoordinating() as it:
         handlers, rival = Handlers(it), Handlers(it)
-        for look in range(6):
-            if look < restarts:
+        for poll in range(6):
+            if poll < restarts:
                 await handlers.init()
                 await rival.init()
                 if step == "add":
@@ -235,5 +235,5 @@ async def test_a_producer_that_is_fenced_again_and_again_is_named(step: str, res
                     await handlers.end(1)
                 else:
                     await handlers.init(producer_id=handlers.producer_id, producer_epoch=handlers.epoch)
-            named = handlers.harm.look(look * 10, 0)[HarmKind.REFUSED]
+            named = handlers.harm.poll(poll * 10, 0)[HarmKind.REFUSED]
         assert [condition.command for condition in named] == [f"sprawl-admin txn describe {ID}"] * count

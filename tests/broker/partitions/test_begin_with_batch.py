@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from sprawl.admin.kafka_logs import examine, look_into
+from sprawl.admin.kafka_logs import examine, scan_directories
 from sprawl.broker.partitions.fetcher import ReplicaFetcher, append_fetched, begin_with_batch
 from sprawl_protocol.records import Record, build_batch, stamp
 from tests.broker.partitions.test_partition import partition, send
@@ -30,6 +30,6 @@ async def test_a_follower_sets_committed_records_aside_before_it_cuts_them(tmp_p
         await eventually(lambda: replica.high_watermark == 3)
         await ReplicaFetcher._cut(None, replica, replica.leader_epoch, 1)
         assert replica.log.log_end_offset == 1
-    (aside,) = look_into(list(tmp_path.rglob("cut.*-stray"))).partitions
+    (aside,) = scan_directories(list(tmp_path.rglob("cut.*-stray"))).partitions
     content = examine(aside)
     assert (content.start, content.end, content.records, content.damage) == (1, 3, 2, None)

@@ -215,10 +215,10 @@ class Quiet(Leader):
 class CountingThrottle(ReplicationThrottle):
     """Is asked about each partition that the fetcher looks at."""
 
-    looks = 0
+    polls = 0
 
     def holds(self, partition: Partition) -> bool:
-        self.looks += 1
+        self.polls += 1
         return super().holds(partition)
 
 
@@ -231,7 +231,7 @@ async def test_a_fetch_costs_nothing_for_partitions_without_changes(tmp_path: Pa
         async with following(found, leader := Quiet(9, lambda: None), throttle):
             assert await asyncio.wait_for(leader.asked, 30) == 10
     assert [len(each.topics) for each in leader.requests] == [1] + 9 * [0]
-    assert throttle.looks == 1
+    assert throttle.polls == 1
 
 
 async def test_the_leader_is_told_of_a_log_start_that_retention_has_moved(tmp_path: Path) -> None:

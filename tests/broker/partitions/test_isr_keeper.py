@@ -171,22 +171,22 @@ async def test_a_follower_joins_once_its_broker_is_unfenced(tmp_path: Path) -> N
     """It need not fetch again, because its partition may be idle."""
     async with partition(tmp_path, (1, FOLLOWER), (1,), sprawl_durability="disk") as led:
         asked: asyncio.Future[None] = asyncio.get_running_loop().create_future()
-        looked, epochs = asyncio.Event(), {1: 1}
+        evaluated, epochs = asyncio.Event(), {1: 1}
 
         async def ask(_: AlterPartitionRequest) -> AlterPartitionResponse:
             asked.set_result(None)
             return AlterPartitionResponse()
 
         def epoch_of(broker: int) -> int | None:
-            looked.set()
+            evaluated.set()
             return epochs.get(broker)
 
         led.replica.fetched_by(FOLLOWER, BROKER_EPOCH, 0)
         keeper = IsrKeeper(1, list, ask, epoch_of, lag=1000.0)
         keeper.due(led.replica)
-        looked.clear()
+        evaluated.clear()
         running = asyncio.create_task(keeper.run())
-        await looked.wait()
+        await evaluated.wait()
         await asyncio.sleep(0)
         fenced = MetadataImage("cluster")
         keeper.image_changed(fenced, replace(fenced, offset=1))

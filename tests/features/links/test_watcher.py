@@ -84,19 +84,19 @@ async def test_a_look_without_news_proposes_nothing(monkeypatch: pytest.MonkeyPa
     watcher = LinkWatcher("old", source, controller, lambda: cluster.image, RealRuntime().clock)
     running = asyncio.create_task(watcher.run())
 
-    async def looks() -> int:
+    async def polls() -> int:
         """Waits for some looks, and returns the number of decisions in the last ones."""
         for _ in range(2):
-            before, until = decisions, watcher._looks + 4
-            while watcher._looks < until:
+            before, until = decisions, watcher._polls + 4
+            while watcher._polls < until:
                 await asyncio.sleep(0.001)
         return decisions - before
 
     async with asyncio.timeout(30):
-        assert await looks() == 0
+        assert await polls() == 0
         assert cluster.settings() == {"cleanup.policy": "delete", LINK: "old"}
         broker.cleanup = "compact"
-        assert await looks() == 0
+        assert await polls() == 0
         assert cluster.settings()["cleanup.policy"] == "compact"
     running.cancel()
 

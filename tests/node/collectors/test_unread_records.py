@@ -65,8 +65,8 @@ async def test_many_groups_are_asked_about_in_turn() -> None:
     ends = {UnreadPart("orders", 0, offset): 1000 for offset in range(1000)}
     await leader.unread.facts(ends, 0.0)
     assert (leader.questions, len(leader.reads)) == (300, 50)
-    for look in range(1, 20):
-        await leader.unread.facts(ends, look * 10.0)
+    for poll in range(1, 20):
+        await leader.unread.facts(ends, poll * 10.0)
     assert sorted(leader.reads) == list(range(1000))
 
 

@@ -72,7 +72,7 @@ async def test_the_verdict_follows_a_pause_and_a_resume_without_the_next_look(tm
     async def is_resumed():
         return not await is_paused()
 
-    monkeypatch.setattr("sprawl.node.collectors.watch.LOOK_SECONDS", 3600)
+    monkeypatch.setattr("sprawl.node.collectors.watch.POLL_SECONDS", 3600)
     async with asked(tmp_path) as api:
         await behind(api, 2)
         await ConsumerMember(api).join()

@@ -15,7 +15,7 @@ import pytest
 from sprawl.base.runtime.real import RealRuntime
 from sprawl.storage.cleanup import cleaner
 from sprawl.storage.cleanup.cleaner import CleanerSettings, due
-from sprawl.storage.files.large_batches import look_inside
+from sprawl.storage.files.large_batches import inspect_content
 from sprawl.storage.log.log import Log
 from sprawl.storage.manager import StorageSettings
 from sprawl_protocol.compression import Codec, TooLargeError
@@ -122,12 +122,12 @@ async def test_batches_of_many_records_are_compacted_too(disk: Disk, codec: Code
 async def test_a_batch_that_is_too_large_to_be_looked_into_stays_whole(
     disk: Disk, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    async def look(batch: memoryview, header: BatchHeader, *rest: Any) -> Any:
+    async def poll(batch: memoryview, header: BatchHeader, *rest: Any) -> Any:
         if header.base_offset == 2:
             raise TooLargeError
-        return await look_inside(batch, header, *rest)
+        return await inspect_content(batch, header, *rest)
 
-    monkeypatch.setattr(cleaner, "look_inside", look)
+    monkeypatch.setattr(cleaner, "inspect_content", poll)
     async with small(disk, delete_retention_ms="0") as log:
         put(log, [(b"a", b"1"), (b"b", b"1")])
         put(log, [(b"a", b"2"), (b"c", b"2"), (b"a", b"3")])

@@ -50,9 +50,9 @@ class MemoryLog:
             left: list[bytes] = []
             for batch in some:
                 view, header = memoryview(batch), read_header(batch)
-                looked = compactor.looks_into(header)
+                evaluated = compactor.must_read(header)
                 content = content_of(batch, 0, header)
-                compacted = compactor.compacted(view, header, content) if looked else view
+                compacted = compactor.compacted(view, header, content) if evaluated else view
                 left += [bytes(each) for each in compactor.take(view, header, compacted)]
             left += [bytes(each) for each in compactor.finish()]
             self.batches[at : at + run] = [*left, *[b""] * (len(some) - len(left))]

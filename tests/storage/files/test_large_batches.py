@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from sprawl.storage.files.large_batches import look_inside
+from sprawl.storage.files.large_batches import inspect_content
 from sprawl_protocol.compression import Codec
 from sprawl_protocol.records import Record, build_batch, read_header
 
@@ -32,5 +32,5 @@ async def test_only_large_batches_are_looked_into_in_a_thread(
         return work()
 
     batch = memoryview(build_batch([Record(0, 0, None, bytes(size))] * count, compression=codec))
-    assert await look_inside(batch, read_header(batch), len, thread) >= count * size
+    assert await inspect_content(batch, read_header(batch), len, thread) >= count * size
     assert asked == in_a_thread

@@ -109,13 +109,13 @@ def test_deleting_records_before_they_are_synced_does_not_damage_the_log() -> No
             log.start.advance(3)
             node.crash()
 
-        async def look() -> str | None:
+        async def poll() -> str | None:
             return (await opened(node, boots, "disk")).damaged
 
         with pytest.raises(NodeDownError):
             await node.run(delete())
         node.boot()
-        assert await node.run(look()) is None
+        assert await node.run(poll()) is None
 
     for seed in range(10):
         with Simulation(seed) as world:

@@ -186,7 +186,7 @@ def test_damage_marks_logs_until_they_are_repaired(machine, position, damaged):
         await machine.append_one_by_one(first, 2)
         await machine.append_one_by_one(second, 1)
 
-    async def look(*, repair):
+    async def poll(*, repair):
         logs = await machine.start(2, power_failed=True)
         states = [log.damaged is not None for log in logs]
         for log in logs:
@@ -200,7 +200,7 @@ def test_damage_marks_logs_until_they_are_repaired(machine, position, damaged):
     machine.node.disk.names.remove_tree(RECEIPTS)  # or they would name the logs of the damaged frame
     machine.flip_in_first_frame(position)
     for repair, expected in ((False, damaged), (True, damaged), (False, [False, False])):
-        assert machine.run(look(repair=repair)) == expected
+        assert machine.run(poll(repair=repair)) == expected
         machine.restart(power_failed=True)
 
 

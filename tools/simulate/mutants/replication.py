@@ -180,7 +180,7 @@ MUTANTS: Final = (
     ),
     Mutant(
         "read-of-the-uncommitted",
-        "sprawl.broker.handlers.fetch:ConsumerFetch.look_at",
+        "sprawl.broker.handlers.fetch:ConsumerFetch.examine",
         "else replica.high_watermark",
         "else partition.log.log_end_offset",
         kinds=(FaultKind.SPLIT,),

@@ -333,8 +333,8 @@ class FaultsStory(Story):
 
     async def _watch(self) -> None:
         while True:
-            self._invariants.look()
-            self._limping.look()
+            self._invariants.poll()
+            self._limping.poll()
             await asyncio.sleep(self.plan.tempo.looks if self._nemesis.lately() else _REST)
 
     async def _keep_running(self) -> None:

@@ -81,7 +81,7 @@ class RotationStory(Story):
         while not is_reached():
             waiting = {m.name: m.endings or m.node.start_step for m in self._members if m.node and not m.ready}
             assert self.simulation.now < deadline, f"{goal} takes more than {seconds:g} s: {waiting}"
-            self.stage.invariants.look()
+            self.stage.invariants.poll()
             await asyncio.sleep(0.25)
 
     async def finish(self) -> None:

@@ -57,7 +57,7 @@ class Deletions(Workload):
             group.create_task(self._producer.run())
             while True:
                 await asyncio.sleep(self._pause * 10 * self._runtime.rng.random())
-                await self._look(delete=True)
+                await self._scan(delete=True)
 
     async def check(self, losses: NamedLosses) -> None:
         if losses:
@@ -67,13 +67,13 @@ class Deletions(Workload):
         for value, offset in losses.kept_offsets(TOPIC, self._seen.journal).items():
             if offset >= self._most_requested and stored.get(offset) != value:
                 raise HistoryError(f"{TOPIC}: the record at offset {offset} is lost, and no client has deleted it")
-        while not await self._look(delete=False):
+        while not await self._scan(delete=False):
             await asyncio.sleep(PAUSE)
         offsets = [offset for offset in self._seen.acknowledged.values() if offset >= 0]
         if offsets != sorted(set(offsets)):
             raise HistoryError(f"{TOPIC}: an offset was used again after its record was deleted")
 
-    async def _look(self, *, delete: bool) -> bool:
+    async def _scan(self, *, delete: bool) -> bool:
         """Returns False if there was no answer. Raises `HistoryError`."""
         try:
             return await self._ask(delete=delete)

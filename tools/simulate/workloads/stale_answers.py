@@ -91,7 +91,7 @@ class StaleAnswers(Workload):
 
     async def _judge_coordinators(self, name: str, client: KafkaClient) -> None:
         for committer in self._offsets.committers:
-            self.answers += await committer.look(client)
+            self.answers += await committer.poll(client)
         await self._judge_epochs(name, client)
 
     async def _judge_present_ends(self, name: str, client: KafkaClient) -> None:

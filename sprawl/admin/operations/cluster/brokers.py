@@ -33,8 +33,8 @@ from sprawl_protocol.messages import (
     UnregisterBrokerResponse,
 )
 
-_LOOK_EVERY: Final = 0.5
-_STALLED_LOOKS: Final = 20
+_POLL_SECONDS: Final = 0.5
+_STALLED_POLLS: Final = 20
 """Looks without progress, after which the reason is looked for."""
 
 
@@ -67,18 +67,18 @@ async def drain(cluster: ClusterQueries, brokers: Sequence[int], watch: Callable
     placed = await check_drain(cluster, brokers)
     for broker in brokers:
         await _change(cluster, broker, {WEIGHT: "0"})
-    before, looks, obstacle = -1, 0, ""
+    before, polls, obstacle = -1, 0, ""
     while watch is not None:
         left = sum(replicas_on(placed, broker) for broker in brokers)
         if left != before:
-            before, looks, obstacle = left, 0, ""
-        elif looks % _STALLED_LOOKS == 0:
+            before, polls, obstacle = left, 0, ""
+        elif polls % _STALLED_POLLS == 0:
             obstacle = await _obstacle(cluster, max(brokers, key=partial(replicas_on, placed)), placed)
-        looks += 1
+        polls += 1
         watch(left, sum(led_by(placed, broker) for broker in brokers), obstacle)
         if not left:
             return
-        await sleep(_LOOK_EVERY)
+        await sleep(_POLL_SECONDS)
         placed = await cluster.patiently(lambda: layout(cluster), only_reads=True)
 
 

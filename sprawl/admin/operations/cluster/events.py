@@ -28,7 +28,7 @@ TOPIC: Final = "__sprawl_events"
 _SEARCHED: Final = 10_000
 """Number of latest events that a filter by kind searches."""
 _REMEMBERED: Final = 1000
-_LOOK_EVERY: Final = 1.0
+_POLL_SECONDS: Final = 1.0
 
 
 class EventRecord(NamedTuple):
@@ -56,7 +56,7 @@ async def read_events(
     while position is None:
         if not follow:
             return
-        await sleep(_LOOK_EVERY)
+        await sleep(_POLL_SECONDS)
         position = await _place(cluster, StartPosition())
     known: dict[str, None] = {}
     """Ids of the latest events. An event is written again if its first write was in doubt."""

@@ -59,33 +59,33 @@ async def examine(
     that is restarting does not answer.
     """
 
-    async def look() -> list[Finding]:
+    async def poll() -> list[Finding]:
         return diagnose(await facts_of(cluster), max_lag=max_lag)
 
-    return await _until_well(look, bad, seconds, checks)
+    return await _until_well(poll, bad, seconds, checks)
 
 
 async def examine_stop(cluster: ClusterQueries, place: Subject, seconds: float) -> list[Finding]:
     """Tells whether a machine or a rack may stop now. Waits for that for at most `seconds`. Raises as `examine`."""
 
-    async def look() -> list[Finding]:
+    async def poll() -> list[Finding]:
         facts = await facts_of(cluster, quick=True)
         if DoctorCheck.MACHINES in facts.unknown:
             return [finding for finding in diagnose(facts) if finding.check == DoctorCheck.MACHINES]
         brokers = members_of(place.type, place.name, facts.racks if place.type is SubjectType.RACK else facts.machines)
         return [judge_stop(facts, place, brokers)]
 
-    return await _until_well(look, (Level.CRITICAL, Level.UNKNOWN), seconds, CHECKS)
+    return await _until_well(poll, (Level.CRITICAL, Level.UNKNOWN), seconds, CHECKS)
 
 
 async def _until_well(
-    look: Callable[[], Awaitable[list[Finding]]], bad: Collection[Level], seconds: float, checks: Collection[str]
+    poll: Callable[[], Awaitable[list[Finding]]], bad: Collection[Level], seconds: float, checks: Collection[str]
 ) -> list[Finding]:
     loop = asyncio.get_running_loop()
     deadline = loop.time() + seconds
     while True:
         try:
-            findings = await look()
+            findings = await poll()
         except NoSuchPlaceError:
             raise
         except ClusterRefusedError:

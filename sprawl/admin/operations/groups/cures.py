@@ -25,7 +25,7 @@ from sprawl.base.config.topics import WAIT_BYTES, WAIT_FREE_PART, WAIT_GROUPS
 from sprawl.base.contract.cures import Cure, CuredPartition, CureKind, CurePlan
 from sprawl.cluster.metadata.own_settings import OwnTopicSettings
 
-_LOOK_SECONDS: Final = 0.5
+_POLL_SECONDS: Final = 0.5
 
 Rebalancing = Callable[[str | None], Awaitable[None]]
 """Starts a rebalance, after removing the member with this id."""
@@ -78,7 +78,7 @@ async def until_moving(cluster: ClusterQueries, group: str, offsets: Mapping[Par
             topic, index = still[0]
             message = f"the change is made, but {group} has not moved in {topic}-{index} within {seconds:g} s: "
             raise ClusterRefusedError(message + "restart its consumer, and read the consumer's log", UNHEALTHY)
-        await sleep(_LOOK_SECONDS)
+        await sleep(_POLL_SECONDS)
 
 
 async def _commits(cluster: ClusterQueries, group: str) -> dict[Partition, int]:

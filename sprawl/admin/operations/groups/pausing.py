@@ -30,7 +30,7 @@ RELEASE_SECONDS: Final = 60
 LIVE_SECONDS: Final = 2 * RELEASE_SECONDS
 """The pause of a live move ends by itself after this time, because its command may be killed."""
 _FAILOVER_MS: Final = 30_000
-_LOOK_SECONDS: Final = 0.25
+_POLL_SECONDS: Final = 0.25
 
 
 class PauseOrders(Protocol):
@@ -85,7 +85,7 @@ class GroupControl:
         deadline_ms = self._cluster.now_ms() + seconds * 1000
         status = await self._insist(partial(self._orders.pause, options))
         while not options.plan and status.pause and not status.stands_still and self._cluster.now_ms() < deadline_ms:
-            await sleep(_LOOK_SECONDS)
+            await sleep(_POLL_SECONDS)
             status = await self._insist(self._orders.status)
         return status
 
@@ -140,7 +140,7 @@ class GroupControl:
                 may_pass = problem.passing or problem.exit_code == UNREACHABLE
                 if not may_pass or self._cluster.now_ms() >= deadline_ms:
                     raise
-            await sleep(_LOOK_SECONDS)
+            await sleep(_POLL_SECONDS)
 
 
 def must_stand_still(status: PauseStatus, outcome: str) -> None:

@@ -51,7 +51,7 @@ class TableRows:
         """An empty `separator` is guessed."""
         self._warn = warn
         self._separators: Sequence[str] = (separator,) if separator else _SEPARATORS
-        self._next_look = _SAMPLE_LINES
+        self._next_poll = _SAMPLE_LINES
         """Size of the sample at which all its rows are compared."""
         self._sample: list[str] = []
         """The first lines, until the layout is known."""
@@ -72,8 +72,8 @@ class TableRows:
             line = ""
         self._sample.append(line)
         size = len(self._sample)
-        if size >= self._next_look and any(self._sample):
-            self._next_look = min(2 * size, _MAX_SAMPLE_LINES)
+        if size >= self._next_poll and any(self._sample):
+            self._next_poll = min(2 * size, _MAX_SAMPLE_LINES)
             yield from self._decide(by_all_rows=True, must=size >= _MAX_SAMPLE_LINES)
         elif size < _SAMPLE_LINES:
             yield from self._decide(by_all_rows=False, must=False)

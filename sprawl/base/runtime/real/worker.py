@@ -29,7 +29,7 @@ own, because sessions first share the CPU as equals (autogroups).
 _LOWEST: Final = 19
 _FIRST_TO_KILL: Final = "1000"
 """Makes Linux kill a worker, and not its node, when their container has no memory left."""
-_LOOK_MS: Final = 5
+_POLL_MS: Final = 5
 _LIBRARIES: Final = {
     "OMP_NUM_THREADS": "1",
     "OPENBLAS_NUM_THREADS": "1",
@@ -106,7 +106,7 @@ class WorkerProcess:
         that, because one call, such as `json.loads`, may take 400 MB while it holds the interpreter lock."""
         poll = select.poll()
         poll.register(answers, select.POLLIN)
-        while not poll.poll(_LOOK_MS):
+        while not poll.poll(_POLL_MS):
             try:
                 _, resident, of_files, *_ = map(int, Path(f"/proc/{self.pid}/statm").read_bytes().split())
             except OSError:

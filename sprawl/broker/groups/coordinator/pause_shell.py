@@ -32,7 +32,7 @@ from sprawl_protocol.errors import ApiError, ErrorCode
 
 log: Final = logging.getLogger("sprawl.groups.pause_shell")
 
-_LOOK_SECONDS: Final = 1.0
+_POLL_SECONDS: Final = 1.0
 STARTS_PER_WRITE: Final = 250
 _MAX_GROUP_ID_LENGTH: Final = 2000
 """The ID must fit into a note of `cluster/metadata/latest_limits.py`, as JSON."""
@@ -217,7 +217,7 @@ class GroupPauseShell:
                 await self._end_state_if_due(group_id)
             except ApiError as refusal:
                 log.warning("group %s: %s, but the group cannot follow yet; retrying: %s", group_id, reason, refusal)
-            await sleep(_LOOK_SECONDS)
+            await sleep(_POLL_SECONDS)
 
     async def _run_after_pause(self, group_id: str) -> None:
         timers = ResetTimers()
@@ -226,7 +226,7 @@ class GroupPauseShell:
                 await self._release_starts(group_id, timers)
             except ApiError as error:
                 log.warning("group %s: start offsets not released, retrying: %s", group_id, error)
-            await sleep(_LOOK_SECONDS)
+            await sleep(_POLL_SECONDS)
         del self._tasks[group_id]
 
     async def _end_state_if_due(self, group_id: str) -> None:

@@ -26,7 +26,7 @@ from sprawl_protocol.messages import OffsetFetchRequest, OffsetFetchRequestGroup
 
 log: Final = logging.getLogger("sprawl.groups.retention_waits")
 
-_LOOK_SECONDS: Final = 10.0
+_POLL_SECONDS: Final = 10.0
 _MAX_NAMED: Final = 10
 _FILLING: Final = WAIT_FREE_PART
 _RELIEVED: Final = 0.15
@@ -60,15 +60,15 @@ class RetentionWaits:
 
     async def run(self) -> None:
         while True:
-            await self.look()
-            await sleep(_LOOK_SECONDS)
+            await self.poll()
+            await sleep(_POLL_SECONDS)
 
-    async def look(self) -> None:
+    async def poll(self) -> None:
         former, self._waiting = self._waiting, [partition async for partition in in_turns(self._named_partitions())]
         for partition in set(former).difference(self._waiting):
             partition.log.waits_from = 0  # for the next setting, which may name other groups
         groups = {group for partition in self._waiting for group in partition.config.sprawl_retention_wait_groups}
-        self._look_at_disk()
+        self._check_disk()
         self._positions = {group: await self._positions_of(group) for group in sorted(groups)}
         async for partition in in_turns(self._waiting):
             place, config = (partition.topic_id, partition.index), partition.config
@@ -82,7 +82,7 @@ class RetentionWaits:
             if own.awaited_groups:
                 yield from filter(None, (self._find(topic.name, part.index) for part in topic.partitions))
 
-    def _look_at_disk(self) -> None:
+    def _check_disk(self) -> None:
         """Topics in the cloud tier go on waiting, because their records leave the disk anyway."""
         topics = sorted({partition.topic for partition in self._waiting if not partition.config.remote_storage_enable})
         try:

@@ -34,7 +34,7 @@ from sprawl.broker.groups.health.member_stays import MemberStays, slow_window
 from sprawl.broker.groups.health.progress import STILL_SECONDS, PartitionProgress, ReadingRates, TopicProgress
 from sprawl.broker.groups.health.symptom import FAULTS, TopicSymptom
 
-_LOOK_SECONDS: Final = 15.0
+_POLL_SECONDS: Final = 15.0
 """Time by which a look may notice a commit later than it happened."""
 REPEATED: Final = 3
 RESTART_SECONDS: Final = 600.0
@@ -346,7 +346,7 @@ class TopicCase:
     def _guess_at_records(self, kind: VerdictKind, evidence: str, parts: Sequence[PartitionProgress]) -> VerdictCause:
         suspects = self._suspects(kind, parts)
         stuck_at = self.now - min(part.still_for(self.now) for part in parts)
-        works = any(part.is_moving(self.now) and part.moves[-1] > stuck_at + _LOOK_SECONDS for part in self.partitions)
+        works = any(part.is_moving(self.now) and part.moves[-1] > stuck_at + _POLL_SECONDS for part in self.partitions)
         cause = f"{evidence}. A guess: "
         cause += "as other partitions move, " if works else "a system that its consumer needs is down, or "
         cause += f"the consumer fails at a record among {self._ranges(suspects)}"
@@ -457,7 +457,7 @@ class TopicCase:
         """Returns the times at which consumers have come and gone without progress in a partition.
 
         Monitoring tools ask for offsets as `assign()` does. They do not fetch, so the leader must have seen it too."""
-        since = self.now - part.still_for(self.now) - _LOOK_SECONDS
+        since = self.now - part.still_for(self.now) - _POLL_SECONDS
         if not self.facts.chooses_partitions:
             return [stay.ended for stay in self._stays.restarts(since)]
         fetches = 0 if part.lag.unread is None else part.lag.unread.starts
@@ -501,7 +501,7 @@ class TopicCase:
         """Returns True if a member may have got the partition lately, and prepares to read it."""
         allowed = _RESTORE_SECONDS if self.facts.is_streams else _START_SECONDS
         changed_at = self._stays.changed_at
-        return changed_at >= part.moved_at - _LOOK_SECONDS and self.now - changed_at < allowed
+        return changed_at >= part.moved_at - _POLL_SECONDS and self.now - changed_at < allowed
 
     def _stalled_at(self, parts: Sequence[PartitionProgress]) -> VerdictCause:
         lag, kind = parts[0].lag, VerdictKind.STALLED_PARTITION

@@ -27,7 +27,7 @@ from sprawl.base.contract.fields import with_fields
 from sprawl.base.runtime.turns import in_turns
 from sprawl.base.wire.client import ClientError
 from sprawl.broker.groups.coordinator.coordinator import GroupCoordinator, GroupListing
-from sprawl.broker.groups.health.resting import OFFSETS_PER_LOOK, RestingGroups, TopicEnds
+from sprawl.broker.groups.health.resting import OFFSETS_PER_POLL, RestingGroups, TopicEnds
 from sprawl.broker.groups.offsets import GroupOffsets
 from sprawl.broker.groups.share.group import ShareGroup
 from sprawl.broker.groups.subscription import SUBSCRIBING
@@ -139,7 +139,7 @@ class ConsumerLag:
             with contextlib.suppress(ApiError):  # moved away, or deleted, meanwhile
                 if not group.members and (offsets := await self._coordinator.offsets(group.group_id, stable=False)):
                     unused[group.group_id] = offsets
-        if sum(map(len, unused.values())) <= OFFSETS_PER_LOOK:
+        if sum(map(len, unused.values())) <= OFFSETS_PER_POLL:
             self._resting = RestingGroups()
             return await self.measure()
         known = self._cluster.image.topics

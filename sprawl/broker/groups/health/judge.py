@@ -30,7 +30,7 @@ from sprawl.broker.groups.history import GroupHistory, TopicHistory
 _MAX_CLIENTS: Final = 128
 _MAX_TOPICS: Final = 500
 """Limits of the stored history."""
-_TWO_LOOKS_SECONDS: Final = 20.0
+_TWO_POLLS_SECONDS: Final = 20.0
 _STILL_SECONDS: Final = 5.0
 
 
@@ -63,7 +63,7 @@ class GroupJudge:
         """The present consumers and some earlier ones, the latest last."""
         self._topics: dict[str, _TopicMemory] = {}
         self._began_at = inf
-        self._looked_at = -inf
+        self._polled_at = -inf
 
     def wants_positions(self, topic: str, lags: Sequence[PartitionLag]) -> bool:
         """Returns True if the next look needs the fetch positions of `clients`."""
@@ -98,7 +98,7 @@ class GroupJudge:
             topics = {name: memory.symptom.history for name, memory in islice(self._topics.items(), _MAX_TOPICS)}
             clients = tuple(self.clients)[-_MAX_CLIENTS:]
             self.history = GroupHistory(topics, clients, self.demand.pace, self.demand.wanted)
-        self._looked_at = facts.now
+        self._polled_at = facts.now
         return judgement
 
     def _note_clients(self, facts: GroupFacts) -> None:
@@ -161,7 +161,7 @@ class GroupJudge:
         latest = self.stays.latest
         if latest is None or facts.now - latest.ended > RESTART_SECONDS:
             return False
-        since = max(committed_at - _TWO_LOOKS_SECONDS, facts.now - REPEATED * RESTART_SECONDS)
+        since = max(committed_at - _TWO_POLLS_SECONDS, facts.now - REPEATED * RESTART_SECONDS)
         has_commit = any(lag.committed is not None for lag in facts.partitions.get(topic, ()))
         failures = [stay for stay in self.stays.restarts(since) if has_commit or not stay.has_left]
         failures += [stay for stay in self.stays.slow(facts.now) if stay.is_surely_slow and stay.ended >= since]
@@ -184,7 +184,7 @@ class GroupJudge:
 
     def _departure(self, memory: _TopicMemory, facts: GroupFacts) -> GroupMemberChange:
         stay = self.stays.latest
-        if stay is None or (facts.members and stay.ended < self._looked_at - SETTLING_SECONDS):
+        if stay is None or (facts.members and stay.ended < self._polled_at - SETTLING_SECONDS):
             return GroupMemberChange(MemberChangeKind.UNKNOWN, facts.wall_ms)
         if stay.has_left and 0 < 0.9 * stay.member.poll_seconds <= stay.ended - stay.began:
             stay.blames_poll |= _has_hung(memory, stay.member.poll_seconds, facts.now)
@@ -205,10 +205,10 @@ class GroupJudge:
 def _has_hung(memory: _TopicMemory, poll_seconds: float, now: float) -> bool:
     """Returns True if a member seems to have left by `max.poll.interval.ms`. librdkafka does not tell this reason, and
     fetches on until it leaves."""
-    minimum = max(poll_seconds - _TWO_LOOKS_SECONDS, _STILL_SECONDS)
+    minimum = max(poll_seconds - _TWO_POLLS_SECONDS, _STILL_SECONDS)
     parts = memory.progress.partitions.values()
     if any(part.lag.is_fetched for part in parts):
-        return minimum <= now - memory.positions.committed_at <= poll_seconds + _TWO_LOOKS_SECONDS
+        return minimum <= now - memory.positions.committed_at <= poll_seconds + _TWO_POLLS_SECONDS
     return min((part.still_for(now) for part in parts if part.lag.records), default=0.0) >= minimum
 
 

@@ -14,7 +14,7 @@ from uuid import UUID
 
 from sprawl.broker.groups.offsets import GroupOffsets
 
-OFFSETS_PER_LOOK: Final = 2000
+OFFSETS_PER_POLL: Final = 2000
 """Offsets of resting groups in one measurement. They take less than a tenth of a second."""
 _ABANDONED_SECONDS: Final = 3600.0
 
@@ -59,7 +59,7 @@ class RestingGroups:
         for name, offsets in without_members.items():
             self._unused.setdefault(name, _UnusedGroup(offsets.last_commit, now))
         self._measuring = {}
-        quiet, room = set(), OFFSETS_PER_LOOK
+        quiet, room = set(), OFFSETS_PER_POLL
         for name, group in self._unused.items():
             topics = [ends.get(topic, TopicEnds(None, ())) for topic in without_members[name].topics()]
             if group.may_rest(topics, now):

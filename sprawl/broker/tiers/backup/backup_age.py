@@ -82,17 +82,17 @@ class BackupAges:
         self._interval = interval
         self._arrivals: dict[Partition, tuple[int, ArrivalTimes]] = {}
         """With the leader epoch in which they were noted."""
-        self._looked = clock.monotonic()
+        self._checked_at = clock.monotonic()
         self.disputed: set[TopicIdPartition] = set()
         """Partitions whose leader has other records than the tier, and so uploads nothing."""
 
     async def run(self) -> None:
         """Ends with the node."""
         while True:
-            await self.look()
+            await self.poll()
             await sleep(self._interval)
 
-    async def look(self) -> None:
+    async def poll(self) -> None:
         began, led = self._clock.monotonic(), dict[Partition, tuple[int, ArrivalTimes]]()
         oldest, unknown, left_out, covered = (0.0, _OWN_STATE), "", set[str](), set[UUID]()
         async for partition in in_turns(self._partitions()):
@@ -110,13 +110,13 @@ class BackupAges:
                 unknown = f"the bucket lacks records of {partition} that are older than its leadership"
             elif age > oldest[0]:
                 oldest = age, str(partition)
-        self._arrivals, self._looked, self.covered = led, began, frozenset(covered)
+        self._arrivals, self._checked_at, self.covered = led, began, frozenset(covered)
         self._records = NodeBackup(*oldest, unknown, self.target_seconds, tuple(sorted(left_out)))
 
     def of_node(self, state_age: float) -> NodeBackup:
         """`state_age`: seconds since metadata, schemas and offsets were written; negative if they never were."""
         records = self._records
-        age = records.age_seconds + self._clock.monotonic() - self._looked
+        age = records.age_seconds + self._clock.monotonic() - self._checked_at
         if state_age < 0:
             return replace(records, age_seconds=age, unknown="no backup was written since the node's start")
         if state_age > age:
@@ -144,7 +144,7 @@ class BackupAges:
             return known
         epoch, start = log.epochs.entries[-1] if log.epochs.entries else (-1, 0)
         first_own = start if epoch == partition.leader_epoch else log.log_end_offset
-        return partition.leader_epoch, ArrivalTimes(first_own, self._looked)
+        return partition.leader_epoch, ArrivalTimes(first_own, self._checked_at)
 
     def _uploaded(self, partition: Partition) -> int:
         catalog = self._catalogs[partition.topic_id, partition.index]

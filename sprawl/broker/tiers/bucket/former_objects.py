@@ -38,9 +38,9 @@ log = logging.getLogger("sprawl.tiers.former_objects")
 _INHERITED: Final = "recoveries/{}/inherited.json"
 _PAGES: Final = "recoveries/{}/pages.json"
 _RELEASED: Final = "recoveries/{}/released"
-_LOOK_SECONDS: Final = 10.0
-_LOOKS_PER_LIST: Final = 360
-_OBJECTS_PER_LOOK: Final = 30
+_POLL_SECONDS: Final = 10.0
+_POLLS_PER_LIST: Final = 360
+_OBJECTS_PER_POLL: Final = 30
 """A large bucket is listed less often: ten requests an hour on average."""
 IsUsed = Callable[[SegmentName], Awaitable[bool]]
 _StoredPages = list[tuple[TopicIdPartition, list[TierSegment]]]
@@ -129,15 +129,15 @@ class FormerObjects:
         self, is_controller: Callable[[], bool], names: Callable[[], Mapping[UUID, str]], is_used: IsUsed
     ) -> None:
         """Keeps `listed` up to date on the controller, for the doctor. Ends with the node."""
-        looks = 0
+        polls = 0
         while True:
-            await sleep(_LOOK_SECONDS)
+            await sleep(_POLL_SECONDS)
             try:
                 if not is_controller() or (self.listed and await self._is_released(self.recovery_id())):
-                    self.listed, looks = [], -1
-                elif looks % max(_LOOKS_PER_LIST, self._objects_listed // _OBJECTS_PER_LOOK) == 0:
-                    self.listed, looks = await self.summary(names(), is_used, whole=False), 0
-                looks += 1
+                    self.listed, polls = [], -1
+                elif polls % max(_POLLS_PER_LIST, self._objects_listed // _OBJECTS_PER_POLL) == 0:
+                    self.listed, polls = await self.summary(names(), is_used, whole=False), 0
+                polls += 1
             except StoreError as problem:
                 log.warning("objects of the former cluster not listed, retrying: %s", problem)
 

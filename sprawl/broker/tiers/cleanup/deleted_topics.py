@@ -29,7 +29,7 @@ from sprawl_protocol.errors import ApiError
 log = logging.getLogger("sprawl.tiers.deleted_topics")
 
 _ERRORS: Final = (StoreError, ApiError, ClientError, TimeoutError)
-_LOOKS: Final = 8
+_POLLS: Final = 8
 """Number of looks at the catalogs in a grace time. The store is listed once in that time."""
 
 
@@ -46,13 +46,13 @@ class DeletedTopics:
 
     async def run(self) -> None:
         """Ends with the node."""
-        looks = 0
+        polls = 0
         while True:
-            await sleep(self._grace_ms / 1000 / _LOOKS)
-            looks += 1
+            await sleep(self._grace_ms / 1000 / _POLLS)
+            polls += 1
             try:
                 await self._collect_topics()
-                if looks % _LOOKS == 0:
+                if polls % _POLLS == 0:
                     await self._orphaned_objects.clean_up()
             except _ERRORS as problem:
                 log.warning("cloud tier: cleanup not finished, retrying: %s", str(problem) or repr(problem))

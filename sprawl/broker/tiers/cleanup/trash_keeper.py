@@ -64,13 +64,13 @@ class TrashKeeper:
         """Ends with the node."""
         while True:
             try:
-                await self._look()
+                await self._scan()
             except (StoreError, ApiError) as problem:
                 self.bytes_by_topic = None
                 log.warning("cloud tier: trash not emptied, retrying: %s", problem)
             await sleep(min(max(self._bucket.delete_grace_ms / 1000, _MIN_SECONDS), _MAX_SECONDS))
 
-    async def _look(self) -> None:
+    async def _scan(self) -> None:
         led = {
             (partition.topic_id, partition.index): partition
             async for partition in in_turns(self._partitions())

@@ -200,7 +200,7 @@ class TierFetching:
             return
         for number in wanted:
             coming: asyncio.Future[Content] = asyncio.get_running_loop().create_future()
-            coming.add_done_callback(_look_at)
+            coming.add_done_callback(_examine)
             self._coming[(manifest.segment.id, number)] = coming
         self._spawn(self._fetch(key, manifest, wanted))
 
@@ -251,7 +251,7 @@ class TierFetching:
         task = asyncio.create_task(work)
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
-        task.add_done_callback(_look_at)
+        task.add_done_callback(_examine)
         return task
 
 
@@ -260,7 +260,7 @@ def _cut(data: Content, size: int) -> list[tuple[Content, int]]:
     return [(piece := data[at : at + size], crc32c(piece)) for at in range(0, len(data), size)]
 
 
-def _look_at(done: asyncio.Future[Any]) -> None:
+def _examine(done: asyncio.Future[Any]) -> None:
     """Marks the error as seen, because all readers may have stopped waiting."""
     if not done.cancelled():
         problem = done.exception()

@@ -213,13 +213,13 @@ class TieredRecords:
             if coming is not None and not self._fetching.has(coming.segment, 0):
                 self._fetching.ahead(self._key, coming, 0, _AHEAD)
 
-    async def _having(self, manifest: Manifest, look: Callable[[Chunks], R], ahead: int = 0) -> R:
-        """Fetches chunks until `look` has all that it needs, and returns its result. Raises `StoreError`,
+    async def _having(self, manifest: Manifest, poll: Callable[[Chunks], R], ahead: int = 0) -> R:
+        """Fetches chunks until `poll` has all that it needs, and returns its result. Raises `StoreError`,
         `BadSegment`."""
         held: dict[int, Content] = {}
         while True:
             try:
-                return look(held.get)
+                return poll(held.get)
             except Missing as missing:
                 number = missing.number
             held[number] = await self._fetching.chunk(self._key, manifest, number, ahead)

@@ -57,7 +57,7 @@ class Mirroring:
     async def run(self) -> None:
         """Ends with the node."""
         async with asyncio.TaskGroup() as tasks:
-            tasks.create_task(self._look())
+            tasks.create_task(self._scan())
             for _ in range(_AT_ONCE):
                 tasks.create_task(self._work())
 
@@ -78,7 +78,7 @@ class Mirroring:
 
     # -- what is there --------------------------------------------------------------------------------------
 
-    async def _look(self) -> None:
+    async def _scan(self) -> None:
         failures = 0
         while True:
             try:

@@ -79,7 +79,7 @@ _STOP_RECORD_SECONDS: Final = 1.0
 _AT_ONCE_AT_STOP: Final = 64
 """Partitions at a time. Fewer of them upload, the others sync or wait."""
 _STABLE_SECONDS: Final = 1.0
-_LOOK_SECONDS: Final = 0.02
+_POLL_SECONDS: Final = 0.02
 """A stopping node waits for open transactions and for replicas, and looks that often."""
 
 
@@ -499,7 +499,7 @@ class Archiver:
         while self._active_end is not None and not self._is_stable(self._active_end):
             if self._clock.monotonic() >= deadline:
                 break
-            await sleep(_LOOK_SECONDS)
+            await sleep(_POLL_SECONDS)
         uploaded = self._catalog.end_offset
         async with self._dependencies.slots:
             while self._leads(epoch) and (part := await self._next_part(uploaded)) is not None:
@@ -635,12 +635,12 @@ class Archivers:
         """Ends with the node."""
         try:
             while True:
-                self.look()
+                self.poll()
                 await sleep(self._interval)
         finally:
             await cancel_all([*self._rounds.values(), *self._deletions.values()])
 
-    def look(self) -> None:
+    def poll(self) -> None:
         led = {
             (partition.topic_id, partition.index): partition for partition in self._partitions() if partition.leading
         }
@@ -664,7 +664,7 @@ class Archivers:
         first."""
         self._is_stopping = True
         await cancel_all([*self._rounds.values(), *self._deletions.values()])
-        self.look()
+        self.poll()
         sizes = {archiver: archiver.waiting_bytes async for archiver in in_turns(list(self._archivers.values()))}
         stored = {archiver: list[TierSegment]() for archiver in sorted(sizes, key=sizes.__getitem__) if sizes[archiver]}
         await _each_within(_STOP_UPLOAD_SECONDS, stored, Archiver.store_rest)

@@ -274,7 +274,7 @@ class Backups:
         image, began = self._quorum.image, self._runtime.clock.monotonic()
         try:
             await self._bucket.confirm()
-            there = await self._look_what_is_there()
+            there = await self._list_existing()
             try:
                 await self._write_schemas()
             except BadBackup as problem:  # keeps no other section from being written
@@ -319,7 +319,7 @@ class Backups:
             self._schemas_are_quick = False
             log.warning("new schemas are not in the backup yet, retrying: %s", str(problem) or "the store is slow")
 
-    async def _look_what_is_there(self) -> set[str]:
+    async def _list_existing(self) -> set[str]:
         """Returns the names of the sections there. A section that is missing will be put again."""
         there = {listed.key async for listed in list_all(self._store, f"{BACKUP}{self._cluster_id}/")}
         for name in [name for name in self._put if section_key(self._cluster_id, name) not in there]:

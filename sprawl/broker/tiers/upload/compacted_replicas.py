@@ -51,9 +51,9 @@ class CompactedReplicas:
         """Ends with the node."""
         while True:
             await sleep(min(max(pause(), _MIN_PAUSE), _LONGEST_PAUSE))
-            await self._look()
+            await self._scan()
 
-    async def _look(self) -> None:
+    async def _scan(self) -> None:
         """Reads the leader's offset first. A follower that loses its disk after its answer then copies a clean log."""
         own = {
             (partition, partition.leader_epoch): _compacted_until(partition)

@@ -116,7 +116,7 @@ class TierCompaction:
         self._pace = Pace(lambda: settings().bytes_per_second)
         self._run: _CompactionRun | None = None
         self._failures: dict[TopicIdPartition, int] = {}
-        self._look_again: dict[TopicIdPartition, float] = {}
+        self._recheck: dict[TopicIdPartition, float] = {}
 
     def due(self, partition: Partition, catalog: Catalog) -> bool:
         """Returns True if `step` has work. Called often."""
@@ -128,9 +128,9 @@ class TierCompaction:
         key = (partition.topic_id, partition.index)
         if self._run is not None and now - self._run.stepped < _ABANDONED:
             return self._run.key == key
-        if config.remote_log_copy_disable or self._look_again.get(key, 0.0) > now:
+        if config.remote_log_copy_disable or self._recheck.get(key, 0.0) > now:
             return False
-        self._look_again[key] = now + self._settings().backoff
+        self._recheck[key] = now + self._settings().backoff
         now_ms, on_disks = self._runtime.clock.wall_ms(), self._compacted_on_disks(partition)
         until = dirty_until(partition, catalog, now_ms, self._unwritten(partition.log))
         if until is None:
@@ -151,7 +151,7 @@ class TierCompaction:
 
     def keep(self, led: Container[TopicIdPartition]) -> None:
         """Forgets partitions that were deleted, or that other nodes lead now."""
-        self._look_again = {key: time for key, time in self._look_again.items() if key in led}
+        self._recheck = {key: time for key, time in self._recheck.items() if key in led}
         self._failures = {key: count for key, count in self._failures.items() if key in led}
         self._waiting = {key: waiting for key, waiting in self._waiting.items() if key in led}
 
@@ -172,7 +172,7 @@ class TierCompaction:
         except BaseException as problem:
             self._run = None
             self._failures[run.key] = self._failures.get(run.key, 0) + 1
-            self._look_again[run.key] = run.stepped + retry_seconds(self._failures[run.key])
+            self._recheck[run.key] = run.stepped + retry_seconds(self._failures[run.key])
             if isinstance(problem, ProtocolError):
                 raise BadSegment(f"{partition} cannot be compacted in the tier: {problem}") from problem
             raise

@@ -120,7 +120,7 @@ class Uploads:
         await self._bucket.confirm()
         name = object_name(partition.topic_id, partition.index, segment)
         builder = ManifestBuilder(segment.base_offset, segment.end_offset, self.chunk_bytes, segment.epochs, aborted)
-        info = await self._bucket.store.put_stream(name + LOG, self._looked_at(pieces, builder), if_absent=True)
+        info = await self._bucket.store.put_stream(name + LOG, self._inspected(pieces, builder), if_absent=True)
         manifest = builder.finish(self._origin(partition, leader_epoch), segment, producers)
         if info.size != manifest.segment.size or info.crc32c not in (None, manifest.crc32c):
             raise BadSegment(f"the store has other bytes of {name + LOG}: {info.size} of {manifest.segment.size}")
@@ -167,13 +167,13 @@ class Uploads:
             self._runtime.clock.agreed_ms(),
         )
 
-    async def _looked_at(self, pieces: AsyncIterator[Buffer], builder: ManifestBuilder) -> AsyncIterator[Buffer]:
-        def look(piece: Buffer) -> None:
+    async def _inspected(self, pieces: AsyncIterator[Buffer], builder: ManifestBuilder) -> AsyncIterator[Buffer]:
+        def inspect_piece(piece: Buffer) -> None:
             for at in range(0, len(piece), self.chunk_bytes):
                 builder.feed(memoryview(piece)[at : at + self.chunk_bytes])
 
         async for piece in pieces:
-            await self._runtime.in_thread(partial(look, piece))
+            await self._runtime.in_thread(partial(inspect_piece, piece))
             yield piece
 
     async def _pieces(self, part: ClosedPart) -> AsyncIterator[Buffer]:

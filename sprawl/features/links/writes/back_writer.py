@@ -157,7 +157,7 @@ class BackWriter:
                         if written.broker < 0:
                             written.problem = str(problem)
                     self._due.set()
-                await self._look()
+                await self._scan()
                 await sleep(_PAUSE)
                 await set_within(self._due, _EVERY)
         finally:
@@ -214,7 +214,7 @@ class BackWriter:
                 written.problem = "the partition has no leader there"
                 self._due.set()
 
-    async def _look(self) -> None:
+    async def _scan(self) -> None:
         """Asks for the ends of the partitions that have nothing in flight, and resumes those with a new end."""
         idle = {
             written.place: written

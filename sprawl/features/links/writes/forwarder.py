@@ -145,7 +145,7 @@ class WriteForwarder:
             while newest in queue.in_flight:
                 await self._answered.wait()
 
-    def look_again(self) -> None:
+    def recheck(self) -> None:
         """Partitions may have begun new leader epochs."""
         if self._mirrors:
             self._due.set()

@@ -115,7 +115,7 @@ class LakeTable:
         self.location = location
         self._runtime = runtime
         self._newest: TableVersion | None = None
-        self._looked = 0.0
+        self._checked_at = 0.0
         self._known = {} if known is None else known
         self.snapshot_age_ms = SNAPSHOT_AGE_MS
         """Age at which snapshots leave."""
@@ -124,7 +124,7 @@ class LakeTable:
 
     async def newest(self) -> TableVersion | None:
         """Returns None if there is no table yet. Raises `StoreError`."""
-        self._looked = self._runtime.clock.monotonic()
+        self._checked_at = self._runtime.clock.monotonic()
         number = max(await self._hint(), 0 if self._newest is None else self._newest.number)
         version = self._newest
         if version is None or version.number != number:
@@ -237,7 +237,7 @@ class LakeTable:
     async def add(self, base: TableVersion, change: TableChange) -> TableVersion | None:
         """Returns the next version after `base`; None if another writer was quicker. Raises `StoreError`."""
         version = await self._changed(base, change)
-        in_time = self._runtime.clock.monotonic() - self._looked < _ATTEMPT_SECONDS
+        in_time = self._runtime.clock.monotonic() - self._checked_at < _ATTEMPT_SECONDS
         return version if in_time and await self._add(version) else None
 
     async def _changed(self, base: TableVersion, change: TableChange) -> TableVersion:

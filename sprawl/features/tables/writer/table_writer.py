@@ -64,7 +64,7 @@ _LONG_PAUSE: Final = 2.0
 """Seconds between attempts after which errors are news. New partitions and moved leaders cause some for a moment."""
 _CLEAN_EVERY: Final = 3600.0
 _HOUR_MS: Final = 3_600_000
-_LOOK_AGAIN: Final = 30.0
+_RECHECK_SECONDS: Final = 30.0
 """Seconds between looks for new partitions."""
 
 
@@ -153,7 +153,7 @@ class TableWriter:
         self._fatal = FatalRecords()
         self._batch = UnwrittenBatch({}, 0.0)
         self._hurry = asyncio.Event()
-        self._look_at = -math.inf
+        self._next_check = -math.inf
         """Time of the next look for new partitions."""
         self._registry_problem = ""
         """The last one that was logged."""
@@ -181,7 +181,7 @@ class TableWriter:
         await self._reader.refresh()
         ends = await self._reader.ends()
         if ends.keys() - self._batch.positions.keys():
-            self._look_at = -math.inf
+            self._next_check = -math.inf
         done = asyncio.get_running_loop().create_future()
         self._schedule.add_query(done, ends)
         self._hurry.set()
@@ -220,7 +220,7 @@ class TableWriter:
             return False
         ends = await self._reader.ends() if once else {}
         self._erase_ends = None
-        self._look_at = -math.inf
+        self._next_check = -math.inf
         while True:
             batch, now = self._batch, self._clock.monotonic()
             all_read = once and has_reached(batch.positions, ends)
@@ -243,12 +243,12 @@ class TableWriter:
             self._answer(base.positions if batch.has_news else batch.positions)
             if all_read:
                 return True
-            if now >= self._look_at:
+            if now >= self._next_check:
                 await self._reader.refresh()
                 batch.positions = await self._reader.starts(batch.positions)
                 if not batch.rows:
                     await self._show(batch.positions)
-                self._look_at = now + _LOOK_AGAIN
+                self._next_check = now + _RECHECK_SECONDS
                 if self._versions is not None and await self._tell_schemas(await self._versions.news()):
                     base = await self._files.renew(topic, base)
                     if base is None:

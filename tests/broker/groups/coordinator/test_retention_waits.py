@@ -27,7 +27,7 @@ class Stage:
 
     async def start_after_retention(self) -> int:
         log = self.services.records.partitions.find("orders", 0).log
-        await self.services.groups.retention_waits.look()
+        await self.services.groups.retention_waits.poll()
         await self.services.logs.retention.apply(log, self.world.runtime.clock.wall_ms())
         return log.log_start_offset
 

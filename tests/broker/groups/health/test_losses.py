@@ -49,7 +49,7 @@ class StoppedGroup:
 
     async def compact(self) -> None:
         await self.write(99)
-        await self.services.groups.retention_waits.look()
+        await self.services.groups.retention_waits.poll()
         log = self.services.records.partitions.find("orders", 0).log
         log.roll()
         assert await self.services.records.cleaner.clean(due(log, log.log_end_offset, self.session.now_ms()))

@@ -27,8 +27,8 @@ from tools.simulated_runtime import Simulation
 def test_each_segment_is_looked_at_once_in_an_interval_however_often_it_is_asked() -> None:
     for id_ in ("a", "b", "c0ffee"):
         for step in (1, 7, 100, 1000):
-            looks = [now for now in range(5000, 15_000, step) if is_due(id_, now, now + step, 1000)]
-            assert len(looks) == 10
+            polls = [now for now in range(5000, 15_000, step) if is_due(id_, now, now + step, 1000)]
+            assert len(polls) == 10
     moments = {next(now for now in range(1000) if is_due(str(id_), now, now + 1, 1000)) for id_ in range(100)}
     assert len(moments) > 80, "not all at once"
 

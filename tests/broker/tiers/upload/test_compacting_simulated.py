@@ -155,7 +155,7 @@ def test_tombstones_of_a_backed_up_topic_wait_for_an_absent_replica_and_then_exp
         ),
         Mutant(
             "silence counts",
-            "sprawl.broker.tiers.upload.compacted_replicas:CompactedReplicas._look",
+            "sprawl.broker.tiers.upload.compacted_replicas:CompactedReplicas._scan",
             "else 0",
             "else own[term]",
         ),
