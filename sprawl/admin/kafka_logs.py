@@ -28,7 +28,7 @@ from crc32c import crc32c
 
 from sprawl.admin.operations.errors import CONFLICT, NOT_FOUND, ClusterRefusedError
 from sprawl.cluster.metadata.image import INTERNAL_TOPICS, METADATA_TOPIC
-from sprawl.storage.files.damage_notes import RECORDS_LOST
+from sprawl.storage.files.damage_markers import RECORDS_LOST
 from sprawl.storage.files.segment import file_name
 from sprawl.storage.wal.generation import GENERATION_BYTES, GENERATION_PREFIX
 from sprawl.storage.wal.write_ahead_frames import StoredEntry, WalSegmentContents, WalSegmentName, read_wal_segments

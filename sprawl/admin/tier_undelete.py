@@ -15,15 +15,15 @@ from sprawl.admin.session import run_or_raise
 from sprawl.admin.target import Target
 from sprawl.base.objects.store import ObjectStore
 from sprawl.base.security.name_protection import OVERRIDE
-from sprawl.broker.tiers.bucket.trash import TrashNote
+from sprawl.broker.tiers.bucket.trash import TrashMarker
 from sprawl.broker.tiers.restore.trash_reading import trashed_batches
 from sprawl.storage.files.segment import file_name
 from sprawl_protocol.errors import ProtocolError
 
 
-def notes_of_topic(
-    notes: Iterable[TrashNote], topic: str, partitions: Collection[int], reason: str | None
-) -> list[TrashNote]:
+def markers_of_topic(
+    notes: Iterable[TrashMarker], topic: str, partitions: Collection[int], reason: str | None
+) -> list[TrashMarker]:
     """`topic`: a name or an id. Raises `ClusterRefusedError`."""
     wanted = [
         note
@@ -48,7 +48,7 @@ def notes_of_topic(
 
 
 def check_protection(
-    target: Target, notes: Collection[TrashNote], name: str, *, drop_protection: bool, is_plan: bool
+    target: Target, notes: Collection[TrashMarker], name: str, *, drop_protection: bool, is_plan: bool
 ) -> list[str]:
     """Returns warnings. Raises `ClusterRefusedError` if the records would lose masks or ACLs under the new `name`.
 
@@ -68,7 +68,7 @@ def check_protection(
         raise
 
 
-def offsets_in(notes: Iterable[TrashNote]) -> dict[int, list[range]]:
+def offsets_in(notes: Iterable[TrashMarker]) -> dict[int, list[range]]:
     """Returns the unbroken ranges of offsets of each partition. Leaves out segments without a manifest."""
     ranges = defaultdict[int, list[range]](list)
     for note in sorted(notes, key=attrgetter("partition", "base_offset")):
@@ -83,12 +83,12 @@ def offsets_in(notes: Iterable[TrashNote]) -> dict[int, list[range]]:
 
 
 async def download(
-    store: ObjectStore, notes: Iterable[TrashNote], directory: Path, copied: Callable[[int], None]
+    store: ObjectStore, notes: Iterable[TrashMarker], directory: Path, copied: Callable[[int], None]
 ) -> tuple[KafkaPartition, ...]:
     """Copies all partitions first, because their time may end during the import.
 
     Raises `StoreError`, `OSError`, `ClusterRefusedError`."""
-    by_partition = defaultdict[int, list[TrashNote]](list)
+    by_partition = defaultdict[int, list[TrashMarker]](list)
     for note in notes:
         by_partition[note.partition].append(note)
     logs = []

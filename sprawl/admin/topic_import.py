@@ -291,7 +291,7 @@ def offsets_in(directories: Collection[Path]) -> GroupOffsets:
                     value = None if record.value is None else bytes(record.value)
                     commit = decode(bytes(record.key or b""), value)
                     if isinstance(commit, OffsetRecord):
-                        _note(found.setdefault(commit.group_id, {}), commit)
+                        _observe(found.setdefault(commit.group_id, {}), commit)
         except (OSError, KafkaLogError, ProtocolError) as problem:
             raise ClusterRefusedError(f"{log.path}: {problem}") from None
     return {group: offsets for group, offsets in found.items() if offsets}
@@ -318,7 +318,7 @@ def _longest_offsets_logs(directories: Collection[Path]) -> list[tuple[KafkaPart
     return list(longest.values())
 
 
-def _note(offsets: dict[Partition, int], commit: OffsetRecord) -> None:
+def _observe(offsets: dict[Partition, int], commit: OffsetRecord) -> None:
     place = commit.topic, commit.partition
     if commit.committed is None:
         offsets.pop(place, None)

@@ -85,7 +85,7 @@ class TrafficDropWatch:
         async for topic_id in in_turns(chosen, _TOPICS_PER_TURN):
             traffic = topics[topic_id] = self._topics.get(topic_id) or UsualTraffic(TrafficPast())
             if topic_id in ends:
-                traffic.note(minute, ends[topic_id])
+                traffic.observe(minute, ends[topic_id])
             if services.quorum.leading and (shortfall := traffic.shortfall()):
                 drops.append(_drop(image.topics_by_id[topic_id].name, levels[topic_id], shortfall))
         self._topics = topics

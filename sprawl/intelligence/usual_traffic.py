@@ -77,12 +77,12 @@ class UsualTraffic:
     def past(self) -> TrafficPast:
         return TrafficPast(self._slot, self._counts.tobytes(), self._lowest_ratios, self._longest_pauses)
 
-    def note(self, minute: int, end: int) -> None:
+    def observe(self, minute: int, end: int) -> None:
         """Takes the sum of all log ends at the start of a minute. A minute without a call is unknown, not empty."""
         if end < self.end or minute < self._minute:  # lost records, or a corrected clock
             self._end_at_slot = None
         elif minute == self._minute + 1:
-            self._note_minute(minute // _DAY_MINUTES, end - self.end)
+            self._observe_minute(minute // _DAY_MINUTES, end - self.end)
         self._minute, self.end = minute, end
         if minute % _SLOT_MINUTES == 0:
             self._close_slot(minute // _SLOT_MINUTES)
@@ -98,7 +98,7 @@ class UsualTraffic:
         is_unusual = usual >= _MIN_RECORDS and pause > 2 * max(self._longest_pauses.values(), default=0)
         return TrafficShortfall(pause, 0, usual, None) if is_unusual else None
 
-    def _note_minute(self, day: int, records: int) -> None:
+    def _observe_minute(self, day: int, records: int) -> None:
         if not records:
             self._pause_minutes += 1
             return

@@ -56,7 +56,7 @@ from sprawl.cluster.metadata.records import MetadataRecord
 from sprawl.cluster.metadata.settings import ClusterSettings
 from sprawl.cluster.metadata.voters import Address, state_in
 from sprawl.cluster.raft.bootstrap import Bootstrap
-from sprawl.cluster.raft.last_contact import note_contacts
+from sprawl.cluster.raft.last_contact import save_contacts
 from sprawl.cluster.raft.metadata_log import MetadataLog, metadata_topic_config
 from sprawl.cluster.raft.quorum import MetadataQuorum, QuorumDependencies
 from sprawl.cluster.raft.replica import SnapshotPolicy
@@ -380,7 +380,7 @@ class BrokerNode:
         quorum = await self._start_quorum(directory, network, logs)
         await network.recovery_guard.before_serving(network.peers)
         self._run(network.recovery_guard.run(network.peers), "the search for other recoveries")
-        self._run(note_contacts(quorum, self._runtime, self._config.data_dir), "the note of the last contact")
+        self._run(save_contacts(quorum, self._runtime, self._config.data_dir), "the note of the last contact")
         return quorum
 
     def _build_services(

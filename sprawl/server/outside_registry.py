@@ -18,7 +18,7 @@ from sprawl.base.schemas.errors import RegistryError
 from sprawl.base.schemas.registry import RegistryUrl, ask_first, first_answer, is_passing, subjects_in
 from sprawl.base.schemas.settings import registry_settings
 from sprawl.base.security.access import Authorizer, Operation, Requester
-from sprawl.broker.registry.audited_changes import NoteAct, audit_change
+from sprawl.broker.registry.audited_changes import RecordAudit, audit_change
 from sprawl.broker.registry.refusals import RegistryRefusal, no_schema
 from sprawl.broker.registry.subject_access import SubjectAccess
 
@@ -46,8 +46,8 @@ _ASSOCIATIONS: Final = re.compile(r"/associations/resources/-/(?!\.+$)([\w.-]+)"
 
 
 class OutsideRegistry:
-    def __init__(self, url: str, runtime: Runtime, authorizer: Authorizer, note_act: NoteAct) -> None:
-        self._note_act = note_act
+    def __init__(self, url: str, runtime: Runtime, authorizer: Authorizer, record_act: RecordAudit) -> None:
+        self._record_act = record_act
         settings = registry_settings({"schema.registry.url": url})
         assert settings is not None, "the start has checked the address"
         self._addresses = [RegistryUrl(url, settings, runtime) for url in settings.urls]
@@ -76,7 +76,7 @@ class OutsideRegistry:
         if path in _LISTS and status == 200:
             found = [each for each in found if access.allows(Operation.DESCRIBE, _subject_of(each))]
         answer = RestResponse(status, json.dumps(found))
-        audit_change(self._note_act, requester, request, answer)
+        audit_change(self._record_act, requester, request, answer)
         return answer
 
     async def _subjects_of(self, path: str, query: str) -> list[str]:

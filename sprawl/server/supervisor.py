@@ -150,7 +150,7 @@ class Supervisor:
             self._stop.set()
             self._manager.stopping()
 
-    def _note_start(self, member: BrokerConfig, *, ready: bool) -> None:
+    def _record_start(self, member: BrokerConfig, *, ready: bool) -> None:
         """Reports readiness when no node is starting. A node that cannot start must not take the others with it."""
         self._starting.discard(member.id)
         self._has_served |= ready
@@ -165,7 +165,7 @@ class Supervisor:
             began = loop.time()
             with closing(NodeStatusPipe(self._watchdog)) as status:
                 code = await self._once(member, status)
-            self._note_start(member, ready=False)
+            self._record_start(member, ready=False)
             if self._stop.is_set():
                 # A signal that arrives before the node handles it ends the process, which has changed nothing by then.
                 return code in (0, -signal.SIGTERM)
@@ -207,7 +207,7 @@ class Supervisor:
             return 1
         assert node.stdin is not None and node.stdout is not None, "both are pipes"
         log.debug("%s is process %d", name, node.pid)
-        status.watch(lambda: self._note_start(member, ready=True), lambda: self._kill_hung(node, member))
+        status.watch(lambda: self._record_start(member, ready=True), lambda: self._kill_hung(node, member))
         relaying = asyncio.create_task(self._relay(node.stdout, f"{name} | ".encode()))
         try:
             node.stdin.write(handover(member))

@@ -31,7 +31,7 @@ from sprawl.base.runtime.pauses import set_within
 from sprawl.base.runtime.tasks import cancel_all, restarting, side_by_side
 from sprawl.base.runtime.turns import TURN
 from sprawl.storage.cleanup.log_retention import LogRetention, RetentionLimits
-from sprawl.storage.files.damage_notes import lost_records, was_damage_found
+from sprawl.storage.files.damage_markers import lost_records, was_damage_found
 from sprawl.storage.files.directories import (
     DELETED,
     METADATA_FILE,
@@ -45,8 +45,8 @@ from sprawl.storage.files.directories import (
 )
 from sprawl.storage.files.disk_work import DiskWork
 from sprawl.storage.files.index import IndexStore, LogIndex, log_id
-from sprawl.storage.files.kept_logs import KEPT, bring_back, find_kept_logs, is_whole, remove_kept, write_note
-from sprawl.storage.files.log_start_file import begin_reset, noted_start, noted_tier_start
+from sprawl.storage.files.kept_logs import KEPT, bring_back, find_kept_logs, is_whole, remove_kept, write_marker
+from sprawl.storage.files.log_start_file import begin_reset, saved_start, saved_tier_start
 from sprawl.storage.files.reserve import DiskReserve
 from sprawl.storage.files.segments import Segments
 from sprawl.storage.log.log import Log
@@ -257,7 +257,7 @@ class LogManager:
             full=self._short_of_room.is_set(),
             make_room=self._give_up_reserve,
             may_use_reserve=may_use_reserve,
-            in_trouble=self._note_trouble,
+            in_trouble=self._record_trouble,
             place=place,
             write_ahead=self._write_ahead,
         )
@@ -265,7 +265,7 @@ class LogManager:
         if found.read_bytes:
             log.checkpoints.store(may_wait=True)  # or a node that dies again and again reads more at each start
         if log.damaged is not None or was_damage_found(self._files, path):
-            log.damage.update_notes()
+            log.damage.update_markers()
         self._logs[key] = log
         if log.full:
             self._full[log] = None
@@ -305,11 +305,11 @@ class LogManager:
         if lost is not None:
             log_.error("%s: %s; refusing new records until it is repaired", path, lost)
             found.damaged = lost
-        noted = noted_start(self._files, path)
+        recorded = saved_start(self._files, path)
         if not found.segments:
-            return found, noted
-        first, tiered = found.segments[0].base_offset, noted_tier_start(self._files, path)
-        start, end = max(noted, first if tiered is None else min(tiered, first)), found.segments[-1].next_offset
+            return found, recorded
+        first, tiered = found.segments[0].base_offset, saved_tier_start(self._files, path)
+        start, end = max(recorded, first if tiered is None else min(tiered, first)), found.segments[-1].next_offset
         if start <= end:
             return found, start
         if found.damaged is None and config.durability is not Durability.FSYNC:
@@ -359,7 +359,7 @@ class LogManager:
             await log.generation.void()
             log.index.write(log.checkpoints.high_watermark_changes())
             kept = KeptLog(log.topic_id, log.partition, log.last_epoch, log.log_end_offset, log.size_bytes)
-            await self._disk.run(lambda: write_note(self._files, log.directory, kept))
+            await self._disk.run(lambda: write_marker(self._files, log.directory, kept))
         except (ApiError, OSError) as problem:
             log_.warning("%s: this replica of the deleted topic is not kept: %s", log, problem)
             await self.delete(log, may_return=True)
@@ -463,7 +463,7 @@ class LogManager:
         self._removals.add(task)
         task.add_done_callback(self._removals.discard)
 
-    def _note_trouble(self, log: Log) -> None:
+    def _record_trouble(self, log: Log) -> None:
         if log.failed is None:
             self._full[log] = None
         elif not self.failed.done():
@@ -654,9 +654,9 @@ class LogManager:
         await self._store.close()
         self._store = None
         if in_order:
-            await self._disk.run(self._note_ends, {name: end for name, end in ends.items() if end is not None})
+            await self._disk.run(self._observe_ends, {name: end for name, end in ends.items() if end is not None})
 
-    def _note_ends(self, ends: dict[str, int]) -> None:
+    def _observe_ends(self, ends: dict[str, int]) -> None:
         try:
             self._files.write_atomic(f"{self.directory}/{_CLEAN_SHUTDOWN}", json.dumps(ends).encode())
         except OSError as error:
@@ -685,11 +685,11 @@ def _take_ends(files: FileSystem, root: str) -> dict[str, int]:
     path = f"{root}/{_CLEAN_SHUTDOWN}"
     if not files.exists(path):
         return {}
-    noted = files.read_bytes(path)
+    recorded = files.read_bytes(path)
     files.remove(path)
     files.sync_dir(root)
     try:
-        found = json.loads(noted)
+        found = json.loads(recorded)
     except ValueError:
         return {}
     return {name: end for name, end in found.items() if type(end) is int} if isinstance(found, dict) else {}

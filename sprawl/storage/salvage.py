@@ -11,10 +11,10 @@ from dataclasses import dataclass
 from typing import Final
 
 from sprawl.base.runtime import Buffer, FileSystem, Runtime
-from sprawl.storage.files.damage_notes import forget_damage, lost_records, only_replicas_epoch
+from sprawl.storage.files.damage_markers import forget_damage, lost_records, only_replicas_epoch
 from sprawl.storage.files.directories import PartitionDirectory, partition_directories
 from sprawl.storage.files.index import IndexStore, LogIndex, log_id
-from sprawl.storage.files.log_start_file import noted_start
+from sprawl.storage.files.log_start_file import saved_start
 from sprawl.storage.files.segment import base_offsets_in, file_name, size_at
 from sprawl.storage.files.segments import MAX_OFFSET_DELTA
 from sprawl.storage.manager import INDEX_DIRECTORY
@@ -73,7 +73,7 @@ class _LogSalvage:
         self._files = files
         self._log = log
         self._newest_epoch = newest_epoch
-        self._min_end = max(stable_end, noted_start(files, log.path))
+        self._min_end = max(stable_end, saved_start(files, log.path))
         self._epoch = 0
         """Leader epoch of the last intact batch."""
         self._due = 0
@@ -85,7 +85,7 @@ class _LogSalvage:
         files, directory = self._files, self._log.path
         bases = base_offsets_in(files, directory)
         if not bases:
-            self._lost.append(range(noted_start(files, directory), self._min_end))
+            self._lost.append(range(saved_start(files, directory), self._min_end))
             self._may_lack_end = True
             bases = [self._min_end]
         for base, following in zip(bases, [*bases[1:], None], strict=True):

@@ -159,7 +159,7 @@ class Faults:
             if request.API_KEY == ApiKey.METADATA:
                 proceed = self._learning(proceed)
             elif request.API_KEY == ApiKey.FETCH and context.peer is None:
-                proceed = self._noting_session(node, request, proceed)
+                proceed = self._tracking_session(node, request, proceed)
             if not self._ordered or context.peer is not None or context.client_id == CONTROL:
                 return proceed(context, request)
             fault = self._match(node, context, request)
@@ -178,7 +178,7 @@ class Faults:
 
         return lambda context, request: learn(proceed(context, request))
 
-    def _noting_session(self, node: int, request: Any, proceed: Proceed) -> Proceed:
+    def _tracking_session(self, node: int, request: Any, proceed: Proceed) -> Proceed:
         """Records the topics of a Fetch session that begins, and those that are added to one."""
         if request.session_epoch < 0 or (request.session_epoch and not request.topics):
             return proceed

@@ -129,18 +129,18 @@ class KillableNetwork(RealNetwork):
         tls: ssl.SSLContext | None = None,
         preamble: Preamble | None = None,
     ) -> ListeningSocket:
-        def noted(make: ProtocolFactory = factory) -> asyncio.BaseProtocol:
+        def recorded(make: ProtocolFactory = factory) -> asyncio.BaseProtocol:
             protocol = make()
             if isinstance(protocol, Connection):
                 self._incoming.add(protocol)
             return protocol
 
-        async def noted_after(read: Preamble, accepted: AcceptedSocket) -> ProtocolFactory:
-            return partial(noted, await read(accepted))
+        async def tracked_after(read: Preamble, accepted: AcceptedSocket) -> ProtocolFactory:
+            return partial(recorded, await read(accepted))
 
         self._life.check()
-        noting = None if preamble is None else partial(noted_after, preamble)
-        listener = await super().listen(noted, host, port, backlog=backlog, tls=tls, preamble=noting)
+        tracking = None if preamble is None else partial(tracked_after, preamble)
+        listener = await super().listen(recorded, host, port, backlog=backlog, tls=tls, preamble=tracking)
         self._listeners.append(listener)
         return listener
 

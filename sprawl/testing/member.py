@@ -394,7 +394,7 @@ class _NodeRun:
 
     async def _live(self) -> None:
         node = BrokerNode(self._config, self._runtime, INSTALLED_FEATURES)
-        node.on_built(self._note_services)
+        node.on_built(self._observe_services)
         node.intercept(self._faults.standing_before(self._config.node_id))
         http = None
         if self._console:
@@ -423,7 +423,7 @@ class _NodeRun:
         self._registry, port = await serve_registry(self._built_services(), self._runtime, host, port)
         return port
 
-    def _note_services(self, services: Services, *_: object) -> None:
+    def _observe_services(self, services: Services, *_: object) -> None:
         self._services = services
 
     def _die(self) -> None:

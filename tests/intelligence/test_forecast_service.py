@@ -52,7 +52,7 @@ class Topic:
         return bytes(build_batch([Record(0, 0, None, value, [])], base_offset=offset))
 
 
-def noted() -> Callable[[bytes], bytes]:
+def recorded() -> Callable[[bytes], bytes]:
     """The forecaster, which dies when it is asked for the second time what will come."""
     forecaster = Forecaster()
 

@@ -85,7 +85,7 @@ def test_reports_are_outdated_for_two_minutes_after_moves() -> None:
 
 def test_the_death_of_a_node_is_not_blamed_on_a_plan():
     watch = after_a_plan()
-    watch.note_nodes({1, 2, 3})
+    watch.observe_nodes({1, 2, 3})
     assert watch.checked_plan == "first"
-    watch.note_nodes({1, 2})
+    watch.observe_nodes({1, 2})
     assert not any(watch.sample([node(1.0, 70)]) for _ in range(20))

@@ -20,7 +20,7 @@ def reports(traffic, first, minutes, rate):
     """Returns the minutes with a shortfall, counted from `first`."""
     reported = []
     for minute in range(first, first + minutes):
-        traffic.note(minute, traffic.end + int(rate(minute)))
+        traffic.observe(minute, traffic.end + int(rate(minute)))
         if traffic.shortfall():
             reported.append(minute - first)
     return reported

@@ -37,11 +37,11 @@ class SyncWatch:
         self._is_in_thread = False
         start, in_thread = starting.start, SimulatedRuntime.in_thread
 
-        async def noted_start(node):
+        async def saved_start(node):
             await start(node)
             self._started.add(node._runtime._process)
 
-        monkeypatch.setattr(starting, "start", noted_start)
+        monkeypatch.setattr(starting, "start", saved_start)
         monkeypatch.setattr(SimulatedRuntime, "in_thread", lambda runtime, work: in_thread(runtime, self._marked(work)))
         for owner, name in BLOCKING:
             monkeypatch.setattr(owner, name, self._counted(getattr(owner, name)))

@@ -30,13 +30,13 @@ def test_past_traffic_outlives_each_node_in_turn(topic: str | None) -> None:
         await eventually(lambda: all(TOPIC in quorum_of(member).image.topics for member in members))
         end = monitoring_of(members[0]).traffic_sums.sampled_until()
         for member in members:
-            monitoring_of(member).history.note_traffic(end - 60_000, {TOPIC: (0, 0, 0)})
-            monitoring_of(member).history.note_traffic(end, {TOPIC: (60_000 * member.node_id, 0, 60_000)})
+            monitoring_of(member).history.record_traffic(end - 60_000, {TOPIC: (0, 0, 0)})
+            monitoring_of(member).history.record_traffic(end, {TOPIC: (60_000 * member.node_id, 0, 60_000)})
         query = TrafficQuery(topic, [end - 120_000, end - 60_000, end])
         expected = [None, pytest.approx((6, 0, 3))]
         for dying, asked in zip(members, (members[2], *members[:2]), strict=True):
             sums = monitoring_of(asked).traffic_sums
-            sums.note_shown(TOPIC)
+            sums.mark_shown(TOPIC)
             await asked.machine.run(sums.keep())
             dying.kill()
             assert await asked.machine.run(sums.rates(query, None)) == (expected, [dying.node_id])

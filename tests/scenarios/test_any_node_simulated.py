@@ -130,11 +130,11 @@ def relayed(monkeypatch: pytest.MonkeyPatch) -> list[Any]:
     requests: list[Any] = []
     ask = NodeRelays.ask
 
-    def noting(relays: NodeRelays, node: int, context: Any, request: Any, *rest: Any) -> None:
+    def tracking(relays: NodeRelays, node: int, context: Any, request: Any, *rest: Any) -> None:
         requests.append(request)
         ask(relays, node, context, request, *rest)
 
-    monkeypatch.setattr(NodeRelays, "ask", noting)
+    monkeypatch.setattr(NodeRelays, "ask", tracking)
     return requests
 
 

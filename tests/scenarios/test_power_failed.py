@@ -9,10 +9,10 @@ from tools.simulated_runtime import Simulation
 
 
 @pytest.mark.parametrize(("noted", "failed"), [("now", False), ("before", True), (None, True)])
-def test_a_machine_that_was_down_is_known_by_its_boot_id(noted: str | None, failed: bool) -> None:
+def test_a_machine_that_was_down_is_known_by_its_boot_id(recorded: str | None, failed: bool) -> None:
     with Simulation(1) as world:
         runtime = world.node("a").runtime
         state = runtime.open_state("/node.sqlite")
-        if noted is not None:
-            state[_BOOT_ID] = runtime.boot_id if noted == "now" else noted
+        if recorded is not None:
+            state[_BOOT_ID] = runtime.boot_id if recorded == "now" else recorded
         assert power_failed(state, runtime) is failed

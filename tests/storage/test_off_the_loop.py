@@ -52,11 +52,11 @@ async def test_checkpoints_of_many_logs_let_others_in_between(disk: Disk, monkey
             await asyncio.sleep(0)
 
     async with disk.manager() as manager:
-        noted: list[int] = []
+        recorded: list[int] = []
         for index in range(4):
             log = await manager.open(UUID(int=7), "orders", index, config())
-            monkeypatch.setattr(type(log.checkpoints), "store", lambda *_, **__: noted.append(turns))
+            monkeypatch.setattr(type(log.checkpoints), "store", lambda *_, **__: recorded.append(turns))
         beside = asyncio.create_task(others())
         await manager.checkpoint(in_background=True)
         beside.cancel()
-        assert len(set(noted)) == 4, "in no turn more than one"
+        assert len(set(recorded)) == 4, "in no turn more than one"

@@ -188,7 +188,7 @@ def test_the_longest_time_without_an_acknowledgement_is_told() -> None:
 
 def test_journals_come_back_from_their_files(tmp_path: Path) -> None:
     journal = Journal(tmp_path, "one", {"kind": "reader"})
-    journal.note("poll", [(0, 1, 2)])
+    journal.observe("poll", [(0, 1, 2)])
     journal.close()
     (tmp_path / "two.jsonl").write_text("")
     with (tmp_path / "one.jsonl").open("a") as file:

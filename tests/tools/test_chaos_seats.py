@@ -41,9 +41,9 @@ class Table:
         self.told: list[str] = []
         self.journals = directory / "journals"
         self.journals.mkdir()
-        self.seat = Seat(_MEMBER, self.journals, itertools.count(1), self._note, patience=_PATIENCE)
+        self.seat = Seat(_MEMBER, self.journals, itertools.count(1), self._observe, patience=_PATIENCE)
 
-    def _note(self, what: str, /, **details: object) -> None:
+    def _observe(self, what: str, /, **details: object) -> None:
         self.told.append(f"{what}: {details['client']}")
 
     def main_thread(self) -> int:

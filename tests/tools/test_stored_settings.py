@@ -21,6 +21,6 @@ from tools.stored_settings import trespasses
 )
 def test_only_an_owner_may(source):
     owners = defaultdict(lambda: ["sprawl/cluster/metadata/*"])
-    assert not list(trespasses("sprawl/cluster/metadata/notes.py", source, owners))
+    assert not list(trespasses("sprawl/cluster/metadata/metadata_map.py", source, owners))
     [line] = trespasses("sprawl/server/api/topics.py", f"\n{source}", owners)
     assert line.startswith("sprawl/server/api/topics.py:2 ")

@@ -100,7 +100,7 @@ class ChaosCluster:
                 code = None if node.number in self._down else node.ended_by_itself()
                 if code is not None:
                     self.died.append(f"node {node.number} ended by itself with {code}; its log is {node.log_path}")
-                    self._timeline.note("ended by itself", node=node.number, exit=code)
+                    self._timeline.observe("ended by itself", node=node.number, exit=code)
                     node.start()
 
     def stop(self) -> list[str]:

@@ -154,7 +154,7 @@ class Run:
 
     def _begin(self) -> None:
         plan = self.plan
-        self.timeline.note("start", nodes=plan.nodes, seed=plan.seed, isolated=plan.isolated)
+        self.timeline.observe("start", nodes=plan.nodes, seed=plan.seed, isolated=plan.isolated)
         if self.store is not None:
             self.store.start()
         self.cluster.start()
@@ -169,14 +169,14 @@ class Run:
         _, wrong = waited([self._idle_clients, self._observer.out_of_sync], _FIRST_RECORDS, self._scan)
         if wrong:
             raise RuntimeError(f"before any harm: {'; '.join(wrong)}")
-        self.timeline.note("clients run")
+        self.timeline.observe("clients run")
 
     def _rounds(self) -> None:
         rounds = max(1, round(self.plan.seconds / self.plan.round_seconds))
         length = self.plan.seconds / rounds
         for self.round in range(1, rounds + 1):
             self.stage = "harm"
-            self.timeline.note("round", number=self.round, of=rounds, seconds=round(length))
+            self.timeline.observe("round", number=self.round, of=rounds, seconds=round(length))
             self.nemesis.act()
             end = time.monotonic() + length
             while time.monotonic() < end:
@@ -184,7 +184,7 @@ class Run:
                 self._scan()
             self.stage = "peace"
             self.nemesis.rest()
-            self.timeline.note("peace")
+            self.timeline.observe("peace")
             if not self._settle():
                 break
 
@@ -202,7 +202,7 @@ class Run:
         if wrong:
             self._wrong(f"round {self.round}: {seconds:.0f} s after the last fault: {'; '.join(wrong[:6])}")
             return False
-        self.timeline.note("all is well", after=round(seconds, 1))
+        self.timeline.observe("all is well", after=round(seconds, 1))
         return True
 
     def _finish(self) -> None:
@@ -242,7 +242,7 @@ class Run:
         self.outcome.gaps = judged.gaps
         if self.outcome.problems:
             self.cluster.keep_disks()
-        self.timeline.note("end", problems=len(self.outcome.problems))
+        self.timeline.observe("end", problems=len(self.outcome.problems))
         self.timeline.close()
 
     # -- what it asks -----------------------------------------------------------------------------------------
@@ -253,7 +253,7 @@ class Run:
             program.check()
 
     def _wrong(self, problem: str) -> None:
-        self.timeline.note("wrong", problem=problem)
+        self.timeline.observe("wrong", problem=problem)
         self.outcome.problems.append(problem)
 
     def _idle_clients(self) -> list[str]:
@@ -271,7 +271,7 @@ class Run:
         if not done.stdout.strip():
             return [f"the tier cannot be verified: {done.stderr.strip()[-300:]}"]
         told = json.loads(done.stdout)
-        self.timeline.note("tier", segments=told["segments"], bytes=told["bytes"], findings=len(told["findings"]))
+        self.timeline.observe("tier", segments=told["segments"], bytes=told["bytes"], findings=len(told["findings"]))
         if not told["segments"]:
             return ["nothing is in the tier"]
         return [f"in the tier: {each['object']} {each['trouble']}: {each['what']}" for each in told["findings"][:6]]
@@ -300,10 +300,10 @@ class Run:
                     self._wrong(f"{TOPIC}-{partition} begins at {start}: nothing was to be deleted")
                 ends[partition] = end
                 consumer.assign([TopicPartition(TOPIC, partition, start)])
-                journal.note("assign", [partition])
+                journal.observe("assign", [partition])
                 self._read_to(consumer, journal, partition, end, limit)
-                journal.note("end", partition, end)
-                journal.note("revoke", [partition], False)
+                journal.observe("end", partition, end)
+                journal.observe("revoke", [partition], False)
         except KafkaException as error:
             self._wrong(f"the last reading: {error}")
         finally:
@@ -325,7 +325,7 @@ class Run:
                     found.append((partition, offset, value_of(message.value())))
                     at = offset + 1
             if found:
-                journal.note("poll", found)
+                journal.observe("poll", found)
                 self.outcome.records += len(found)
 
 

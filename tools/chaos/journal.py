@@ -18,7 +18,7 @@ class Journal:
         self._lock = threading.Lock()
         self._write(["client", name, about])
 
-    def note(self, kind: str, *what: Any) -> None:
+    def observe(self, kind: str, *what: Any) -> None:
         self._write([kind, round(time.monotonic(), 6), *what])
 
     def _write(self, entry: Entry) -> None:

@@ -101,7 +101,7 @@ class ChaosWriter:
         self._tally.add("halted")
 
     def _renew(self) -> None:
-        self._journal.note("fatal", self._fatal)
+        self._journal.observe("fatal", self._fatal)
         self._tally.add("fatal")
         self._producer.purge()
         self._producer.flush(5)
@@ -113,14 +113,14 @@ class ChaosWriter:
         def done(error: KafkaError | None, message: Message) -> None:
             self._outstanding[partition] -= 1
             if error is None:
-                self._journal.note("ack", partition, value, offset_told(message.offset()))
+                self._journal.observe("ack", partition, value, offset_told(message.offset()))
                 self._tally.add("acked")
             else:
                 outcome = "fail" if error.code() in _SURELY_NOT else "unknown"
-                self._journal.note(outcome, partition, value, str(error))
+                self._journal.observe(outcome, partition, value, str(error))
                 self._tally.add(outcome)
 
-        self._journal.note("send", partition, value)
+        self._journal.observe("send", partition, value)
         self._tally.add("sent")
         self._outstanding[partition] += 1
         padding = " " * self._settings.padding
@@ -130,7 +130,7 @@ class ChaosWriter:
             )
         except (BufferError, KafkaException) as error:
             self._outstanding[partition] -= 1
-            self._journal.note("fail", partition, value, str(error))
+            self._journal.observe("fail", partition, value, str(error))
             self._tally.add("fail")
 
     def _failed(self, error: KafkaError) -> None:

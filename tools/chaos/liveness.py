@@ -122,11 +122,11 @@ class Observer:
         def done(error: KafkaError | None, message: Message) -> None:
             answers[partition] = "" if error is None else str(error)
             if error is None:
-                self._journal.note("ack", partition, value, offset_told(message.offset()))
+                self._journal.observe("ack", partition, value, offset_told(message.offset()))
             else:
-                self._journal.note("unknown", partition, value, str(error))
+                self._journal.observe("unknown", partition, value, str(error))
 
-        self._journal.note("send", partition, value)
+        self._journal.observe("send", partition, value)
         self._producer.produce(topic, str(value).encode(), partition=partition, on_delivery=done)
 
     def unstable(self, groups: list[str]) -> list[str]:

@@ -70,7 +70,7 @@ class ChaosMember:
                 if (message := self._consumer.poll(0)) is None:
                     break
                 self._take(message)
-            self._note()
+            self._observe()
             if self._read and time.monotonic() - committed > _COMMIT_EVERY:
                 committed = time.monotonic()
                 self._commit()
@@ -83,10 +83,10 @@ class ChaosMember:
             assert partition is not None and offset is not None, "what was read has a place"
             self._batch.append((partition, offset, value_of(message.value())))
 
-    def _note(self) -> None:
+    def _observe(self) -> None:
         """Writes the entry first, because partitions come and go in the middle of polling."""
         if self._batch:
-            self._journal.note("poll", self._batch)
+            self._journal.observe("poll", self._batch)
             self._tally.add("polled", len(self._batch))
             self._read.update({partition: offset + 1 for partition, offset, _ in self._batch})
             self._batch = []
@@ -100,27 +100,27 @@ class ChaosMember:
             self._tally.add("commit errors")
             return
         kept = [[each.partition, each.offset] for each in done or [] if each.error is None]
-        self._journal.note("commit", kept)
+        self._journal.observe("commit", kept)
         for partition, offset in kept:
             if self._read.get(partition) == offset:
                 del self._read[partition]
 
     def _assigned(self, _: Consumer, partitions: list[TopicPartition]) -> None:
-        self._note()
-        self._journal.note("assign", [each.partition for each in partitions])
+        self._observe()
+        self._journal.observe("assign", [each.partition for each in partitions])
 
     def _revoked(self, _: Consumer, partitions: list[TopicPartition]) -> None:
-        self._note()
+        self._observe()
         if self._read:
             self._commit()
         self._gone(partitions, lost=False)
 
     def _lost(self, _: Consumer, partitions: list[TopicPartition]) -> None:
-        self._note()
+        self._observe()
         self._gone(partitions, lost=True)
 
     def _gone(self, partitions: list[TopicPartition], *, lost: bool) -> None:
-        self._journal.note("revoke", [each.partition for each in partitions], lost)
+        self._journal.observe("revoke", [each.partition for each in partitions], lost)
         for each in partitions:
             self._read.pop(each.partition, None)
 

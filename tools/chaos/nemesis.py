@@ -106,7 +106,7 @@ class ChaosNemesis:
                 else:
                     self._harm(fault)
             except (NodeError, OSError, subprocess.SubprocessError) as error:
-                self._timeline.note("problem", node=fault.node, fault=fault.kind.value, error=str(error))
+                self._timeline.observe("problem", node=fault.node, fault=fault.kind.value, error=str(error))
                 self._problem(f"{fault.kind.value}: {error}")
             finally:
                 channel.now = ""
@@ -174,7 +174,7 @@ class ChaosNemesis:
                     try:
                         node.stop()
                     finally:
-                        self._timeline.note("stopped", node=node.number, seconds=round(time.monotonic() - began, 2))
+                        self._timeline.observe("stopped", node=node.number, seconds=round(time.monotonic() - began, 2))
                         self._resting.wait(fault.seconds)
                         node.start()
             case ChaosKind.PAUSE:
@@ -184,7 +184,7 @@ class ChaosNemesis:
                 finally:
                     node.thaw()
             case ChaosKind.FULL:
-                self._timeline.note("filled", node=node.number, bytes=node.fill())
+                self._timeline.observe("filled", node=node.number, bytes=node.fill())
                 try:
                     self._resting.wait(fault.seconds)
                 finally:
@@ -201,7 +201,7 @@ class ChaosNemesis:
                 stack.enter_context(self._cluster.down(node))
                 node.kill()
             lost = [node.lose_partitions() for node in self._cluster.nodes]
-            self._timeline.note("lost", directories=sum(lost))
+            self._timeline.observe("lost", directories=sum(lost))
             self._resting.wait(fault.seconds)
             for node in self._cluster.nodes:
                 node.start()
@@ -212,7 +212,7 @@ class ChaosNemesis:
             self._resting.wait(fault.seconds / 2)
             if fault.chance < 0.3:
                 with self._cluster.down(node):
-                    self._timeline.note("killed while it drains", node=node.number)
+                    self._timeline.observe("killed while it drains", node=node.number)
                     node.kill()
                     node.start()
             self._resting.wait(fault.seconds / 2)
@@ -229,10 +229,10 @@ class ChaosNemesis:
         try:
             done = subprocess.run(command, capture_output=True, text=True, check=False, timeout=30)
         except subprocess.TimeoutExpired:
-            self._timeline.note(f"{act} was not answered", node=number)
+            self._timeline.observe(f"{act} was not answered", node=number)
             return False
         said = " ".join((done.stdout + done.stderr).split())[-160:]
-        self._timeline.note(f"{act} told", node=number, exit=done.returncode, said=said)
+        self._timeline.observe(f"{act} told", node=number, exit=done.returncode, said=said)
         return done.returncode == 0
 
     def _damage(self, fault: ChaosFault) -> None:
@@ -240,7 +240,7 @@ class ChaosNemesis:
         with self._network:
             if not self._wait_whole(node):
                 self.skipped[fault.kind] += 1
-                self._timeline.note("skipped", node=fault.node, fault=fault.kind.value, why="not all in sync")
+                self._timeline.observe("skipped", node=fault.node, fault=fault.kind.value, why="not all in sync")
                 return
             self._begin(fault)
             with self._cluster.down(node):
@@ -258,11 +258,11 @@ class ChaosNemesis:
     def _flip(self, node: ChaosNode, fault: ChaosFault) -> None:
         flip = node.flip(random.Random(fault.chance), self._topic)
         if flip is None:
-            self._timeline.note("nothing to flip", node=node.number)
+            self._timeline.observe("nothing to flip", node=node.number)
             return
         self.flips.append(flip)
         where = flip.segment.relative_to(node.data_directory)
-        self._timeline.note("flipped", node=node.number, segment=where, at=flip.at, bit=flip.bit)
+        self._timeline.observe("flipped", node=node.number, segment=where, at=flip.at, bit=flip.bit)
 
     def _wait_whole(self, struck: ChaosNode) -> bool:
         """Returns True if the cluster can bear the loss of this node's data."""
@@ -276,10 +276,10 @@ class ChaosNemesis:
 
     def _begin(self, fault: ChaosFault, **details: object) -> None:
         self.fired[fault.kind] += 1
-        self._timeline.note(f"fault {fault.kind.value}", **_at(fault), seconds=round(fault.seconds, 1), **details)
+        self._timeline.observe(f"fault {fault.kind.value}", **_at(fault), seconds=round(fault.seconds, 1), **details)
 
     def _end(self, fault: ChaosFault) -> None:
-        self._timeline.note(f"healed {fault.kind.value}", **_at(fault))
+        self._timeline.observe(f"healed {fault.kind.value}", **_at(fault))
 
 
 def _at(fault: ChaosFault) -> dict[str, int]:

@@ -72,7 +72,7 @@ class Seat:
         self._command = command
         self._journals = journals
         self._numbers = numbers
-        self._note = note
+        self._observe = note
         self._patience = patience
         self._former: Counter[str] = Counter()
         """Results of former clients in this place."""
@@ -92,7 +92,7 @@ class Seat:
         stacks.write_text(_stacks(self.member.pid))
         self.member.kill()
         self._former += self.member.counts + Counter(deadlocked=1)
-        self._note("a client is deadlocked by itself", client=self.member.name, stacks=stacks)
+        self._observe("a client is deadlocked by itself", client=self.member.name, stacks=stacks)
         self._sit()
 
     def _sit(self) -> None:

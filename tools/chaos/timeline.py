@@ -22,7 +22,7 @@ class FaultTimeline:
         self._lock = threading.Lock()
         self._listener = listener
 
-    def note(self, what: str, *, node: int | None = None, **details: object) -> None:
+    def observe(self, what: str, *, node: int | None = None, **details: object) -> None:
         now = time.monotonic()
         event = {"t": round(now, 6), "at": datetime.now(UTC).strftime("%H:%M:%S.%f")[:-3], "what": what}
         if node is not None:

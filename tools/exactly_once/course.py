@@ -56,7 +56,7 @@ def run(
     timeline = FaultTimeline(plan.directory / "timeline.jsonl", listener=say)
 
     def problem(text: str) -> None:
-        timeline.note("wrong", problem=text)
+        timeline.observe("wrong", problem=text)
         outcome.problems.append(text)
 
     network = Direct(range(1, plan.nodes + 1))
@@ -94,9 +94,9 @@ def run(
         workload = workload_class(WorkloadPlace(cluster.bootstrap, plan.directory, observer, plan.seconds, http))
         fleet = Fleet(workload.begin(), plan.seed, workload.kill_seconds)
         fleet.start()
-        timeline.note("applications run")
+        timeline.observe("applications run")
         _harm(plan, cluster, nemesis, fleet, workload, problem)
-        timeline.note("peace", faults=sum(nemesis.fired.values()))
+        timeline.observe("peace", faults=sum(nemesis.fired.values()))
         _finish(cluster, observer, fleet, workload, problem)
     except KeyboardInterrupt:
         problem("interrupted")
@@ -116,7 +116,7 @@ def run(
         network.close()
         journal.close()
         outcome.faults = Counter({kind.value: count for kind, count in nemesis.fired.items()})
-        timeline.note("end", problems=len(outcome.problems))
+        timeline.observe("end", problems=len(outcome.problems))
         timeline.close()
     return outcome
 

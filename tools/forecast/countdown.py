@@ -27,7 +27,7 @@ def errors_of(family: TraceFamily) -> dict[tuple[int, str], list[float]]:
         counts = np.nan_to_num(series[: len(series) // steps * steps]).reshape(-1, steps).sum(axis=1)
         ends, history = np.cumsum(counts).astype(int).tolist(), HourlyEnds()
         for hour, end in enumerate(ends[: -max(HORIZONS)]):
-            history.note(hour * HOUR, end)
+            history.observe(hour * HOUR, end)
             rate = float(counts[hour]) / HOUR
             methods = {"straight line": ExpectedArrivals((rate,)), "countdown": history.arrivals(hour * HOUR, rate)}
             for hours in HORIZONS if hour > 24 else ():

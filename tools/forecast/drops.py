@@ -28,7 +28,7 @@ def notices(traffic: UsualTraffic, first_minute: int, counts: list[float]) -> bo
     end = float(traffic.end)
     for minute, count in enumerate(counts, first_minute):
         end += count
-        traffic.note(minute, int(end))
+        traffic.observe(minute, int(end))
         if traffic.shortfall():
             return True
     return False
@@ -51,7 +51,7 @@ def score(counts: list[float]) -> Counter[str]:
                 totals["half"] += notices(deepcopy(traffic), minute, [records / 2 for records in coming])
                 totals["stop"] += notices(deepcopy(traffic), minute, [0.0] * DROP_MINUTES)
         end += count
-        traffic.note(minute, int(end))
+        traffic.observe(minute, int(end))
         if minute >= WEEK:
             totals["minutes"] += 1
             totals["reports"] += traffic.shortfall() is not None and not was_reported

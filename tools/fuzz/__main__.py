@@ -57,7 +57,7 @@ def main(
         coverage.fuzz(TARGETS[name], seed, seconds, run.note, run.end)
     while seconds > 0:
         report = fuzz(TARGETS[name], seed, seconds=min(seconds, NOTED_SECONDS))
-        run.note(report)
+        run.observe(report)
         seconds -= report.seconds
         seed += 1
     raise typer.Exit(run.end())
@@ -71,7 +71,7 @@ class _FuzzRun:
         self._places: set[str] = set()
         """Lines that have failed."""
 
-    def note(self, report: FuzzReport) -> None:
+    def observe(self, report: FuzzReport) -> None:
         """Prints the report, keeps new findings, and enters the time in the ledger."""
         new = [finding for finding in report.findings.values() if finding.place not in self._places]
         print(f"{self._target}: {report.inputs} inputs, {report.valid} valid, refused at {len(report.places)} lines")

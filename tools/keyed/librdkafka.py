@@ -105,7 +105,7 @@ class TimedLoad:
             return
         if error is not None:
             raise KafkaException(error)
-        self._note(self._acknowledgements, message)
+        self._observe(self._acknowledgements, message)
 
     def _consume(self, consumer: Consumer) -> None:
         while not self._ended.is_set():
@@ -113,10 +113,10 @@ class TimedLoad:
                 for message in (first, *consumer.consume(500, 0)):
                     if message.error() is not None:
                         raise KafkaException(message.error())
-                    self._note(self._deliveries, message)
+                    self._observe(self._deliveries, message)
         consumer.close()
 
-    def _note(self, times: list[float], message: Message) -> None:
+    def _observe(self, times: list[float], message: Message) -> None:
         (due,) = _DUE.unpack_from(message.value() or b"")
         if due >= self._counts_from:
             times.append((time.monotonic() - due) * 1000)

@@ -64,7 +64,7 @@ class Invariants:
         self._led_since: dict[tuple[TopicIdPartition, int], tuple[float, int]] = {}
         """Time at which the leader of an epoch was elected."""
         self._newest_epochs: dict[TopicIdPartition, int] = {}
-        self._noted: MetadataImage | None = None
+        self._recorded: MetadataImage | None = None
         """The newest metadata from which leaders were noted."""
         cluster.on_image = self._note_leaders
         self._quorum_leaders: dict[int, int] = {}
@@ -293,9 +293,9 @@ class Invariants:
             raise InvariantError(f"{topic}-{key[1]} has two leaders in epoch {epoch}: nodes {known} and {leader}")
 
     def _note_leaders(self, image: MetadataImage) -> None:
-        if self._noted is not None and image.offset <= self._noted.offset:
+        if self._recorded is not None and image.offset <= self._recorded.offset:
             return
-        self._noted = image
+        self._recorded = image
         now = self._cluster.world.driver.runtime.clock.monotonic()
         for topic in image.topics.values():
             for each in topic.partitions:
@@ -340,11 +340,11 @@ class Invariants:
 
     def follow_repaired_cluster(self) -> None:
         """A repaired cluster may have lower metadata offsets than the former one had."""
-        self._noted = self.newest_image()
+        self._recorded = self.newest_image()
 
     def agreed_epoch(self, group: str) -> int | None:
         """Returns the leader epoch of the group's coordinator, or None if a node does not know it yet."""
-        image = self._noted
+        image = self._recorded
         topic = image.topics.get(GROUPS_TOPIC) if image is not None else None
         if topic is None:
             return None

@@ -104,7 +104,7 @@ class LimpingDisks:
 
         def on_image(image: MetadataImage) -> None:
             earlier(image)
-            self._note(image)
+            self._observe(image)
 
         cluster.on_image = on_image
 
@@ -182,7 +182,7 @@ class LimpingDisks:
                 if node in partition.isr and len(partition.isr) > _MIN_ISR and node not in partition.adding_replicas:
                     raise InvariantError(f"{late}, and {name}-{partition.index} waits for it")
 
-    def _note(self, image: MetadataImage) -> None:
+    def _observe(self, image: MetadataImage) -> None:
         before = self._image
         if before is not None and image.offset <= before.offset:
             return

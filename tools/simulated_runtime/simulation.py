@@ -66,12 +66,12 @@ class Simulation:
         """Do something to the world at virtual second `when`."""
 
         def run(_: None) -> None:
-            self.note(f"act at {when}")
+            self.observe(f"act at {when}")
             act()
 
         self._scheduler.at(when, run)
 
-    def note(self, text: str) -> None:
+    def observe(self, text: str) -> None:
         """Make it part of the trace."""
         self.trace.text(self.now, Event.NOTE, 0, text)
 

@@ -256,7 +256,7 @@ def tier_undelete(
     Example: `sprawl-admin tier undelete orders --from s3://bucket/prefix --yes`
     """
     from sprawl.admin.tier_access import in_store
-    from sprawl.admin.tier_undelete import check_protection, download, notes_of_topic, offsets_in
+    from sprawl.admin.tier_undelete import check_protection, download, markers_of_topic, offsets_in
     from sprawl.admin.topic_import import ImportRequest, examined, imported
     from sprawl.broker.tiers.restore.trash_reading import read_trash, trash_rows
 
@@ -264,7 +264,7 @@ def tier_undelete(
     name = name or f"{topic}-undeleted"
     indexes = numbers_in(partitions, "partitions are numbers: --partitions 0,1")
     try:
-        notes = notes_of_topic(in_store(url, lambda store, _: read_trash(store)), topic, indexes, reason)
+        notes = markers_of_topic(in_store(url, lambda store, _: read_trash(store)), topic, indexes, reason)
         show_rows(trash_rows(notes), output)
         click.echo("Records that were deleted in the last two minutes may not be in the trash yet.", err=True)
         for warning in check_protection(where, notes, name, drop_protection=drop_protection, is_plan=not yes):

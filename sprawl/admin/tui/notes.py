@@ -42,7 +42,7 @@ class NotesText(ScrollView, can_focus=True):
         if (notes, body, width) == self._shown:
             return
         self._shown, room = (notes, body, width), max(width - _MARGINS, 10)
-        self.lines = list(self._note_lines(notes, room))
+        self.lines = list(self._record_lines(notes, room))
         if body:
             self.lines.append([Styled("─" * room, Tone.TRACK)])
         for line in body:
@@ -57,7 +57,7 @@ class NotesText(ScrollView, can_focus=True):
         spans = self.lines[index] if index < len(self.lines) else []
         return self._palette.line([Styled(" "), *spans], self.size.width, self.rich_style)
 
-    def _note_lines(self, notes: Sequence[Note], room: int) -> Iterator[list[Styled]]:
+    def _record_lines(self, notes: Sequence[Note], room: int) -> Iterator[list[Styled]]:
         labels = [visible(note.name) for note in notes]
         label_width = min(max(map(cell_len, labels), default=0), _MAX_LABEL, room // 3)
         for note, label in zip(notes, labels, strict=True):

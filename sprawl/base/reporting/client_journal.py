@@ -36,7 +36,7 @@ class ClientJournal:
         self._clients: dict[ClientName | str, dict[ClientFact, _FactSeries]] = {}
         """Facts by client, or by share group. The latest comes last, in both dictionaries."""
 
-    def note(self, fact: ClientFact, count: int = 1) -> None:
+    def observe(self, fact: ClientFact, count: int = 1) -> None:
         now, owner = self._now(), fact.client or fact.group
         facts = self._clients[owner] = self._clients.pop(owner, {})
         series = facts.pop(fact, None)
@@ -50,22 +50,22 @@ class ClientJournal:
         if len(self._clients) > MAX_CLIENTS:
             del self._clients[next(iter(self._clients))]
 
-    def note_request(
+    def record_request(
         self, kind: ClientFactKind, client: ProducingClient, *, group: str = "", topic: str = "", error: str = ""
     ) -> None:
         name = ClientName.of(client.client_id, client.client_host)
-        self.note(ClientFact(kind, name, group[:LONGEST_NAME], topic[:LONGEST_NAME], error))
+        self.observe(ClientFact(kind, name, group[:LONGEST_NAME], topic[:LONGEST_NAME], error))
 
     def member_refused(self, client: ProducingClient, group: str, error: ErrorCode) -> None:
         """Takes the error of a join or a heartbeat. Most are part of an ordinary rebalance."""
         if error in _FENCING:
-            self.note_request(ClientFactKind.FENCED, client, group=group)
+            self.record_request(ClientFactKind.FENCED, client, group=group)
 
     def commit_refused(self, client: ProducingClient, group: str, error: ErrorCode) -> None:
         if error in _FENCING:
             self.member_refused(client, group, error)
         elif error not in _PASSING:
-            self.note_request(ClientFactKind.COMMIT_REFUSED, client, group=group, error=error.name)
+            self.record_request(ClientFactKind.COMMIT_REFUSED, client, group=group, error=error.name)
 
     def facts(self) -> list[CountedFact]:
         now = self._now()

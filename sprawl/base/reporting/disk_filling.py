@@ -63,7 +63,7 @@ class DiskFilling:
     def is_due(self, now: float) -> bool:
         return not self._samples or now - self._samples[-1].at >= _SAMPLE_SECONDS
 
-    def note(
+    def observe(
         self, now: float, free_bytes: int | None, logs: Mapping[Hashable, LimitedLog] = MappingProxyType({})
     ) -> None:
         if free_bytes is None or not self.is_due(now):

@@ -89,7 +89,7 @@ class NodeHistory:
         self.load: NodeLoad | None = None
         """None if nothing watches this node."""
 
-    def note_traffic(self, at: float, topics: Mapping[str, Counts]) -> None:
+    def record_traffic(self, at: float, topics: Mapping[str, Counts]) -> None:
         """Takes the counts of each topic. A count that went back belongs to a new topic of the same name."""
         for name, counts in topics.items():
             before = self._counted.get(name, (0.0, 0.0, 0.0))
@@ -104,7 +104,7 @@ class NodeHistory:
         self._counted = dict(topics)
         self._total.add(at, self._sums)
 
-    def note_lags(
+    def observe_lags(
         self,
         at: float,
         lags: Iterable[tuple[str, str, int, int, float | None]],
@@ -186,7 +186,7 @@ class TopicWriters:
     def __init__(self) -> None:
         self._by_topic: OrderedDict[str, OrderedDict[TopicWriter, int]] = OrderedDict()
 
-    def note(self, topic: str, writer: TopicWriter, now_ms: int) -> None:
+    def observe(self, topic: str, writer: TopicWriter, now_ms: int) -> None:
         writers = self._by_topic.setdefault(topic, OrderedDict())
         writers[writer] = now_ms
         writers.move_to_end(writer)

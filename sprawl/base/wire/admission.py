@@ -126,7 +126,7 @@ class Admission:
             )
         elif not self._has_place(connection, rules):
             connection.queued = True
-            self._note_full(connection, rules)
+            self._mark_full(connection, rules)
         if connection.refused or connection.queued:
             if sum(not each.is_node for each in self._outside) >= _MAX_WAITING:
                 return False
@@ -171,7 +171,7 @@ class Admission:
         listener = connection.listener
         return self._taken < rules.total and self._by_listener[listener] < rules.of_listener(listener)
 
-    def _note_full(self, connection: Connection, rules: AdmissionRules) -> None:
+    def _mark_full(self, connection: Connection, rules: AdmissionRules) -> None:
         if self._taken >= rules.total:
             limit = f"{self._taken} connections are open, which is the limit of this node: {rules.total_source}"
         else:

@@ -389,12 +389,12 @@ class Connection(asyncio.BufferedProtocol):
         ):
             return  # as nearly all: nothing can be overdue
         transport = self._transport
-        if unread.size and transport is not None and unread.note_left(transport.get_write_buffer_size(), now):
+        if unread.size and transport is not None and unread.record_left(transport.get_write_buffer_size(), now):
             self._last_activity = now
         if arriving.waits or self._muted:
             self._receiving.end()
         elif arriving.held:
-            self._receiving.note(self._reader.arrived, now)
+            self._receiving.observe(self._reader.arrived, now)
         if self.refused and self.context.peer is None and now - self._last_activity > _PROOF_SECONDS:
             self.hang_up(self.refused)
             return

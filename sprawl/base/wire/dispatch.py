@@ -315,7 +315,7 @@ class Dispatcher:
         except ReplacementOverflowError as overflow:
             return _rejected_for_text(bytes(frame[header.body :]), served, correlation_id, overflow)
         if api_key == _API_VERSIONS:
-            _note_software(connection, cast("ApiVersionsRequest", request))
+            _observe_software(connection, cast("ApiVersionsRequest", request))
         if connection.relayed is None:
             context = connection.of_request(header.api_version, header.client_id or "")
         else:
@@ -376,7 +376,7 @@ class Dispatcher:
         return await answer_of(self._routes[api_key](context, request))
 
 
-def _note_software(connection: RequestContext, request: ApiVersionsRequest) -> None:
+def _observe_software(connection: RequestContext, request: ApiVersionsRequest) -> None:
     connection.software_name = request.client_software_name[:128]
     connection.software_version = request.client_software_version[:128]
     connection.named_broker = request.node_id

@@ -213,7 +213,7 @@ class KafkaListener:
             return
         del self._connections[connection]
         self._admission.leave(connection)
-        self._note_certificate(connection)
+        self._observe_certificate(connection)
         if connection.has_asked and not connection.is_node:
             self._harm.disconnected(connection)
         if not self._connections:
@@ -231,8 +231,8 @@ class KafkaListener:
                 for connection in connections[start : start + _SWEPT_TOGETHER]:
                     if connection in self._connections:
                         connection.check_deadlines(now)
-                        self._note_certificate(connection)
+                        self._observe_certificate(connection)
 
-    def _note_certificate(self, connection: Connection) -> None:
+    def _observe_certificate(self, connection: Connection) -> None:
         if connection.certificate is not None and connection.has_asked and not connection.is_node:
             self._harm.has_certificate(connection, connection.certificate, self._clock.wall_ms() / 1000)

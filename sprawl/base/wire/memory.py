@@ -270,7 +270,7 @@ class Progress:
         self.since = math.inf
         self._size = 0
 
-    def note(self, size: int, now: float) -> None:
+    def observe(self, size: int, now: float) -> None:
         """Records `size`, the received part of a request or the unsent part of the responses."""
         if self.since == math.inf or abs(size - self._size) * 10 >= self._size:
             self.since, self._size = now, size
@@ -293,7 +293,7 @@ class UnreadAnswers:
         self.size = 0
         """Bytes of the answers; 0 if the client has read everything."""
         self.left = 0
-        """Bytes that the client had not read at the last call of `note_left`."""
+        """Bytes that the client had not read at the last call of `record_left`."""
         self._held = 0
         """Bytes in memory."""
 
@@ -308,10 +308,10 @@ class UnreadAnswers:
         self.size = self._held = 0
         self._progress.end()
 
-    def note_left(self, left: int, now: float) -> bool:
+    def record_left(self, left: int, now: float) -> bool:
         """Returns True if the client has read any bytes since the last call."""
         reads, self.left = left < self.left, left
-        self._progress.note(left, now)
+        self._progress.observe(left, now)
         return reads
 
     def stalled(self, seconds: float, now: float) -> bool:

@@ -44,14 +44,14 @@ class NodeEncryption:
         found = self._found.get((host, port))
         return self._expected(host, port) if found is None else found
 
-    def note_misunderstood(self, host: str, port: int, *, with_tls: bool) -> None:
+    def mark_misunderstood(self, host: str, port: int, *, with_tls: bool) -> None:
         """Switches between TLS and plaintext for the next attempt, after the listener closed without responding.
 
         Listeners change when a cluster enables TLS, which a broker that was offline has missed.
         """
         self._found[host, port] = not with_tls
 
-    def note_gone(self, host: str, port: int) -> None:
+    def mark_gone(self, host: str, port: int) -> None:
         """Records a refused connection, which suggests that earlier closes were due to a crash rather than to TLS."""
         self._found.pop((host, port), None)
 

@@ -233,13 +233,13 @@ class PeerConnections:
             raise PeerRefusedError(f"{_name(address)}: {refused}") from refused
         except NotListeningError:
             if self._encryption is not None:
-                self._encryption.note_gone(*address)
+                self._encryption.mark_gone(*address)
             raise
         except TimedOutError:
             raise
         except ClientError:
             if self._encryption is not None and not client.answered:
-                self._encryption.note_misunderstood(*address, with_tls=tls is not None)
+                self._encryption.mark_misunderstood(*address, with_tls=tls is not None)
             raise
         if channel.startswith(_CANCELLABLE):
             client.reset_on_close()

@@ -96,7 +96,7 @@ class AnyNodeFetch(ConsumerFetch):
                 if (self.request.max_wait_ms <= 0 or sessions.is_suspended) and leader.partitions:
                     leader.prompt()
             sessions.is_suspended = False
-            sessions.turns.note_pause(max(session.latest_fetch.at - session.answered_at, 0.0))
+            sessions.turns.record_pause(max(session.latest_fetch.at - session.answered_at, 0.0))
             if not session.due and session.partitions:
                 session.due[next(iter(session.partitions))] = False  # a look ends with the requests to the leaders
         return super().begin()
@@ -131,7 +131,7 @@ class AnyNodeFetch(ConsumerFetch):
             turns[self._routing.node_id] = _mean_turns(
                 {wanted: read_here[wanted].size if wanted in read_here else 0 for wanted in with_more}
             )
-        sessions.turns.note_served(turns, behind)
+        sessions.turns.mark_served(turns, behind)
 
     def _turns_at(self, leader: LeaderSession) -> float:
         sizes: dict[Wanted, int] = {}
@@ -253,7 +253,7 @@ class AnyNodeFetch(ConsumerFetch):
     def _put_relayed(self, remote: RemotePartition, row: PartitionData) -> None:
         wanted, size = remote.wanted, len(row.records or b"")
         remote.hold(None)
-        remote.leader.note_served(remote)
+        remote.leader.mark_served(remote)
         growth = size - self._relayed.get(wanted, 0)
         self._relayed[wanted] = size
         self.rows[wanted] = row
@@ -347,7 +347,7 @@ class AnyNodeFetch(ConsumerFetch):
             self._refill.cancel()
         sessions = self._sessions()
         if sessions is not None and (behind := sessions.behind()):
-            sessions.turns.note_wait(max(self.node.clock.monotonic() - self._waits_since, 0.0))
+            sessions.turns.record_wait(max(self.node.clock.monotonic() - self._waits_since, 0.0))
             self._count_turns(sessions, behind)
         for wanted in self._relayed:  # at the end of the line, so that the others get their turn
             session.due.pop(wanted, None)

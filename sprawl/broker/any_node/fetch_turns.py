@@ -27,13 +27,13 @@ class FetchTurns:
         self._leads: dict[int, float] = {}
         """Turns that the partitions of each node have had more than those of the last leader with a backlog."""
 
-    def note_pause(self, seconds: float) -> None:
+    def record_pause(self, seconds: float) -> None:
         self.allowance = min(self.allowance + seconds, _MAX_ALLOWANCE)
 
-    def note_wait(self, seconds: float) -> None:
+    def record_wait(self, seconds: float) -> None:
         self.allowance = max(self.allowance - seconds, 0.0)
 
-    def note_served(self, turns: dict[int, float], behind: list[int]) -> None:
+    def mark_served(self, turns: dict[int, float], behind: list[int]) -> None:
         """`turns` has the mean for each node's partitions with a backlog. `behind` are the leaders with a backlog."""
         for node, served in turns.items():
             self._leads[node] = self._leads.get(node, 0.0) + served

@@ -108,13 +108,13 @@ class RemotePartition:
         self.named_in = self.leader.requests + 1
         self.leader.moved[self] = None
 
-    def note_state(self, row: PartitionData) -> None:
+    def observe_state(self, row: PartitionData) -> None:
         self.high_watermark = UNTOLD if row.error_code else row.high_watermark
         self.last_stable_offset = row.last_stable_offset
         self.log_start_offset = row.log_start_offset
 
-    def note(self, row: PartitionData) -> None:
-        self.note_state(row)
+    def observe(self, row: PartitionData) -> None:
+        self.observe_state(row)
         if row.records or row.error_code or row.diverging_epoch.epoch >= 0:
             self.hold(row)
         make_due(self.wanted)
@@ -256,7 +256,7 @@ class LeaderSession:
         must_reopen = is_response and outcome.error_code in _SESSION_ERRORS
         if not (is_success or must_reopen):
             for remote in self.partitions.values():
-                remote.note(PartitionData(partition_index=remote.place.partition, error_code=_NO_LEADER))
+                remote.observe(PartitionData(partition_index=remote.place.partition, error_code=_NO_LEADER))
         if not (self.needs_prompt or must_reopen or self._next_batch):
             self.prompt_since = inf
         self._wake_consumer()
@@ -284,15 +284,15 @@ class LeaderSession:
                 key: object = (topic_key, row.partition_index)
                 remote = self.partitions.get(key)
                 if remote is not None and number >= remote.named_in:
-                    remote.note(row)
+                    remote.observe(row)
                 elif remote is not None:  # the leader tells each state only once
-                    remote.note_state(row)
+                    remote.observe_state(row)
                     make_due(remote.wanted)
                 elif key in self.forgotten:
-                    self.forgotten[key].note_state(row)
+                    self.forgotten[key].observe_state(row)
         return size
 
-    def note_served(self, remote: RemotePartition) -> None:
+    def mark_served(self, remote: RemotePartition) -> None:
         """Puts the partition at the end of the line, because a new session begins in this order."""
         self.is_served = True
         self.partitions[remote.key] = self.partitions.pop(remote.key)

@@ -110,7 +110,7 @@ class NodeRelays:
         else:
             relay.add(relayed)
 
-    def note_absent(self, node: int) -> None:
+    def mark_absent(self, node: int) -> None:
         self.absent_until[node] = asyncio.get_running_loop().time() + _ABSENT_SECONDS
 
     def in_envelope(self, node: int, relayed: _RelayedRequest) -> None:
@@ -146,7 +146,7 @@ class NodeRelays:
         except ClientError as problem:
             reason = str(problem)
             if not isinstance(problem, NotListeningError):
-                self.note_absent(node)
+                self.mark_absent(node)
         except Exception:
             log.exception("the relay to node %d broke, and the next request opens another; this is a bug", node)
         del self._relays[node]
@@ -301,7 +301,7 @@ class _Relay:
             return
         silence = silence + _TICK_SECONDS if client.received_bytes == received_before else 0.0
         if silence >= (_SILENT_SECONDS if self._has_receipts else next(iter(self._sent.values())).seconds):
-            self._relays.note_absent(self._node)
+            self._relays.mark_absent(self._node)
             client.abort()
             return
         if silence == _PING_SECONDS:

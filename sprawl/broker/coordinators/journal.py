@@ -204,7 +204,7 @@ class CoordinatorJournal:
         entry, self._at_once = self._at_once, None
         if entry is None:
             return  # the journal was closed
-        error = self._note(_JournalAppend([entry], commit, commit.error))
+        error = self._observe(_JournalAppend([entry], commit, commit.error))
         try:
             entry.done(error)
         except Exception as bug:  # noqa: BLE001 - the log calls this, and must not suffer from it
@@ -259,7 +259,7 @@ class CoordinatorJournal:
                     except ApiError as refusal:
                         append.error = refusal
             for append in appends:
-                error = self._note(append)
+                error = self._observe(append)
                 for _ in append.entries:
                     entries.popleft().done(error)
         finally:
@@ -288,7 +288,7 @@ class CoordinatorJournal:
         records = [record for entry in entries for record in entry.records]
         return self._log.put(self.partition, records, self.epoch, first.producer) if records else None
 
-    def _note(self, append: _JournalAppend) -> ApiError | None:
+    def _observe(self, append: _JournalAppend) -> ApiError | None:
         """Returns the error for clients."""
         if append.error is None:
             self._grown += sum(entry.size for entry in append.entries)

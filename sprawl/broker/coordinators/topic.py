@@ -18,7 +18,7 @@ from sprawl.broker.coordinators.led_partitions import CoordinatorTopicSettings, 
 from sprawl.broker.coordinators.shard import MakeShard, ShardT
 from sprawl.broker.internal_topics.keyed_log import KeyedLog
 from sprawl.broker.routing.isolation import Isolation
-from sprawl.cluster.metadata.deleted_topics import ended_notes
+from sprawl.cluster.metadata.deleted_topics import removed_markers
 from sprawl.cluster.metadata.image import MetadataImage
 from sprawl_protocol.errors import ApiError, ErrorCode
 
@@ -92,7 +92,7 @@ class CoordinatorTopic(Generic[ShardT]):
             changed = (old.topics[name] for name in new.changed_topics(old) if name in old.topics)
             self._deleted.update({topic.id: topic.name for topic in changed if topic.id not in new.topics_by_id})
         if self._forget is not None and old is not None:
-            self._deleted.update({deleted.id: deleted.name for deleted in ended_notes(old, new)})
+            self._deleted.update({deleted.id: deleted.name for deleted in removed_markers(old, new)})
         self._changed.set()
 
     def _doubt_began(self, topic_id: UUID, partition: int) -> None:

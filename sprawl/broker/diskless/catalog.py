@@ -47,7 +47,7 @@ class PartitionCatalog(Protocol):
     async def leave_section(self, key: TopicIdPartition, leader_epoch: int, section: str, until: int) -> None:
         """This node writes no more to the section. The journal's objects from `until` on have nothing of it."""
 
-    async def note_start(self, key: TopicIdPartition, leader_epoch: int, log_start: int) -> None: ...
+    async def record_start(self, key: TopicIdPartition, leader_epoch: int, log_start: int) -> None: ...
 
     def left_until(self, key: TopicIdPartition, section: str) -> int:
         """Returns what the section's owner has told with `leave_section`; -1 if it has not."""

@@ -365,14 +365,14 @@ class DisklessPartitions:
             return
         if gone.takeover is not None:
             gone.takeover.cancel()
-            self._note_leaving(gone.key, gone.takeover)
+            self._mark_leaving(gone.key, gone.takeover)
         if gone.partition is not None and gone.section is not None and gone.writer is not None:
             self._partitions.closed(gone.partition)
             gone.partition.close(why)
             self._end(gone, gone.section, gone.writer)
-            self._note_leaving(gone.key, self._spawn(self._discard(gone.partition.log), f"discard {gone}"))
+            self._mark_leaving(gone.key, self._spawn(self._discard(gone.partition.log), f"discard {gone}"))
 
-    def _note_leaving(self, key: TopicIdPartition, task: asyncio.Task[None]) -> None:
+    def _mark_leaving(self, key: TopicIdPartition, task: asyncio.Task[None]) -> None:
         self._leaving[key] = task
         task.add_done_callback(lambda _: self._leaving.get(key) is task and self._leaving.pop(key))
 
@@ -452,7 +452,7 @@ class DisklessPartitions:
             node_id=self._broker.node_id,
             clock=self._runtime.clock,
             writer=writer,
-            note_start=lambda offset: self._note_start(key, assigned.wanted.leader_epoch, offset),
+            record_start=lambda offset: self._record_start(key, assigned.wanted.leader_epoch, offset),
             surely_leading=self._broker.is_sure,
             events=ReplicaEvents(
                 unconfirmed=self._partitions.unconfirmed,
@@ -481,7 +481,7 @@ class DisklessPartitions:
             if replica.section is not None:
                 self._end(assigned, replica.section, writer)  # `__sprawl_tier` may name it already
             replica.close(ApiError(ErrorCode.NOT_LEADER_OR_FOLLOWER, f"{log}: the takeover was given up"))
-            self._note_leaving(key, self._spawn(self._discard(log), f"discard {log}"))
+            self._mark_leaving(key, self._spawn(self._discard(log), f"discard {log}"))
             raise
         partition = Partition(replica, self._runtime.clock, self._cold(*key))
         assigned.partition, assigned.section, assigned.writer, assigned.takeover = partition, section, writer, None
@@ -504,7 +504,7 @@ class DisklessPartitions:
         try:
             log: Log = await asyncio.shield(opening)
         except asyncio.CancelledError:
-            self._note_leaving(assigned.key, self._spawn(discard(), f"discard {assigned}"))
+            self._mark_leaving(assigned.key, self._spawn(discard(), f"discard {assigned}"))
             raise
         return log
 
@@ -541,10 +541,10 @@ class DisklessPartitions:
         await self._fence.verify(key_of(journal, end))
         return end
 
-    async def _note_start(self, key: TopicIdPartition, leader_epoch: int, offset: int) -> None:
+    async def _record_start(self, key: TopicIdPartition, leader_epoch: int, offset: int) -> None:
         """Raises `ApiError`."""
         try:
-            await self._catalog.note_start(key, leader_epoch, offset)
+            await self._catalog.record_start(key, leader_epoch, offset)
         except (ClientError, TimeoutError, LeaderReplaced) as problem:
             raise ApiError(
                 ErrorCode.REQUEST_TIMED_OUT, f"the deletion may not survive a change of the leader, retry: {problem}"

@@ -29,17 +29,17 @@ class DisklessReplica(Replica):
         node_id: int,
         clock: Clock,
         writer: JournalWriter,
-        note_start: Callable[[int], Awaitable[None]],
+        record_start: Callable[[int], Awaitable[None]],
         surely_leading: Callable[[], bool],
         events: ReplicaEvents,
     ) -> None:
-        """`note_start` makes the log's start known to later leaders. It raises `ApiError`. `surely_leading`: see
+        """`record_start` makes the log's start known to later leaders. It raises `ApiError`. `surely_leading`: see
         `Replica`."""
         super().__init__(log, node_id=node_id, clock=clock, surely_leading=surely_leading, events=events)
         self.section: JournalSection | None = None
         """Takes the log's records from its beginning on."""
         self._writer = writer
-        self._note_start = note_start
+        self._record_start = record_start
 
     def lead(self, image: PartitionImage) -> None:
         me = (self._node_id,)
@@ -85,4 +85,4 @@ class DisklessReplica(Replica):
         await self._writer.half_empty.wait()
 
     async def until_deleted(self, before_offset: int) -> None:
-        await self._note_start(self.log.log_start_offset)
+        await self._record_start(self.log.log_start_offset)

@@ -305,7 +305,7 @@ class JournalWriter:
                         return False
                     break
                 except StoreError as problem:
-                    self._note_failure(problem, began)
+                    self._record_failure(problem, began)
                 tries += 1
                 await sleep(pause_after(tries, _MIN_PAUSE, _MAX_PAUSE, self._runtime.rng))
             self.latency = clock.monotonic() - began
@@ -348,7 +348,7 @@ class JournalWriter:
         """Returns whether the object under this key has the wanted bytes. Raises `StoreError`."""
         return bytes(await self._store.get(key)) == wanted.data
 
-    def _note_failure(self, problem: StoreError, began: float) -> None:
+    def _record_failure(self, problem: StoreError, began: float) -> None:
         if self.failing_since is None:
             self.failing_since = began
             log_.error(

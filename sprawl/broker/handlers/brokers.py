@@ -77,7 +77,7 @@ class BrokerHandlers(ApiHandlers):
             wants_to_be_fenced=request.want_fence,
             wants_to_leave=request.want_shut_down,
         )
-        outcome = self._controller.brokers.note_heartbeat(beat)
+        outcome = self._controller.brokers.record_heartbeat(beat)
         if outcome is None:
             return self._change(context, beat)
         self._watch_connection(context.connection, beat.broker_id)
@@ -97,7 +97,7 @@ class BrokerHandlers(ApiHandlers):
         def closed() -> None:
             if self._connections.get(broker_id) is connection:
                 del self._connections[broker_id]
-                self._controller.brokers.note_hang_up(broker_id)
+                self._controller.brokers.record_hang_up(broker_id)
 
         connection.when_closed(closed)
 

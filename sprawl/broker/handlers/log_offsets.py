@@ -64,10 +64,10 @@ class LogOffsetHandlers(ApiHandlers):
         router: Router,
         authorizer: Authorizer,
         limits: LatestLimits,
-        note_trim: Callable[[Partition], Awaitable[None]] | None = None,
+        record_trim: Callable[[Partition], Awaitable[None]] | None = None,
     ) -> None:
-        """`note_trim` notifies the cloud tier, if the broker has one."""
-        self._note_trim = note_trim
+        """`record_trim` notifies the cloud tier, if the broker has one."""
+        self._record_trim = record_trim
         self._router = router
         self._limits = limits
         self._authorizer = authorizer
@@ -152,8 +152,8 @@ class LogOffsetHandlers(ApiHandlers):
             start = partition.delete_records(before)
             async with asyncio.timeout(timeout_ms / 1000 if timeout_ms > 0 else _DELETION_SECONDS):
                 await partition.until_deleted(start)
-                if self._note_trim is not None:
-                    await self._note_trim(partition)
+                if self._record_trim is not None:
+                    await self._record_trim(partition)
             result.low_watermark = start
         except TimeoutError:
             result.error_code = int(ErrorCode.REQUEST_TIMED_OUT)

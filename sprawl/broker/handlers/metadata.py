@@ -104,7 +104,7 @@ class MetadataHandlers(ApiHandlers):
         self._authorizer = authorizer
         self._settled = settled
         self._mutations = mutations
-        self._noted: set[str] = set()
+        self._recorded: set[str] = set()
         """Missing topics that clients wait for. Each is logged once."""
         self._encodings: dict[Hashable, EncodedTopics] = {}
         """Cached topics by `_View.kind`, the last used at the end."""
@@ -248,7 +248,7 @@ class MetadataHandlers(ApiHandlers):
             if self._may(context, Operation.DESCRIBE, name, quiet=True)  # `_one` asks again, for the audit
         ]
         if not self._broker.auto_create_topics_enable:
-            self._note_unmade(context, absent)
+            self._mark_unmade(context, absent)
             return {}
         if absent and any(self._quorum.image.configured(ConfigKind.LINK)):
             absent = [name for name in absent if not is_expected(self._quorum.image, name)]
@@ -285,11 +285,11 @@ class MetadataHandlers(ApiHandlers):
             replication_factor=broker.default_replication_factor if broker.names_replicas else DEFAULT,
         )
 
-    def _note_unmade(self, context: RequestContext, names: Sequence[str]) -> None:
+    def _mark_unmade(self, context: RequestContext, names: Sequence[str]) -> None:
         """Logs a topic that was not auto-created, because most clients wait silently, expecting Kafka's default."""
         for name in names:
-            if name not in self._noted and len(self._noted) < _MAX_REPORTED:
-                self._noted.add(name)
+            if name not in self._recorded and len(self._recorded) < _MAX_REPORTED:
+                self._recorded.add(name)
                 log.warning(
                     "client %s requests topic %s, which does not exist: create it, or set auto.create.topics.enable",
                     context.client_id or context.client_host,

@@ -169,7 +169,7 @@ class OffsetHandlers(ApiHandlers):
         note: Callable[[RequestContext, str, Sequence[str]], None],
     ) -> None:
         """`note` receives the actions for the audit log, like `Audit.done`."""
-        self._note = note
+        self._observe = note
         self._coordinator = coordinator
         self._image = image
         self._authorizer = authorizer
@@ -236,7 +236,7 @@ class OffsetHandlers(ApiHandlers):
             _refuse(fitting, refusal)
             return response
         if moved:
-            self._note(context, OFFSETS_MOVED, [f"{request.group_id}: {partition}" for partition in moved])
+            self._observe(context, OFFSETS_MOVED, [f"{request.group_id}: {partition}" for partition in moved])
         answer = _CommitAnswer(response, fitting, written)
         if answer.settled:
             return response

@@ -99,7 +99,7 @@ class ProducerHandlers(ApiHandlers):
             raise
         if identity.epoch == 0:
             self._harm.new_producer(context)
-        self._transactions.note_client(transactional_id, f"{context.client_id[:200]} on {context.client_host}")
+        self._transactions.record_client(transactional_id, f"{context.client_id[:200]} on {context.client_host}")
         return InitProducerIdResponse(producer_id=identity.producer_id, producer_epoch=identity.epoch)
 
     @api(ApiKey.DESCRIBE_PRODUCERS, served_by=PartitionLeaders(idempotent), access=Access.PER_ITEM)

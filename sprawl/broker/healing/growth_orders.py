@@ -11,7 +11,7 @@ from sprawl.base.security.access import CLUSTER, Authorizer, Operation, Requeste
 from sprawl.broker.events.event_log import Audit
 from sprawl.cluster.controller.controller import Controller
 from sprawl.cluster.controller.topic_changes import DecisionContext
-from sprawl.cluster.controller.wanted_replicas import NOTES_AT_ONCE, Shortage, WantedReplicas, fewest_replicas
+from sprawl.cluster.controller.wanted_replicas import ENTRIES_PER_COMMIT, Shortage, WantedReplicas, fewest_replicas
 from sprawl.cluster.metadata.image import MetadataImage, TopicImage
 from sprawl.cluster.metadata.own_settings import topic_settings
 from sprawl.cluster.metadata.records import MetadataRecord
@@ -41,8 +41,8 @@ class GrowthOrders:
                 growing.append(GrowingTopic(name, len(topic.partitions), replicas, order.replicas))
                 notes.append(WantedReplicas(topic.id, order.replicas, Shortage.MACHINES))
         if growing and not order.plan:
-            for first in range(0, len(notes), NOTES_AT_ONCE):
-                await self._controller.commit(partial(_records, notes[first : first + NOTES_AT_ONCE]))
+            for first in range(0, len(notes), ENTRIES_PER_COMMIT):
+                await self._controller.commit(partial(_records, notes[first : first + ENTRIES_PER_COMMIT]))
             self._audit.done(requester, "replicas-wanted", [topic.name for topic in growing])
         return growing
 
@@ -54,4 +54,4 @@ def _why_left_out(image: MetadataImage, topic: TopicImage) -> str:
 
 
 def _records(notes: Sequence[WantedReplicas], _: DecisionContext) -> list[MetadataRecord]:
-    return [wanted.note() for wanted in notes]
+    return [wanted.observe() for wanted in notes]

@@ -36,7 +36,7 @@ from sprawl.cluster.controller.slow_disks import stepped_aside
 from sprawl.cluster.controller.survivors import recovered_nodes
 from sprawl.cluster.controller.topic_changes import placeable
 from sprawl.cluster.controller.wanted_replicas import (
-    NOTES_AT_ONCE,
+    ENTRIES_PER_COMMIT,
     Shortage,
     WantedReplicas,
     all_wanted,
@@ -147,10 +147,10 @@ class Healing:
         if image is self._settled:
             return []
         actions = self._placement(image, now, full)
-        if over := tuple(islice((wanted for wanted in all_wanted(image) if wanted.is_over(image)), NOTES_AT_ONCE)):
+        if over := tuple(islice((wanted for wanted in all_wanted(image) if wanted.is_over(image)), ENTRIES_PER_COMMIT)):
             self._settled = None
             actions.append(EndGrowth(over))
-        ended = dict.fromkeys(islice(self._outgrown_minima(image), NOTES_AT_ONCE))
+        ended = dict.fromkeys(islice(self._outgrown_minima(image), ENTRIES_PER_COMMIT))
         if minima := ended | dict(self._minima_before(image, actions)):
             self._settled = None
             actions.insert(0, SetGrowthMinima(minima))
@@ -182,7 +182,7 @@ class Healing:
         return int(image.config(ConfigKind.BROKER, CLUSTER_WIDE).get(MIN_IN_SYNC, self._min_in_sync))
 
     def _placement(self, image: MetadataImage, now: float, full: Collection[int]) -> list[HealingAction]:
-        self._note_away(image, now)
+        self._mark_away(image, now)
         if settings := list(self._own_settings(image)):
             return list(settings)
         partitions = {
@@ -228,7 +228,7 @@ class Healing:
     def _weight_in(self, image: MetadataImage, broker_id: int) -> float:
         return weight_of(image, broker_id, self._weight)
 
-    def _note_away(self, image: MetadataImage, now: float) -> None:
+    def _mark_away(self, image: MetadataImage, now: float) -> None:
         fenced = {broker.id for broker in image.brokers.values() if broker.fenced}
         self._away = {node_id: self._away.get(node_id, now) for node_id in fenced}
 

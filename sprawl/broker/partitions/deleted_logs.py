@@ -36,7 +36,7 @@ class DeletedLogs:
         self._changed = asyncio.Event()
 
     def image_changed(self, old: MetadataImage | None, new: MetadataImage) -> None:
-        if old is None or old.notes_version != new.notes_version:
+        if old is None or old.maps_version != new.maps_version:
             self._changed.set()
 
     async def run(self) -> None:

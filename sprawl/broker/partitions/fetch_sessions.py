@@ -203,7 +203,7 @@ class FetchSession:
                         if place.fetch_offset <= earlier.fetch_offset:
                             wanted.told_high_watermark = UNTOLD  # a replica passes over answers when epochs change
                             if place.fetch_offset < earlier.fetch_offset:
-                                self._note_restart(wanted)
+                                self._record_restart(wanted)
                 named[wanted] = None
             if not known:
                 del self._topics[key]
@@ -216,7 +216,7 @@ class FetchSession:
             if due:
                 self.due = {wanted: False for wanted in named if wanted in due}
 
-    def _note_restart(self, wanted: Wanted) -> None:
+    def _record_restart(self, wanted: Wanted) -> None:
         key = wanted.topic.name, wanted.topic.id, wanted.place.partition
         restarts = self.restarts.pop(key, None)
         if restarts is None or restarts.offset != wanted.place.fetch_offset:

@@ -126,7 +126,7 @@ class IsrKeeper:
             async for each in in_turns(candidates):
                 if self._wanted(each) is not None:
                     found.append(each)
-                self._note_incomplete(each)
+                self._mark_incomplete(each)
             self._unanswered = {each: None for each in found if each in self._unanswered}
             while found:
                 some, found = found[:_AT_ONCE], found[_AT_ONCE:]
@@ -143,7 +143,7 @@ class IsrKeeper:
                 await sleep(_RETRY)
                 self._news.set()
 
-    def _note_incomplete(self, replica: Replica) -> None:
+    def _mark_incomplete(self, replica: Replica) -> None:
         if replica.insync is None or replica.insync.is_complete:
             self._incomplete.pop(replica, None)
         else:

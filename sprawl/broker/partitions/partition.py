@@ -12,7 +12,7 @@ from typing import Final, NoReturn
 from sprawl.base.config.topics import TopicConfig
 from sprawl.base.runtime import Clock
 from sprawl.broker.partitions.client_tally import PartitionTally
-from sprawl.broker.partitions.reader_notes import ReaderNotes
+from sprawl.broker.partitions.reader_symptoms import ReaderSymptoms
 from sprawl.broker.partitions.rejected_batches import RejectedBatches
 from sprawl.broker.partitions.replica import Replica
 from sprawl.broker.partitions.transaction_verification import Verifications
@@ -62,7 +62,7 @@ class Partition:
         """The highest offset of a DeleteRecords request to this replica."""
         self._clock = clock
         self.rejected = RejectedBatches()
-        self.readers = ReaderNotes(clock.monotonic)
+        self.readers = ReaderSymptoms(clock.monotonic)
 
     def __str__(self) -> str:
         return str(self.log)
@@ -156,7 +156,7 @@ class Partition:
             self.replica.refuse_unless_leading()
             self.replica.refuse_if_too_few()
         except ApiError as refusal:
-            self.rejected.note(header, refusal, self._clock.monotonic())
+            self.rejected.observe(header, refusal, self._clock.monotonic())
             raise
         raise AssertionError("the replica takes records")
 
@@ -214,7 +214,7 @@ class Partition:
             self.verifications.check(header, known=header.producer_id in producers)
         except ApiError as refusal:
             if refusal.code is not ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER:
-                self.rejected.note(header, refusal, self._clock.monotonic())
+                self.rejected.observe(header, refusal, self._clock.monotonic())
             raise
 
     def must_verify(self, header: BatchHeader) -> bool:

@@ -50,7 +50,7 @@ class RejectedBatches:
         """Records that this broker has taken over from another leader."""
         self._took_over = now
 
-    def note(self, header: BatchHeader, reason: ApiError, now: float) -> None:
+    def observe(self, header: BatchHeader, reason: ApiError, now: float) -> None:
         if header.producer_id < 0:
             return
         first = last = header.base_sequence

@@ -67,7 +67,7 @@ class Repair:
             self._due.clear()
             for partition in self._partitions():
                 if partition.log.damaged is not None and partition.replica.alone:
-                    partition.log.damage.update_notes(only_replica_in=partition.leader_epoch)
+                    partition.log.damage.update_markers(only_replica_in=partition.leader_epoch)
             for last in [each for each in self._partitions() if _is_last(each)]:
                 await self._patching.patch(last)
             done = await self._report() and await self._mend()

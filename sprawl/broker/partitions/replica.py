@@ -123,7 +123,7 @@ class Replica(LogOwner):
 
     def lead(self, image: PartitionImage) -> None:
         """Becomes the leader in `image.leader_epoch`, or continues leading with new replicas or a new ISR."""
-        self._note(image)
+        self._observe(image)
         now, self.in_isr = self._clock.monotonic(), True
         insync = self.insync
         if insync is not None and image.leader_epoch == self.leader_epoch:
@@ -167,7 +167,7 @@ class Replica(LogOwner):
 
     def follow(self, image: PartitionImage) -> None:
         """Follows another leader, or waits while there is none."""
-        self._note(image)
+        self._observe(image)
         self.in_isr = self._node_id in image.isr
         if (image.leader, image.leader_epoch) == (self.leader, self.leader_epoch) and self.insync is None:
             self.watchers.changed()
@@ -180,7 +180,7 @@ class Replica(LogOwner):
         self.waiting.refuse(_moved(self, image.leader_epoch))
         self.watchers.changed()
 
-    def _note(self, image: PartitionImage) -> None:
+    def _observe(self, image: PartitionImage) -> None:
         self.lost = self._node_id in image.lost
         self.offline = self._node_id in image.offline
         self.alone = image.replicas == (self._node_id,)

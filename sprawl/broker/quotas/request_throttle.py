@@ -126,7 +126,7 @@ class RequestThrottle:
             return response
         self._mute(context, request, wait)
         if isinstance(request, FetchRequest | ShareFetchRequest):
-            self._journal.note_request(ClientFactKind.THROTTLED, context)
+            self._journal.record_request(ClientFactKind.THROTTLED, context)
         if response is not None and hasattr(response, "throttle_time_ms"):
             response.throttle_time_ms = math.ceil(wait * 1000)
         return response

@@ -12,14 +12,14 @@ from sprawl.base.contract.schemas import RestRequest, RestResponse
 from sprawl.base.security.access import Requester
 from sprawl.broker.events.event_log import SCHEMA_RULES_CHANGED, SCHEMAS_DELETED
 
-NoteAct = Callable[[Requester, str, Sequence[str]], None]
+RecordAudit = Callable[[Requester, str, Sequence[str]], None]
 """As `Audit.done`."""
 _CHANGE: Final = re.compile(r"(?:/contexts/[^/]+)?/(config|mode|subjects)(?:/([^/]+)(?:/versions/([^/]+))?)?/?")
 _SHOWN: Final = ("compatibility", "mode")
 """Fields whose values the event names. Others may have secrets."""
 
 
-def audit_change(note: NoteAct, requester: Requester, request: RestRequest, answer: RestResponse) -> None:
+def audit_change(note: RecordAudit, requester: Requester, request: RestRequest, answer: RestResponse) -> None:
     method = request.method
     change = _CHANGE.fullmatch(re.sub("/+", "/", request.path)) if method in ("PUT", "DELETE") else None
     if change is None or answer.status != 200:

@@ -19,7 +19,7 @@ from sprawl.base.security.access import NODE, Authorizer, Principal, Requester
 from sprawl.base.wire.client import ClientError, ConnectionLostError, NotConnectedError, TimedOutError
 from sprawl.broker.internal_topics.common_topic import CommonTopic, TopicDependencies
 from sprawl.broker.internal_topics.keyed_log import KeyedLog
-from sprawl.broker.registry.audited_changes import NoteAct, audit_change
+from sprawl.broker.registry.audited_changes import RecordAudit, audit_change
 from sprawl.broker.routing.router import Router
 from sprawl.cluster.metadata.image import SCHEMAS_TOPIC
 from sprawl_protocol.errors import ApiError, ErrorCode
@@ -53,12 +53,12 @@ class RegistryService:
         authorizer: Authorizer,
         in_thread: InThread,
         calls: NodeCalls,
-        note_act: NoteAct,
+        record_act: RecordAudit,
         back_up: Callable[[], Awaitable[None]] | None = None,
     ) -> None:
         """`back_up` puts new schemas into the cluster's backup."""
         self._back_up = back_up
-        self._note_act = note_act
+        self._record_act = record_act
         self._quorum = dependencies.quorum
         self._topic = CommonTopic(SCHEMAS_TOPIC, dependencies, {"cleanup.policy": "compact"})
         self._log = KeyedLog(SCHEMAS_TOPIC, router, dependencies.clock)
@@ -111,7 +111,7 @@ class RegistryService:
                 self._log, self._topic, self._quorum, self._authorizer, self._in_thread
             )
         answer = await self._leader.answer(requester, request)
-        audit_change(self._note_act, requester, request, answer)
+        audit_change(self._record_act, requester, request, answer)
         if self._back_up is not None and request.method == "POST":
             await self._back_up()  # before the client writes records with the id, which a restore may have
         return answer

@@ -70,7 +70,7 @@ class RegistryState:
             if value is not None:
                 self.associations[key] = value
             return
-        if key != found.encoded() and not self._note_spelling(found, key, is_deletion=value is None):
+        if key != found.encoded() and not self._record_spelling(found, key, is_deletion=value is None):
             return
         if value is None:
             self._delete(found)
@@ -96,7 +96,7 @@ class RegistryState:
                 for context, highest in (value.get(_MAX_IDS) or {}).items():
                     self.max_ids[context] = max(self.max_ids.get(context, 0), int(highest))
 
-    def _note_spelling(self, key: StoredKey, spelling: bytes, *, is_deletion: bool) -> bool:
+    def _record_spelling(self, key: StoredKey, spelling: bytes, *, is_deletion: bool) -> bool:
         """Returns False for a record that Redpanda ignores: two of its nodes wrote at once, and it came second."""
         number = json.loads(spelling).get("seq")
         if number is None:

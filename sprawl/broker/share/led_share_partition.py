@@ -337,7 +337,7 @@ class LedSharePartition:
                 raise
             for write, stored in entries:
                 if write.released and (stored is None or problem is None):
-                    self._note_releases(write)
+                    self._observe_releases(write)
                 if stored is None and problem is not None:
                     self._unstored.append(write)
                     continue
@@ -361,11 +361,11 @@ class LedSharePartition:
                 break
         self._writing = None
 
-    def _note_releases(self, write: StateWrite) -> None:
+    def _observe_releases(self, write: StateWrite) -> None:
         given_up = ClientFactKind.DEAD_LETTERED if write.dead_letters else ClientFactKind.DROPPED
         for kind, count in ((ClientFactKind.RELEASED, write.released), (given_up, write.given_up)):
             if count:
-                self._journal.note(
+                self._journal.observe(
                     ClientFact(kind, None, self.key.group_id[:LONGEST_NAME], self.partition.topic), count
                 )
 

@@ -60,7 +60,7 @@ class JournalCatalog:
     async def leave_section(self, key: TopicIdPartition, leader_epoch: int, section: str, until: int) -> None:
         await self._write(key, leader_epoch, RecordKind.JOURNAL_LEFT, section=section, offset=until)
 
-    async def note_start(self, key: TopicIdPartition, leader_epoch: int, log_start: int) -> None:
+    async def record_start(self, key: TopicIdPartition, leader_epoch: int, log_start: int) -> None:
         if self._catalogs[key].tail.log_start < log_start:
             await self._write(key, leader_epoch, RecordKind.START, offset=log_start)
 

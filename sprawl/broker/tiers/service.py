@@ -62,7 +62,7 @@ from sprawl.broker.tiers.upload.backups import Backups, BucketContents, Catalogu
 from sprawl.broker.tiers.upload.compacted_replicas import CompactedReplicas
 from sprawl.broker.tiers.upload.compacting import TierCompaction
 from sprawl.broker.tiers.upload.paging import pages_are_on, turn_pages_on
-from sprawl.broker.tiers.upload.segment_repair import DamagedSegments, NoteEvent, TierSegmentRepair
+from sprawl.broker.tiers.upload.segment_repair import DamagedSegments, RecordEvent, TierSegmentRepair
 from sprawl.broker.tiers.upload.uploads import Uploads
 from sprawl.cluster.calls.node_calls import NodeCalls
 from sprawl.cluster.controller.lifecycle import BrokerLifecycle
@@ -114,14 +114,14 @@ class TierService:
         present: Callable[[], BrokerConfig],
         records: Callable[[], KeyedLog],
         group_records: GroupRecords,
-        note_event: NoteEvent,
+        record_event: RecordEvent,
         surely_leading: Callable[[], bool],
         unwritten: Callable[[Log], int | None],
         calls: NodeCalls,
     ) -> None:
         """`records` gives the leaders of the tier's topic access to it, once partitions are open.
 
-        `group_records` returns the records of the groups that this node coordinates, for the backup. `note_event`
+        `group_records` returns the records of the groups that this node coordinates, for the backup. `record_event`
         writes an event about a segment in the bucket. `surely_leading`: see `Replica`. `unwritten`: see
         `RetentionLimits`.
         """
@@ -154,7 +154,7 @@ class TierService:
             self.second_region = SecondRegion(config, runtime, self.catalogs, self._owned_partitions)
         self._records = records
         self._group_records = group_records
-        self.note_event = note_event
+        self.record_event = record_event
         self._surely_leading = surely_leading
         self._unwritten = unwritten
         self.compacted_replicas = CompactedReplicas(calls, lambda: quorum.image, partitions)
@@ -302,7 +302,7 @@ class TierService:
     def cached_bytes(self) -> int:
         return 0 if self._cache is None else self._cache.disk_bytes
 
-    async def note_trim(self, partition: Partition) -> None:
+    async def record_trim(self, partition: Partition) -> None:
         """Returns once each later leader knows that the trimmed records skip the trash.
 
         Raises `ApiError`, `TimeoutError`."""
@@ -460,7 +460,7 @@ class TierService:
             bucket,
             self._fetching,
             self._elsewhere,
-            lambda kind, subject, reason, **more: self.note_event(kind, subject, reason, **more),
+            lambda kind, subject, reason, **more: self.record_event(kind, subject, reason, **more),
         )
         dependencies = ArchiverDependencies(
             bucket,

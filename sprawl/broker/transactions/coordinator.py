@@ -132,7 +132,7 @@ class TransactionCoordinator:
         """Returns the transactions that are open or wait for their markers."""
         return [entry for _, shard in self._led.loaded() for entry in shard.unfinished().items()]
 
-    def note_client(self, transactional_id: str, client: str) -> None:
+    def record_client(self, transactional_id: str, client: str) -> None:
         self.clients.pop(transactional_id, None)
         self.clients[transactional_id] = client
         if len(self.clients) > _MAX_CLIENTS:

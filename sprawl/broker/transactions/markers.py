@@ -200,7 +200,7 @@ class MarkerSender:
         await self._batches.stop()
 
     def image_changed(self, old: MetadataImage | None, new: MetadataImage) -> None:
-        if old is None or old.notes_version != new.notes_version:
+        if old is None or old.maps_version != new.maps_version:
             waiting, self._waiting = self._waiting, []
             for markers, partitions in waiting:
                 asyncio.get_running_loop().call_soon(self._route, markers, partitions)

@@ -57,7 +57,7 @@ class ClusterControl:
         self.session: Final = settings.static.broker_session_timeout_ms / 1000
         beat = settings.static.broker_heartbeat_interval_ms / 1000
         self.check_interval = min(self.session / 20, beat / 4)
-        """Seconds between calls of `note_awake` and of `fence_stale`."""
+        """Seconds between calls of `mark_awake` and of `fence_stale`."""
         self.heartbeats = Heartbeats(HeartbeatTimes(beat, self.session), quorum.node_id, self.check_interval)
         self.wrong_clocks: frozenset[int] = frozenset()
         """Brokers whose clocks differ from the majority's. Others lead their partitions where they can."""
@@ -68,7 +68,7 @@ class ClusterControl:
         self.on_hang_up: Callable[[], None] = lambda: None
         """Called each time a broker has closed the connection of its heartbeats."""
         quorum.on_leadership(self._leadership_changed)
-        quorum.witness(self._note_deposed)
+        quorum.witness(self._mark_deposed)
 
     # -- requests -------------------------------------------------------------------------------------------------
 
@@ -107,7 +107,7 @@ class ClusterControl:
 
         The broker counts on the answer: a controller that slept has to notice first that it may have a successor.
         """
-        outcome = self.note_heartbeat(beat)
+        outcome = self.record_heartbeat(beat)
         if outcome is not None:
             return outcome
         image = self._quorum.proposed
@@ -134,7 +134,7 @@ class ClusterControl:
             await self._quorum.propose(records)
         return await self._quorum.propose([])
 
-    def note_heartbeat(self, beat: Heartbeat) -> HeartbeatOutcome | None:
+    def record_heartbeat(self, beat: Heartbeat) -> HeartbeatOutcome | None:
         """Notes that a broker is alive. Returns None if the broker must be unfenced, or wants to leave: `heartbeat`
         does the rest. Raises `ApiError`."""
         self._quorum.check_surely_in_charge()
@@ -156,14 +156,14 @@ class ClusterControl:
 
     # -- other signs of life and death ------------------------------------------------------------------------------
 
-    def note_hang_up(self, broker_id: int) -> None:
+    def record_hang_up(self, broker_id: int) -> None:
         """Notes that a broker closed its heartbeat connection, so that the controller probes the broker."""
         self.heartbeats.hung_up.add(broker_id)
         self.on_hang_up()
 
     # -- sessions -----------------------------------------------------------------------------------------------------
 
-    def note_awake(self) -> None:
+    def mark_awake(self) -> None:
         """Notes that this process runs. Time in which it did not run counts for no session."""
         self.heartbeats.awake(self._clock.monotonic())
 
@@ -188,7 +188,7 @@ class ClusterControl:
             alive = [each.id for each in image.brokers.values() if not each.fenced]
             self.heartbeats.begin(alive, self._clock.monotonic(), image.offset)
 
-    def _note_deposed(self, step: Step) -> None:
+    def _mark_deposed(self, step: Step) -> None:
         """Notes the brokers that must learn of a lost leadership before they may count on their heartbeats again."""
         if not self._quorum.in_charge:
             return

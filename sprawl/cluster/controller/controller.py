@@ -42,7 +42,7 @@ from sprawl.cluster.controller.slow_disks import step_aside, stepped_aside
 from sprawl.cluster.controller.topic_changes import DecisionContext, NewPartitions, Placement, WantedTopic
 from sprawl.cluster.controller.voter_changes import VoterChanges
 from sprawl.cluster.metadata.capabilities import Capability, require
-from sprawl.cluster.metadata.deleted_topics import note_deletion
+from sprawl.cluster.metadata.deleted_topics import mark_deletion
 from sprawl.cluster.metadata.delta import apply
 from sprawl.cluster.metadata.features import FeatureChange, update_features
 from sprawl.cluster.metadata.image import ConfigKind, MetadataImage, PartitionImage, TopicImage
@@ -127,7 +127,7 @@ class Controller:
             records = topic_changes.delete_topic(self.context(), topic_id)
             topic = image.topics_by_id[topic_id]
             if self._settings.broker(image).sprawl_deleted_topic_retention_ms and not topic.internal:
-                records += note_deletion(image, topic, self._runtime.clock.agreed_ms())
+                records += mark_deletion(image, topic, self._runtime.clock.agreed_ms())
             return records
 
         return await self._each(topic_ids, decide, lambda before, _, topic_id: before.topics_by_id[topic_id])
@@ -404,7 +404,7 @@ class PeriodicTasks:
         """Notices whenever this process did not run, also while `_keep_order` waits for the quorum."""
         while True:
             await self._in_charge.wait()
-            self._brokers.note_awake()
+            self._brokers.mark_awake()
             await sleep(self._brokers.check_interval)
 
     async def _keep_order(self) -> None:

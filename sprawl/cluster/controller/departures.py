@@ -13,11 +13,11 @@ from typing import Final
 from sprawl.cluster.controller.brokers import RAMP, RAMP_STEP_PERCENT, WEIGHT, own_setting, weight_of
 from sprawl.cluster.controller.stops import ReplicaCensus, hosts_of
 from sprawl.cluster.metadata.image import MetadataImage
-from sprawl.cluster.metadata.notes import Notes
+from sprawl.cluster.metadata.metadata_map import MetadataMap
 from sprawl.cluster.metadata.records import MetadataRecord
 from sprawl_protocol.errors import ApiError, ErrorCode
 
-_DEPARTING: Final = Notes("departing brokers", key_type=int, value_type=str)
+_DEPARTING: Final = MetadataMap("departing brokers", key_type=int, value_type=str)
 _FEWEST_VOTERS: Final = 3
 """Three voters stay three (`voter_changes.py`)."""
 
@@ -49,9 +49,10 @@ def begin(image: MetadataImage, broker: int, census: ReplicaCensus, voters: int)
 
 
 def has_begun(image: MetadataImage, host: frozenset[int]) -> bool:
-    noted = departing(image)
+    recorded = departing(image)
     return all(
-        noted.get(member) == str(image.brokers[member].incarnation) and weight_of(image, member) == 0 for member in host
+        recorded.get(member) == str(image.brokers[member].incarnation) and weight_of(image, member) == 0
+        for member in host
     )
 
 

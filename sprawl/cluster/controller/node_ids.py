@@ -10,13 +10,13 @@ import math
 from typing import Final
 
 from sprawl.cluster.metadata.image import MetadataImage
-from sprawl.cluster.metadata.notes import Notes
+from sprawl.cluster.metadata.metadata_map import MetadataMap
 from sprawl.cluster.metadata.records import MetadataRecord
 from sprawl_protocol.errors import ApiError, ErrorCode
 from sprawl_protocol.primitives import INT32_MAX
 
 _BLOCK: Final = 100
-_NODE_IDS: Final = Notes("node ids", key_type=str, value_type=int)
+_NODE_IDS: Final = MetadataMap("node ids", key_type=str, value_type=int)
 _LAST: Final = "last.reserved"
 
 

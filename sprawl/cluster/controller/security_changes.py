@@ -23,7 +23,7 @@ from sprawl.base.security.acl import ANY_HOST, AclEntry, AclFilter, Pattern, Per
 from sprawl.base.security.scram import MAX_ITERATIONS, MIN_ITERATIONS, DelegationToken, ScramMechanism, credential_of
 from sprawl.cluster.metadata.capabilities import Capability, require
 from sprawl.cluster.metadata.image import MetadataImage
-from sprawl.cluster.metadata.notes import Notes
+from sprawl.cluster.metadata.metadata_map import MetadataMap
 from sprawl.cluster.metadata.records import (
     MetadataRecord,
     RemoveAccessControlEntryRecord,
@@ -47,7 +47,7 @@ MAX_ENTRIES: Final = 10_000
 """Number of entries that one request may create or delete, as in Kafka."""
 _COMPARED_AT_ONCE: Final = 1000
 """Pairs of filter and entry that are compared in one turn of the event loop."""
-SESSION_ENDS: Final = Notes("session ends", key_type=str, value_type=str)
+SESSION_ENDS: Final = MetadataMap("session ends", key_type=str, value_type=str)
 """The metadata offset at which each user's sessions were last ended. Nodes may never see the image in between."""
 _SESSION_ENDS_KEPT: Final = 200
 

@@ -19,10 +19,10 @@ from typing import Final
 from sprawl.cluster.controller.leadership import LeadershipRules, RulesOf, all_partitions, changed, is_active
 from sprawl.cluster.metadata.capabilities import Capability, supports
 from sprawl.cluster.metadata.image import MetadataImage, PartitionImage, TopicImage
-from sprawl.cluster.metadata.notes import Notes
+from sprawl.cluster.metadata.metadata_map import MetadataMap
 from sprawl.cluster.metadata.records import MetadataRecord, PartitionChangeRecord
 
-_SYNC_MS: Final = Notes("slow disks", key_type=int, value_type=int)
+_SYNC_MS: Final = MetadataMap("slow disks", key_type=int, value_type=int)
 
 
 def may_step_aside(image: MetadataImage) -> bool:
@@ -30,21 +30,21 @@ def may_step_aside(image: MetadataImage) -> bool:
     return all(broker.fenced or supports(broker, Capability.SLOW_DISKS) for broker in image.brokers.values())
 
 
-def noted_slow(image: MetadataImage) -> dict[int, int]:
+def marked_slow(image: MetadataImage) -> dict[int, int]:
     """Returns the milliseconds that a sync took when a broker stepped aside, by broker."""
     return _SYNC_MS.read(image)
 
 
 def stepped_aside(image: MetadataImage) -> frozenset[int]:
-    noted = noted_slow(image)
-    return frozenset(noted) if noted and may_step_aside(image) else frozenset()
+    recorded = marked_slow(image)
+    return frozenset(recorded) if recorded and may_step_aside(image) else frozenset()
 
 
-def note_slow(image: MetadataImage, slow: Set[int], sync_ms: Mapping[int, float]) -> list[MetadataRecord]:
+def mark_slow(image: MetadataImage, slow: Set[int], sync_ms: Mapping[int, float]) -> list[MetadataRecord]:
     """Returns metadata records that mark these brokers as slow, and clear all other marks."""
-    noted = noted_slow(image).keys()
-    added = [_SYNC_MS.put(broker, round(sync_ms[broker])) for broker in sorted(slow - noted)]
-    return added + [_SYNC_MS.put(broker, None) for broker in sorted(noted - slow)]
+    recorded = marked_slow(image).keys()
+    added = [_SYNC_MS.put(broker, round(sync_ms[broker])) for broker in sorted(slow - recorded)]
+    return added + [_SYNC_MS.put(broker, None) for broker in sorted(recorded - slow)]
 
 
 def without_slow(in_sync: Sequence[int], slow: Set[int], min_isr: int) -> tuple[int, ...]:

@@ -12,10 +12,10 @@ from __future__ import annotations
 from typing import Final
 
 from sprawl.cluster.metadata.image import MetadataImage
-from sprawl.cluster.metadata.notes import Notes
+from sprawl.cluster.metadata.metadata_map import MetadataMap
 from sprawl.cluster.metadata.records import MetadataRecord
 
-GRANTS: Final = Notes("granted stop", key_type=int, value_type=str)
+GRANTS: Final = MetadataMap("granted stop", key_type=int, value_type=str)
 """The incarnation of each broker that may stop."""
 STOP_SECONDS: Final = 60.0
 """Each answer "yes" leaves the host at least so long to stop."""

@@ -33,7 +33,7 @@ from sprawl.cluster.metadata.image import (
     TopicIdPartition,
     TopicImage,
 )
-from sprawl.cluster.metadata.notes import Notes
+from sprawl.cluster.metadata.metadata_map import MetadataMap
 from sprawl.cluster.metadata.own_settings import topic_settings
 from sprawl.cluster.metadata.records import (
     NO_LEADER,
@@ -56,9 +56,9 @@ from sprawl.cluster.metadata.voters import ReplicaKey
 from sprawl.cluster.raft.history import image_after
 from sprawl_protocol.identifiers import text_of
 
-_GIVEN_UP: Final = Notes("given up directories", key_type=str, value_type=int)
+_GIVEN_UP: Final = MetadataMap("given up directories", key_type=str, value_type=int)
 """Has the id of a directory as key, and the id of its node as value."""
-_RECOVERED: Final = Notes("recovered machine", key_type=int, value_type=bool)
+_RECOVERED: Final = MetadataMap("recovered machine", key_type=int, value_type=bool)
 """Has the ids of the nodes on the machine of the last recovery as keys."""
 
 LogEnds = Mapping[int, tuple[int, int]]
@@ -201,7 +201,7 @@ def recovered_image(
             records.append(FenceBrokerRecord(id=broker.id, epoch=broker.epoch))
     records += _RECOVERED.clear(image)
     records += [_RECOVERED.put(node, True) for node in sorted(here)]
-    records += _notes_of_replicas(image, partitions)
+    records += _replica_entries(image, partitions)
     records += [_change(image, partition) for partition in partitions]
     records += recovery.records(len(recoveries_of(image)))
     records.append(floor_record(above_lost_schemas(max(schema_id_floor(image), highest_schema_id), recovery.id)))
@@ -226,14 +226,14 @@ def went_on_without(recovery: ClusterRecovery, image: MetadataImage) -> bool:
     return not source.shutting_down and any(source.id not in partition.isr for partition in replicated)
 
 
-def _notes_of_replicas(image: MetadataImage, partitions: Collection[SurvivingPartition]) -> list[MetadataRecord]:
+def _replica_entries(image: MetadataImage, partitions: Collection[SurvivingPartition]) -> list[MetadataRecord]:
     """Leaves out internal topics, because they grow with the cluster anyway."""
     wanted: dict[UUID, int] = {}
     for part in partitions:
         before = len(Move.of(part.topic.partitions[part.index]).target)
         if len(part.replicas) < before and not part.topic.is_own:
             wanted[part.topic.id] = max(before, wanted.get(part.topic.id, former_replicas_of(image, part.topic.id)))
-    return [WantedReplicas(topic_id, count, Shortage.RECOVERY).note() for topic_id, count in wanted.items()]
+    return [WantedReplicas(topic_id, count, Shortage.RECOVERY).observe() for topic_id, count in wanted.items()]
 
 
 def _change(image: MetadataImage, part: SurvivingPartition) -> PartitionChangeRecord:

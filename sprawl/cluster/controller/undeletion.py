@@ -17,7 +17,13 @@ from sprawl.cluster.controller.topic_rules.gate import TopicAdmission, admit
 from sprawl.cluster.controller.topic_rules.outcome import Actor, JudgedTopic
 from sprawl.cluster.metadata.capabilities import Capability, require, supports
 from sprawl.cluster.metadata.cluster_state import STATE_TOPICS
-from sprawl.cluster.metadata.deleted_topics import DeletedPartition, DeletedTopic, end_note, note_deletion, why_not_kept
+from sprawl.cluster.metadata.deleted_topics import (
+    DeletedPartition,
+    DeletedTopic,
+    mark_deletion,
+    remove_marker,
+    why_not_kept,
+)
 from sprawl.cluster.metadata.image import ConfigKind, MetadataImage, PartitionImage, TopicImage
 from sprawl.cluster.metadata.mirrors import LINKS_OWN
 from sprawl.cluster.metadata.own_settings import (
@@ -155,7 +161,7 @@ def undelete(
     records: list[MetadataRecord] = []
     known_epoch = -1  # clients ignore leaders with lower epochs than they know for the name
     if newcomer is not None:
-        records += delete_topic(context, newcomer.id) + note_deletion(image, newcomer, now_ms)
+        records += delete_topic(context, newcomer.id) + mark_deletion(image, newcomer, now_ms)
         known_epoch = max(partition.leader_epoch for partition in newcomer.partitions)
     records.append(TopicRecord(name=name, topic_id=topic.id))
     records += admit_again(context, deleted, name).records
@@ -179,7 +185,7 @@ def undelete(
             removing_replicas=former.removing,
         )
         records.append(partition_record(topic, partition))
-    return records + end_note(deleted)
+    return records + remove_marker(deleted)
 
 
 def _diskless_hosts(image: MetadataImage) -> list[int]:

@@ -18,10 +18,10 @@ from sprawl.cluster.controller.brokers import weight_of
 from sprawl.cluster.metadata.addresses import host_label, peer_address
 from sprawl.cluster.metadata.deleted_topics import find_kept
 from sprawl.cluster.metadata.image import BrokerImage, MetadataImage, Move, TopicImage
-from sprawl.cluster.metadata.notes import Notes
+from sprawl.cluster.metadata.metadata_map import MetadataMap
 from sprawl.cluster.metadata.records import MetadataRecord
 
-NOTES_AT_ONCE: Final = 100
+ENTRIES_PER_COMMIT: Final = 100
 """Notes in one batch of the metadata log."""
 
 
@@ -34,8 +34,8 @@ class Shortage(Enum):
     """The topic named no number, or `topic grow` chose it. Each machine gets one replica."""
 
     @property
-    def notes(self) -> Notes[UUID, int]:
-        return Notes(self.value, key_type=UUID, value_type=int)
+    def notes(self) -> MetadataMap[UUID, int]:
+        return MetadataMap(self.value, key_type=UUID, value_type=int)
 
 
 @dataclass(frozen=True, slots=True)
@@ -44,7 +44,7 @@ class WantedReplicas:
     count: int
     shortage: Shortage
 
-    def note(self) -> MetadataRecord:
+    def observe(self) -> MetadataRecord:
         return self.shortage.notes.put(self.topic_id, self.count)
 
     def end(self) -> MetadataRecord:

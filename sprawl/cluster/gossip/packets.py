@@ -44,7 +44,7 @@ class MessageKind(IntEnum):
 
 
 @dataclass(frozen=True, slots=True)
-class DigestNote:
+class MemberDigest:
     """A member's digest, encoded by `digest.py`. The one with the greatest life and version wins."""
 
     node_id: int
@@ -60,7 +60,7 @@ class GossipMessage:
     """Number of the probe, chosen by the sender of the ping and repeated in the answer."""
     subject: int = NOBODY
     rumours: tuple[Rumour, ...] = ()
-    digests: tuple[DigestNote, ...] = ()
+    digests: tuple[MemberDigest, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -68,7 +68,7 @@ class GossipSnapshot:
     """A member's full state, as exchanged by push-pull over TCP."""
 
     rumours: tuple[Rumour, ...]
-    digests: tuple[DigestNote, ...]
+    digests: tuple[MemberDigest, ...]
 
 
 class _Record(Struct):
@@ -164,7 +164,7 @@ def rumour_bytes(rumour: Rumour) -> int:
     return len(_Packet(records=records, opinions=opinions).encode(VERSION)) - len(_Packet().encode(VERSION))
 
 
-def digest_bytes(note: DigestNote) -> int:
+def digest_bytes(note: MemberDigest) -> int:
     return _DIGEST_BYTES + len(note.content)
 
 
@@ -212,7 +212,7 @@ def _opinion(rumour: Rumour) -> _Opinion:
     )
 
 
-def _digest(note: DigestNote) -> _DigestEntry:
+def _digest(note: MemberDigest) -> _DigestEntry:
     return _DigestEntry(node_id=note.node_id, life=note.life, version=note.version, content=note.content)
 
 
@@ -254,10 +254,10 @@ def _member(record: _Record) -> GossipMember:
     return member
 
 
-def _notes(digests: list[_DigestEntry]) -> tuple[DigestNote, ...]:
+def _notes(digests: list[_DigestEntry]) -> tuple[MemberDigest, ...]:
     for digest in digests:
         if digest.node_id < 0 or digest.life < 0 or digest.version < 0 or len(digest.content) > MAX_DIGEST_BYTES:
             raise ProtocolError(
                 f"invalid digest: node {digest.node_id}, version {digest.version}, {len(digest.content)} bytes"
             )
-    return tuple(DigestNote(one.node_id, one.life, one.version, bytes(one.content)) for one in digests)
+    return tuple(MemberDigest(one.node_id, one.life, one.version, bytes(one.content)) for one in digests)

@@ -13,7 +13,7 @@ from typing import Final, Generic, TypeVar
 
 from sprawl.cluster.gossip.lifeguard import SwimSettings
 from sprawl.cluster.gossip.members import GossipMember
-from sprawl.cluster.gossip.packets import DigestNote, digest_bytes
+from sprawl.cluster.gossip.packets import MemberDigest, digest_bytes
 
 T = TypeVar("T")
 
@@ -94,17 +94,19 @@ class LatestDigests:
 
     def __init__(self, settings: SwimSettings) -> None:
         self._settings = settings
-        self._latest: dict[int, DigestNote] = {}
-        self._prompt: dict[int, tuple[DigestNote, float]] = {}
+        self._latest: dict[int, MemberDigest] = {}
+        self._prompt: dict[int, tuple[MemberDigest, float]] = {}
         """The latest digest of each node that came without delay, and the time at which it came."""
-        self._outbox: GossipQueue[DigestNote] = GossipQueue(digest_bytes)
+        self._outbox: GossipQueue[MemberDigest] = GossipQueue(digest_bytes)
         self._sent_at = float("-inf")
 
-    def set_mine(self, me: GossipMember, content: bytes, now: float, nodes: int, *, urgent: bool) -> DigestNote | None:
+    def set_mine(
+        self, me: GossipMember, content: bytes, now: float, nodes: int, *, urgent: bool
+    ) -> MemberDigest | None:
         """Returns the new digest if it should be sent, or None if the last one was sent too recently."""
         old = self._latest.get(me.node_id)
         version = old.version + 1 if old is not None and old.life == me.life else 1
-        mine = DigestNote(me.node_id, me.life, version, content)
+        mine = MemberDigest(me.node_id, me.life, version, content)
         self._latest[me.node_id] = mine
         if now - self._sent_at < self._settings.digest_pause(nodes) / (10 if urgent else 1):
             return None
@@ -112,7 +114,7 @@ class LatestDigests:
         self._outbox.put(me.node_id, mine)
         return mine
 
-    def merge(self, notes: Iterable[DigestNote], now: float, snapshot_of: int | None = None) -> None:
+    def merge(self, notes: Iterable[MemberDigest], now: float, snapshot_of: int | None = None) -> None:
         """Merges digests.
 
         `snapshot_of` is the push-pull peer, whose copies of others may be minutes old without UDP.
@@ -129,7 +131,7 @@ class LatestDigests:
                 if snapshot_of is None:
                     self._outbox.put(note.node_id, note)
 
-    def take(self, room: int, nodes: int, to: int) -> tuple[DigestNote, ...]:
+    def take(self, room: int, nodes: int, to: int) -> tuple[MemberDigest, ...]:
         return tuple(self._outbox.take(room, retransmit_limit(_MULTIPLIER, nodes), to))
 
     def forget(self, node_id: int) -> None:
@@ -137,12 +139,12 @@ class LatestDigests:
         self._prompt.pop(node_id, None)
         self._outbox.drop(node_id)
 
-    def but(self, me: int) -> list[tuple[DigestNote, float]]:
+    def but(self, me: int) -> list[tuple[MemberDigest, float]]:
         """Returns each other member's latest promptly delivered digest, with its arrival time.
 
         This broker is excluded, because peers may have sent a digest from its previous run.
         """
         return [heard for node_id, heard in self._prompt.items() if node_id != me]
 
-    def all(self) -> tuple[DigestNote, ...]:
+    def all(self) -> tuple[MemberDigest, ...]:
         return tuple(self._latest.values())

@@ -39,9 +39,9 @@ from sprawl.cluster.gossip.members import (
 from sprawl.cluster.gossip.packets import (
     FIXED_BYTES,
     MAX_PACKET_BYTES,
-    DigestNote,
     GossipMessage,
     GossipSnapshot,
+    MemberDigest,
     MessageKind,
     rumour_bytes,
 )
@@ -245,11 +245,11 @@ class Swim:
         entry = self._roster.entries.get(node_id)
         return None if entry is None else (entry.member, entry.state)
 
-    def digests(self) -> tuple[DigestNote, ...]:
+    def digests(self) -> tuple[MemberDigest, ...]:
         """Returns the latest digest of each live member, including this broker."""
         return tuple(note for note in self._digests.all() if self._is_present(note.node_id))
 
-    def digests_of_others(self) -> list[tuple[DigestNote, float]]:
+    def digests_of_others(self) -> list[tuple[MemberDigest, float]]:
         """Returns each other live member's latest promptly delivered digest, with its arrival time."""
         return self._digests.but(self.me.node_id)
 
@@ -387,7 +387,7 @@ class Swim:
         entry = self._roster.entries.get(source.node_id)
         return entry.member.peer if entry is not None and entry.member.life == source.life else source
 
-    def _of_present(self, notes: Iterable[DigestNote]) -> list[DigestNote]:
+    def _of_present(self, notes: Iterable[MemberDigest]) -> list[MemberDigest]:
         """Omits the digests of dead members, which may be hours old and contain their creation time."""
         return [note for note in notes if self._is_present(note.node_id)]
 

@@ -103,8 +103,8 @@ class DiskComparison:
         An fsync below `limit_ms` is never slow.
         """
         self._machines = machines
-        self._note_reports(digests, now)
-        self._note_returns(frozenset(aside), now)
+        self._observe_reports(digests, now)
+        self._observe_returns(frozenset(aside), now)
         self._suspected_since = {
             node: self._suspected_since.get(node, now)
             for node in self._reports
@@ -136,7 +136,7 @@ class DiskComparison:
         """The latest fsync latency of each live broker, in milliseconds."""
         return {node: report.sync_ms for node, report in sorted(self._reports.items())}
 
-    def _note_reports(self, digests: Mapping[int, Digest], now: float) -> None:
+    def _observe_reports(self, digests: Mapping[int, Digest], now: float) -> None:
         earlier, self._reports = self._reports, {}
         for node, digest in digests.items():
             if node in self._machines and digest.sync_ms is not None:
@@ -144,7 +144,7 @@ class DiskComparison:
                 is_new = known is None or known.made_ms != digest.wall_ms
                 self._reports[node] = _SyncReport(digest.sync_ms, digest.wall_ms, now) if is_new else earlier[node]
 
-    def _note_returns(self, aside: frozenset[int], now: float) -> None:
+    def _observe_returns(self, aside: frozenset[int], now: float) -> None:
         for node in self._aside - aside:
             self._returns[node] = self._returns.get(node, (0, now))[0] + 1, now
         self._aside = aside

@@ -13,7 +13,7 @@ import msgspec
 from sprawl.base.contract.buckets import BindBucket, Region
 from sprawl.cluster.metadata.capabilities import Capability, require
 from sprawl.cluster.metadata.image import MetadataImage
-from sprawl.cluster.metadata.notes import Notes
+from sprawl.cluster.metadata.metadata_map import MetadataMap
 from sprawl.cluster.metadata.records import FeatureLevelRecord, MetadataRecord
 
 _TAG_DIGITS: Final = 8
@@ -32,7 +32,7 @@ class BucketBinding(msgspec.Struct, frozen=True):
         return self.id[:_TAG_DIGITS] if self.is_reset else ""
 
 
-_BINDINGS: Final = Notes("buckets of the cluster", key_type=str, value_type=BucketBinding)
+_BINDINGS: Final = MetadataMap("buckets of the cluster", key_type=str, value_type=BucketBinding)
 
 
 def bucket_binding(image: MetadataImage, region: Region) -> BucketBinding | None:

@@ -16,14 +16,14 @@ from sprawl.cluster.metadata import records
 from sprawl.cluster.metadata.deleted_topics import deleted_topics
 from sprawl.cluster.metadata.features import LINKS
 from sprawl.cluster.metadata.image import EVENTS_TOPIC, LOAD_TOPIC, SCHEMAS_TOPIC, TIER_TOPIC, ConfigKind, MetadataImage
-from sprawl.cluster.metadata.notes import Notes
+from sprawl.cluster.metadata.metadata_map import MetadataMap
 from sprawl.cluster.metadata.own_settings import (
     OwnTopicSettings,
 )
 from sprawl.cluster.metadata.records import ConfigRecord, MetadataRecord
 from sprawl.cluster.metadata.snapshots import records_of_image
 
-_SCHEMA_IDS: Final = Notes("schema ids", key_type=str, value_type=int)
+_SCHEMA_IDS: Final = MetadataMap("schema ids", key_type=str, value_type=int)
 _FLOOR: Final = "floor"
 
 

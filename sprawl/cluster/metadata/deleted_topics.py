@@ -21,7 +21,7 @@ from sprawl.base.config.definitions import canonical
 from sprawl.base.config.topics import TOPIC_DEFINITIONS
 from sprawl.cluster.metadata.capabilities import Capability, brokers_without
 from sprawl.cluster.metadata.image import MetadataImage, StoredSettings, TopicImage
-from sprawl.cluster.metadata.notes import Notes, all_notes
+from sprawl.cluster.metadata.metadata_map import MetadataMap, all_map_entries
 from sprawl.cluster.metadata.own_settings import (
     OwnTopicSettings,
     topic_settings,
@@ -79,35 +79,35 @@ class DeletedTopic:
 
     @property
     def settings(self) -> OwnTopicSettings:
-        return self.note.parsed(_noted_settings)
+        return self.note.parsed(_saved_settings)
 
     def partitions(self) -> Iterator[DeletedPartition]:
         for first in range(0, self.partition_count, _PARTITIONS_PER_VALUE):
             yield from msgspec.json.decode(self.note[f"{_PARTITIONS}{first}"], type=list[DeletedPartition])
 
 
-def _noted_settings(note: Mapping[str, str]) -> OwnTopicSettings:
+def _saved_settings(note: Mapping[str, str]) -> OwnTopicSettings:
     texts = {key.removeprefix(_SETTING): value for key, value in note.items() if key.startswith(_SETTING)}
     return OwnTopicSettings.parse(texts)
 
 
 def deleted_topics(image: MetadataImage) -> Iterator[DeletedTopic]:
     """Yields the topics in the order of their deletion."""
-    for resource, note in all_notes(image).items():
+    for resource, note in all_map_entries(image).items():
         if resource.startswith(_RESOURCE):
             yield DeletedTopic(UUID(resource.removeprefix(_RESOURCE)), note)
 
 
-def ended_notes(before: MetadataImage, after: MetadataImage) -> Iterator[DeletedTopic]:
+def removed_markers(before: MetadataImage, after: MetadataImage) -> Iterator[DeletedTopic]:
     """Yields the topics that were purged or undeleted between two images."""
-    if all_notes(before) is not all_notes(after):
-        for resource in sorted(all_notes(before).keys() - all_notes(after).keys()):
+    if all_map_entries(before) is not all_map_entries(after):
+        for resource in sorted(all_map_entries(before).keys() - all_map_entries(after).keys()):
             if resource.startswith(_RESOURCE):
-                yield DeletedTopic(UUID(resource.removeprefix(_RESOURCE)), all_notes(before)[resource])
+                yield DeletedTopic(UUID(resource.removeprefix(_RESOURCE)), all_map_entries(before)[resource])
 
 
 def find_deleted(image: MetadataImage, topic_id: UUID) -> DeletedTopic | None:
-    note = all_notes(image).get(_RESOURCE + topic_id.hex)
+    note = all_map_entries(image).get(_RESOURCE + topic_id.hex)
     return DeletedTopic(topic_id, note) if note else None
 
 
@@ -121,7 +121,7 @@ def is_live_or_kept(image: MetadataImage, topic_id: UUID) -> bool:
     return topic_id in image.topics_by_id or find_kept(image, topic_id) is not None
 
 
-def note_deletion(image: MetadataImage, topic: TopicImage, now_ms: int) -> list[MetadataRecord]:
+def mark_deletion(image: MetadataImage, topic: TopicImage, now_ms: int) -> list[MetadataRecord]:
     """Returns the note of a topic that is removed in the same batch."""
     note = {_NAME: topic.name, _DELETED_MS: str(now_ms), _PARTITION_COUNT: str(len(topic.partitions))}
     settings = topic_settings(image, topic.name)
@@ -130,7 +130,7 @@ def note_deletion(image: MetadataImage, topic: TopicImage, now_ms: int) -> list[
     else:
         note |= {_SETTING + key: value for key, value in canonical(TOPIC_DEFINITIONS, settings.stored_text).items()}
         note |= _encoded_partitions(topic)
-    return [_note_of(topic.id).put(key, value) for key, value in note.items()]
+    return [_marker_of(topic.id).put(key, value) for key, value in note.items()]
 
 
 def why_not_kept(image: MetadataImage, settings: OwnTopicSettings) -> str:
@@ -168,18 +168,20 @@ def _encoded_partitions(topic: TopicImage) -> dict[str, str]:
 
 def mark_returning(topic_id: UUID, attempt: str | None) -> list[MetadataRecord]:
     """None ends the attempt. The topic must have a note."""
-    return [_note_of(topic_id).put(_RETURNING, attempt)]
+    return [_marker_of(topic_id).put(_RETURNING, attempt)]
 
 
-def end_note(deleted: DeletedTopic) -> list[MetadataRecord]:
-    return [_note_of(deleted.id).put(key, None) for key in deleted.note]
+def remove_marker(deleted: DeletedTopic) -> list[MetadataRecord]:
+    return [_marker_of(deleted.id).put(key, None) for key in deleted.note]
 
 
 def give_up_all(image: MetadataImage, broker_id: int) -> list[MetadataRecord]:
     """Marks all kept topics as lost, because a broker of an older version deletes what it finds of them."""
     obstacle = f"broker {broker_id} has run an older version since, which keeps no deleted topics"
-    return [_note_of(deleted.id).put(_OBSTACLE, obstacle) for deleted in deleted_topics(image) if not deleted.obstacle]
+    return [
+        _marker_of(deleted.id).put(_OBSTACLE, obstacle) for deleted in deleted_topics(image) if not deleted.obstacle
+    ]
 
 
-def _note_of(topic_id: UUID) -> Notes[str, str]:
-    return Notes(_RESOURCE + topic_id.hex, key_type=str, value_type=str)
+def _marker_of(topic_id: UUID) -> MetadataMap[str, str]:
+    return MetadataMap(_RESOURCE + topic_id.hex, key_type=str, value_type=str)

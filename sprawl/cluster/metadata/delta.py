@@ -114,7 +114,7 @@ class _Delta:
         if self._changed:
             steps = (*steps[-_STEPS_KEPT:], TopicsChanged(tuple(self._changed)))
         is_snapshot = image.offset < 0  # it hides the changes before it
-        has_notes = any(kind is ConfigKind.BROKER_LOGGER for kind, _ in self._settings)
+        has_map_entries = any(kind is ConfigKind.BROKER_LOGGER for kind, _ in self._settings)
         return replace(
             image,
             offset=offset,
@@ -129,7 +129,7 @@ class _Delta:
             partition_count=self._partition_count,
             security=image.security if self._security is None else self._security.finish(),
             steps=steps,
-            notes_version=offset if has_notes or is_snapshot else image.notes_version,
+            maps_version=offset if has_map_entries or is_snapshot else image.maps_version,
         )
 
     # Topics and partitions

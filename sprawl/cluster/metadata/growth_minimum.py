@@ -13,7 +13,7 @@ from uuid import UUID
 from msgspec import Struct
 
 from sprawl.cluster.metadata.image import NO_SETTINGS, ConfigKind, MetadataImage
-from sprawl.cluster.metadata.notes import Notes, all_notes
+from sprawl.cluster.metadata.metadata_map import MetadataMap, all_map_entries
 
 GROWTH_MINIMUM: Final = "sprawl.growth.min.insync.replicas"
 """DescribeConfigs tells the number if a request names this key."""
@@ -25,7 +25,7 @@ class GrowthMinimum(Struct, frozen=True):
     """The topic's own `min.insync.replicas` before the growth. An operator's later value counts in full."""
 
 
-GROWTH_MINIMA: Final = Notes("growth minima", key_type=UUID, value_type=GrowthMinimum)
+GROWTH_MINIMA: Final = MetadataMap("growth minima", key_type=UUID, value_type=GrowthMinimum)
 
 
 def own_min_in_sync(image: MetadataImage, name: str) -> str | None:
@@ -35,17 +35,17 @@ def own_min_in_sync(image: MetadataImage, name: str) -> str | None:
 def copies_needed(image: MetadataImage, name: str, min_insync_replicas: int) -> int:
     """Returns a topic's `min.insync.replicas`, or the lower number that it keeps while it grows."""
     topic = image.topics.get(name)
-    noted = None if topic is None else GROWTH_MINIMA.get(image, topic.id)
-    if noted is None or noted.own_setting != own_min_in_sync(image, name):
+    recorded = None if topic is None else GROWTH_MINIMA.get(image, topic.id)
+    if recorded is None or recorded.own_setting != own_min_in_sync(image, name):
         return min_insync_replicas
-    return min(noted.copies, min_insync_replicas)
+    return min(recorded.copies, min_insync_replicas)
 
 
 def changed_minima(before: MetadataImage | None, image: MetadataImage) -> list[str]:
     """Returns the names of the topics whose note has begun or ended."""
     if before is None:
         return []
-    old = all_notes(before).get(GROWTH_MINIMA.name, NO_SETTINGS)
-    new = all_notes(image).get(GROWTH_MINIMA.name, NO_SETTINGS)
+    old = all_map_entries(before).get(GROWTH_MINIMA.name, NO_SETTINGS)
+    new = all_map_entries(image).get(GROWTH_MINIMA.name, NO_SETTINGS)
     ids = () if old is new else {UUID(key) for key, _ in old.items() ^ new.items()}
     return sorted(image.topics_by_id[topic_id].name for topic_id in ids if topic_id in image.topics_by_id)

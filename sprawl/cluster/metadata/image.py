@@ -193,7 +193,7 @@ class MetadataImage:
     """ACLs, SCRAM credentials, quotas and delegation tokens. The same object as long as none of them changes."""
     steps: tuple[TopicsChanged, ...] = field(default=(), compare=False, repr=False)
     """The latest that led here, the last one at the end: see `changed_topics`."""
-    notes_version: int = field(default=-1, compare=False, repr=False)
+    maps_version: int = field(default=-1, compare=False, repr=False)
     """Grows with each committed change of notes, also with one that a later change undoes. It differs between nodes."""
 
     def changed_topics(self, before: MetadataImage | None) -> KeysView[str]:

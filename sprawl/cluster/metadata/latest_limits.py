@@ -12,9 +12,9 @@ from uuid import UUID
 
 from sprawl.base.contract.pauses import LatestLimit, ResettingClient, StartOffset
 from sprawl.cluster.metadata.image import MetadataImage, TopicIdPartition
-from sprawl.cluster.metadata.notes import Notes, all_notes
+from sprawl.cluster.metadata.metadata_map import MetadataMap, all_map_entries
 
-LATEST_LIMITS: Final = Notes("latest limits", key_type=UUID, value_type=LatestLimit)
+LATEST_LIMITS: Final = MetadataMap("latest limits", key_type=UUID, value_type=LatestLimit)
 """Each note has a random key that is never reused, so that a delayed removal cannot affect a later note."""
 
 
@@ -31,7 +31,7 @@ class LatestLimits:
 
     def notes(self) -> Mapping[UUID, LatestLimit]:
         image = self._image()
-        stored = all_notes(image).get(LATEST_LIMITS.name)
+        stored = all_map_entries(image).get(LATEST_LIMITS.name)
         if stored is not self._stored:
             self._stored = stored
             self._notes = LATEST_LIMITS.read(image)

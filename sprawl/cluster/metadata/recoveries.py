@@ -22,7 +22,7 @@ from typing import Final
 import msgspec
 
 from sprawl.cluster.metadata.image import MetadataImage
-from sprawl.cluster.metadata.notes import Notes
+from sprawl.cluster.metadata.metadata_map import MetadataMap
 from sprawl.cluster.metadata.records import MetadataRecord, ProducerIdsRecord
 
 QUORUM_EPOCHS_SKIPPED: Final = 100_000
@@ -61,7 +61,7 @@ class ClusterRecovery(msgspec.Struct, frozen=True):
         ]
 
 
-_RECOVERIES: Final = Notes("recoveries of the cluster", key_type=int, value_type=ClusterRecovery)
+_RECOVERIES: Final = MetadataMap("recoveries of the cluster", key_type=int, value_type=ClusterRecovery)
 
 
 def recoveries_of(image: MetadataImage) -> list[ClusterRecovery]:

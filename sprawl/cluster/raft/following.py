@@ -118,12 +118,12 @@ class Follower:
                     )
                 answer = await self._unless_changed(asked)
                 if answer is not None:
-                    self._note_leader(answer)
+                    self._observe_leader(answer)
             except (ClientError, ApiError) as problem:
                 log.debug("%s does not name the leader of the metadata quorum, retrying: %s", guess, problem)
         await self._pause()
 
-    def _note_leader(self, answer: FetchResponse) -> PartitionData:
+    def _observe_leader(self, answer: FetchResponse) -> PartitionData:
         for endpoint in answer.node_endpoints:
             # The image may have an older address until records arrive from there. If this one is wrong, the next node
             # that is asked for the leader names another one.
@@ -152,7 +152,7 @@ class Follower:
             )
             if answer is None:
                 return
-            data = self._note_leader(answer)
+            data = self._observe_leader(answer)
         except (ClientError, ApiError) as problem:
             log.debug("metadata quorum: leader %d does not answer, retrying: %s", leader_id, problem)
             await self._pause()

@@ -25,18 +25,18 @@ _MAX_BYTES: Final = 4000
 _DIGITS: Final = 16
 
 
-async def note_contacts(quorum: MetadataQuorum, runtime: Runtime, directory: str) -> None:
+async def save_contacts(quorum: MetadataQuorum, runtime: Runtime, directory: str) -> None:
     """Stores the time periodically until cancelled. A single-broker cluster writes nothing."""
-    clock, noted = runtime.clock, None
+    clock, recorded = runtime.clock, None
     while True:
         await sleep(_SECONDS)
         current_at = quorum.current_at
-        if current_at is None or current_at == noted or len(quorum.image.brokers) < 2:
+        if current_at is None or current_at == recorded or len(quorum.image.brokers) < 2:
             continue
         time_ms = clock.agreed_ms() - int((clock.monotonic() - current_at) * 1000)
         try:
             await runtime.in_thread(partial(_append, runtime.files, f"{directory}/{_FILE}", time_ms))
-            noted = current_at
+            recorded = current_at
         except OSError as problem:
             log.debug("%s not written, retrying: %s", _FILE, problem)
 

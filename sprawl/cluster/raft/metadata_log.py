@@ -138,10 +138,10 @@ class MetadataLog:
         first offset of batches that could not be written and were rolled back."""
 
         def durable() -> None:
-            self._acknowledged.note(self.durable_offset)
+            self._acknowledged.observe(self.durable_offset)
             advanced()
 
-        self._acknowledged.note(self.durable_offset)
+        self._acknowledged.observe(self.durable_offset)
         self._replica.owner = LogCallbacks(advanced=durable, rejected=rejected)
 
     def append(self, batch: bytearray, epoch: int) -> int:
@@ -343,7 +343,7 @@ class Acknowledged:
         self.path = path
         self._files = files
         self._file: File | None = None
-        self._noted = -1
+        self._recorded = -1
 
     def last(self) -> int:
         """Returns the offset that a previous process stored, or 0. Raises `OSError`."""
@@ -352,9 +352,9 @@ class Acknowledged:
         lines = self._files.read_bytes(self.path).splitlines(keepends=True)
         return next((int(line[:20]) for line in reversed(lines) if line == _line(line[:20])), 0)
 
-    def note(self, offset: int) -> None:
+    def observe(self, offset: int) -> None:
         """Stores an offset. A lower one than before means that the log is about to be truncated there."""
-        if offset == self._noted:
+        if offset == self._recorded:
             return
         try:
             if self._file is None:
@@ -362,21 +362,21 @@ class Acknowledged:
             if self._file.size > _MAX_ACKNOWLEDGED_BYTES:
                 self._file.truncate(0)
             self._file.append([_line(b"%020d" % offset)])
-            self._noted = offset
+            self._recorded = offset
         except OSError as problem:
             log.warning(
                 "%s: not written, so the next start may not notice a truncated metadata log: %s", self.path, problem
             )
 
     def lower(self, offset: int) -> None:
-        if offset < self._noted:
-            self.note(offset)
+        if offset < self._recorded:
+            self.observe(offset)
 
     def close(self) -> None:
         """Closes the file, because the broker is releasing its directory."""
         if self._file is not None:
             self._file.close()
-        self._file, self._noted = None, -1
+        self._file, self._recorded = None, -1
 
 
 def _line(digits: bytes) -> bytes:

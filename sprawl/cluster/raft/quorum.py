@@ -414,11 +414,11 @@ class MetadataQuorum:
 
     def _commit(self, high_watermark: int) -> None:
         before, after = self._history.image, self._history.commit(high_watermark, self._tell_witnesses)
-        self._replica.note_voters(self._history.committed_voters)
+        self._replica.observe_voters(self._history.committed_voters)
         if after is not before:
             self._snapshots.committed()
             if self._log.durable_offset > 0:
-                self._replica.note_begun()
+                self._replica.mark_begun()
             self._tell(before, after)
         self.service.news()
         self._snapshots.write_if_due()
@@ -454,8 +454,8 @@ class MetadataQuorum:
     def _snapshot_installed(self, snapshot: Snapshot) -> None:
         before, after = MetadataImage(self._replica.cluster_id), self._history.image
         self._snapshots.installed()
-        self._replica.note_begun()
-        self._replica.note_voters(self._history.committed_voters)
+        self._replica.mark_begun()
+        self._replica.observe_voters(self._history.committed_voters)
         self._tell(before, after)
 
     def _check_failure(self) -> bool:

@@ -100,18 +100,18 @@ class Slowness:
 
     def __init__(self, usual: float) -> None:
         self._usual = usual
-        self._longest = self._noted = 0.0
+        self._longest = self._recorded = 0.0
 
     def silence_ended(self, seconds: float, now: float) -> None:
         """Records a silence, but ignores long ones, which mean that the peer was partitioned or down."""
         if seconds <= 3 * self._usual and (seconds >= self._longest or self._over(now)):
-            self._longest, self._noted = seconds, now
+            self._longest, self._recorded = seconds, now
 
     def factor(self, now: float) -> float:
         return 1.0 if self._over(now) else min(max(1.0, 1.5 * self._longest / self._usual), 3.0)
 
     def _over(self, now: float) -> bool:
-        return now - self._noted > 60
+        return now - self._recorded > 60
 
 
 class Raft:

@@ -101,14 +101,14 @@ class QuorumReplica:
         except OSError as problem:
             raise ApiError(ErrorCode.KAFKA_STORAGE_ERROR, str(problem)) from None
 
-    def note_begun(self) -> None:
+    def mark_begun(self) -> None:
         """Records that the log has held a committed record, so that an empty log now means a lost log."""
         raft = self.raft
         if not raft.state.begun:
             raft.state = replace(raft.state, begun=True)
             self._keep(raft.state)
 
-    def note_voters(self, voters: Voters) -> None:
+    def observe_voters(self, voters: Voters) -> None:
         raft, others_vote = self.raft, bool(voters.keys - {self.me})
         if len(voters) and raft.state.others_vote != others_vote:
             raft.state = replace(raft.state, others_vote=others_vote)

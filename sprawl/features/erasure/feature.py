@@ -71,7 +71,7 @@ class ErasureFeature(OptionalFeature):
             async with budget.admit(user, order.query.seconds), budget.slot(WorkKind.ERASURE, user, queue_seconds=None):
                 await self._search(findings, user, topic, order)
         except (StoreError, OSError, ApiError, ClientError) as problem:
-            findings.note_gap(f"{order.step} not searched: {_cause_of(problem)}")
+            findings.record_gap(f"{order.step} not searched: {_cause_of(problem)}")
         return findings.result()
 
     async def _search(self, findings: KeyFindings, user: Requester, topic: TopicImage, order: KeySearchOrder) -> None:
@@ -96,7 +96,7 @@ class ErasureFeature(OptionalFeature):
                         await search_bucket(findings, tier.second_region.store, "second region", key, set)
                 await self._tiers.verify_buckets()
             case KeySearchStep.BUCKETS if config.remote_storage_enable:
-                findings.note_gap("the tier was not searched, because this node lacks its settings")
+                findings.record_gap("the tier was not searched, because this node lacks its settings")
             case KeySearchStep.TABLE:
                 await self._search_table(findings, topic, is_written=config.sprawl_table_mode != "off")
             case KeySearchStep.BUFFERS:
@@ -105,7 +105,7 @@ class ErasureFeature(OptionalFeature):
                 async with asyncio.timeout(_WAIT_SECONDS):
                     await node.logs.overwrite_write_ahead()
             case KeySearchStep.SEGMENT_VERSIONS if tier is not None and not tier.usable:
-                findings.note_gap("old versions were not searched, because the bucket is not usable")
+                findings.record_gap("old versions were not searched, because the bucket is not usable")
             case KeySearchStep.SEGMENT_VERSIONS if tier is not None:
                 may_delete = self._metadata.authorizer.authorize(
                     user, Operation.DELETE, access.topic(topic.name), quiet=True
@@ -125,7 +125,7 @@ class ErasureFeature(OptionalFeature):
         node = self._node
         if not can_write_tables():
             if is_written:
-                findings.note_gap("the table was not searched, because this node lacks the libraries for tables")
+                findings.record_gap("the table was not searched, because this node lacks the libraries for tables")
             return
         writers = await self._tables.begun()
         if is_written and writers is not None:

@@ -61,7 +61,7 @@ class KeyFindings:
         masked = [_MASKED_KEYS] if self._skipped_masked_keys else []
         return KeyInFiles(list(self._values.values()), [*self._gaps, *masked, *self._key.doubts()])
 
-    def note_gap(self, reason: str) -> None:
+    def record_gap(self, reason: str) -> None:
         if len(self._gaps) < _MAX_GAPS:
             self._gaps.append(f"node {self._node_id}: {reason}")
 
@@ -81,10 +81,10 @@ class KeyFindings:
                 except (NotFound, FileNotFoundError):
                     vanished = name
                 except (Corrupt, ProtocolError, BadJournalObject) as problem:
-                    self.note_gap(f"{name} cannot be read: {problem}")
+                    self.record_gap(f"{name} cannot be read: {problem}")
             if attempt and not vanished:
                 return
-        self.note_gap(f"files such as {vanished} are replaced faster than they are searched: try again")
+        self.record_gap(f"files such as {vanished} are replaced faster than they are searched: try again")
 
     async def search_pieces(self, file: SearchedFile, pieces: AsyncIterator[Buffer]) -> None:
         """Takes a file whose batches may span its pieces. Raises `ProtocolError`."""

@@ -41,7 +41,7 @@ async def search_versions(
 ) -> None:
     """`remove` returns the reason if the version has to remain. Without it, the search ends at the first value."""
     if (await store.describe()).may_omit_objects:
-        findings.note_gap(f"listings of {store.url} can omit objects while it has versioning")
+        findings.record_gap(f"listings of {store.url} can omit objects while it has versioning")
     removed: set[tuple[str, str]] = set()
     has_soft_deleted = False
     async for version in list_old_versions(store, prefix):
@@ -50,7 +50,7 @@ async def search_versions(
         where = f"version {version.id} of {version.key} in {store.url}"
         if version.is_soft_deleted:
             if not has_soft_deleted:
-                findings.note_gap(
+                findings.record_gap(
                     f"{store.url} retains soft-deleted objects such as {version.key}, which cannot be searched: turn "
                     "off soft delete, and wait for the end of its retention period"
                 )
@@ -62,10 +62,10 @@ async def search_versions(
         except NotFound:
             continue  # expired since the listing
         except (Archived, ProtocolError, BadJournalObject) as problem:
-            findings.note_gap(f"{where} cannot be searched ({problem}): {_EXPIRE}")
+            findings.record_gap(f"{where} cannot be searched ({problem}): {_EXPIRE}")
             continue
         if obstacle := _EXPIRE if remove is None else await remove(version):
-            findings.note_gap(f"{where} still has a value: {obstacle}")
+            findings.record_gap(f"{where} still has a value: {obstacle}")
             if remove is None:
                 return
         else:
@@ -74,7 +74,7 @@ async def search_versions(
         async for version in list_old_versions(store, prefix):
             if (version.key, version.id) in removed:
                 cause = "it is soft-deleted now" if version.is_soft_deleted else "the store has not deleted it"
-                findings.note_gap(f"version {version.id} of {version.key} in {store.url} still has a value: {cause}")
+                findings.record_gap(f"version {version.id} of {version.key} in {store.url} still has a value: {cause}")
 
 
 async def erase_segment_versions(

@@ -87,7 +87,7 @@ async def search_bucket(
             await sleep(1)
             awaited &= await unfinished()
     if awaited:
-        findings.note_gap(f"the upload of {min(awaited)} to the {place} is unfinished, and cannot be searched")
+        findings.record_gap(f"the upload of {min(awaited)} to the {place} is unfinished, and cannot be searched")
     trashed = {name + LOG for name in await trashed_names(store, prefix)}
 
     async def listing() -> list[str]:

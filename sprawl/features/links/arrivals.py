@@ -21,7 +21,7 @@ class Arrivals:
         self._passed: list[tuple[int, int]] = []
         """Offsets of records that were passed on: the first one, and the one behind the last. Ascending."""
 
-    def note_end(self, end: int, now: float) -> None:
+    def record_end(self, end: int, now: float) -> None:
         """Notes the end of the partition at the source, as of now."""
         ends = self._ends
         if ends and ends[-1][1] == end:
@@ -32,7 +32,7 @@ class Arrivals:
         while len(ends) > 1 and ends[1][0] < now - _MINUTE - 1:
             del ends[0]
 
-    def note_passed_on(self, first: int, behind: int) -> None:
+    def mark_passed_on(self, first: int, behind: int) -> None:
         """Notes that the source gave offsets from `first` to before `behind` to records of this link."""
         passed = self._passed
         if passed and passed[-1][1] == first:

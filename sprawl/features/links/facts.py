@@ -16,7 +16,7 @@ import msgspec
 from sprawl.base.contract.link_calls import MirrorGap
 from sprawl.cluster.metadata.image import MetadataImage
 from sprawl.cluster.metadata.link_settings import has_link, link_settings
-from sprawl.cluster.metadata.notes import Notes
+from sprawl.cluster.metadata.metadata_map import MetadataMap
 from sprawl.cluster.metadata.records import MetadataRecord
 
 T = TypeVar("T")
@@ -95,17 +95,19 @@ def remember_retention(link: str, topic_id: UUID, retention: Mapping[str, str] |
 
 
 def read_fact(image: MetadataImage, link: str, name: str, kind: type[T]) -> T | None:
-    return Notes(link, str, kind).get(image, name)
+    return MetadataMap(link, str, kind).get(image, name)
 
 
 def read_facts(image: MetadataImage, link: str, prefix: str, kind: type[T]) -> dict[str, T]:
     """Returns the facts whose names begin with `prefix`, by name."""
-    facts = Notes(link, str, kind, prefix).read(image)
+    facts = MetadataMap(link, str, kind, prefix).read(image)
     return {prefix + rest: facts[rest] for rest in sorted(facts)}
 
 
 def forget_facts(image: MetadataImage, link: str, prefixes: tuple[str, ...] = ("",)) -> list[MetadataRecord]:
-    return [fact_record(link, name, None) for name in Notes(link, str, str).read(image) if name.startswith(prefixes)]
+    return [
+        fact_record(link, name, None) for name in MetadataMap(link, str, str).read(image) if name.startswith(prefixes)
+    ]
 
 
 def _bootstrap_servers(image: MetadataImage, link: str) -> tuple[str, ...]:
@@ -114,4 +116,4 @@ def _bootstrap_servers(image: MetadataImage, link: str) -> tuple[str, ...]:
 
 def fact_record(link: str, name: str, fact: object) -> MetadataRecord:
     """None forgets the fact."""
-    return Notes(link, str, object).put(name, fact)
+    return MetadataMap(link, str, object).put(name, fact)

@@ -145,7 +145,7 @@ class LinksFeature(OptionalFeature):
             node.runtime.clock,
             self._raise_epochs,
             partial(self._mark, link_calls.STOP_MIRROR, "mirror-stopped"),
-            self._metadata.events.note,
+            self._metadata.events.observe,
             self._follows_start,
             partial(self._mark, link_calls.MARK_STALE, "mirror-stale"),
             self._report_gap,
@@ -341,7 +341,7 @@ class LinksFeature(OptionalFeature):
 
     async def _mark(self, call: NodeCall[MirrorProblem, None], event: str, partition: Partition, reason: str) -> None:
         await self._metadata.calls.ask_controller(call, MirrorProblem(partition.topic, reason))
-        self._metadata.events.note(event, partition.topic, reason)
+        self._metadata.events.observe(event, partition.topic, reason)
 
     def _follows_start(self, topic: str) -> bool:
         return topic_settings(self._node.image(), topic).follows_retention
@@ -372,6 +372,6 @@ class LinksFeature(OptionalFeature):
         forwarder = None if self.service is None else self.service.forwarder_of(partition)
         if forwarder is None:
             refusal = ApiError(ErrorCode.LEADER_NOT_AVAILABLE, f"{partition}: the link does not run now: retry")
-            partition.rejected.note(header, refusal, self._node.runtime.clock.monotonic())
+            partition.rejected.observe(header, refusal, self._node.runtime.clock.monotonic())
             raise refusal
         return forwarder.pass_on(partition, records, header, append_here, seconds, context)

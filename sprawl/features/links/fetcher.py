@@ -79,7 +79,7 @@ class MirrorEvents:
     """Asks the controller for a new leader epoch of this node. Raises `ApiError`, `ClientError`."""
     stop: Callable[[Partition, str], Awaitable[None]]
     """Stops the mirror, which cannot go on by itself. Raises `ApiError`, `ClientError`."""
-    note: Callable[[str, str, str], None]
+    observe: Callable[[str, str, str], None]
     """Writes an event: its kind, its subject, the reason."""
     follows_start: Callable[[str], bool]
     """Returns True if the source decides which old records the topic keeps."""
@@ -286,7 +286,7 @@ class MirrorFetcher:
                         await self._fill_gap(partition, read_header(records).base_offset)
                     await append_fetched(partition, records, fills_gaps=True)
                 mirror.source_end = max(data.high_watermark, -1)
-                mirror.arrivals.note_end(mirror.source_end, self._clock.monotonic())
+                mirror.arrivals.record_end(mirror.source_end, self._clock.monotonic())
                 if partition.log.log_end_offset >= mirror.source_end:
                     mirror.current_ms = self._clock.wall_ms()
                 mirror.problem = ""
@@ -298,7 +298,7 @@ class MirrorFetcher:
             case BeginAt(offset):
                 if offset < partition.log.log_end_offset:
                     await self._events.new_epoch(partition)
-                await self._note_gap(partition, partition.log.log_end_offset, offset)
+                await self._record_gap(partition, partition.log.log_end_offset, offset)
                 await partition.replica.reset_to(offset)
             case SkipTo(offset):
                 mirror.skip_to = offset
@@ -346,14 +346,14 @@ class MirrorFetcher:
             await self._events.stale(partition, LOST_SUCCESSORS)
         await self._events.new_epoch(partition)
         await partition.replica.truncate_to(offset)
-        self._events.note("mirror-truncated", str(partition), f"{lost}, because the source has lost them")
+        self._events.observe("mirror-truncated", str(partition), f"{lost}, because the source has lost them")
 
     async def _fill_gap(self, partition: Partition, offset: int) -> None:
         """Raises `ApiError`, `ClientError`."""
-        await self._note_gap(partition, partition.log.log_end_offset, offset)
+        await self._record_gap(partition, partition.log.log_end_offset, offset)
         fill_gap(partition, offset)
 
-    async def _note_gap(self, partition: Partition, begin: int, offset: int) -> None:
+    async def _record_gap(self, partition: Partition, begin: int, offset: int) -> None:
         """Comes before the log changes, which hides the gap from a later leader. Raises `ApiError`, `ClientError`."""
         if not 0 < begin < offset:
             return  # records before the first copied one are no gap
@@ -361,7 +361,7 @@ class MirrorFetcher:
         reason = (
             f"offsets {begin} to {offset - 1} are missing: the source deleted these records before they were copied"
         )
-        self._events.note("mirror-gap", str(partition), reason)
+        self._events.observe("mirror-gap", str(partition), reason)
 
     async def _bounds(self, partition: Partition, epoch: int) -> tuple[int, int]:
         """Returns where the source's log begins and ends. Raises `ApiError`, `ClientError`."""

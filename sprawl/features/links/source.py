@@ -207,10 +207,10 @@ class SourceCluster:
         request = MetadataRequest(topics=wanted, allow_auto_topic_creation=False)
         request.include_topic_authorized_operations = with_rights
         answer = await self.ask(request, MetadataResponse)
-        self.note_brokers(answer)
+        self.observe_brokers(answer)
         return answer
 
-    def note_brokers(self, answer: MetadataResponse) -> None:
+    def observe_brokers(self, answer: MetadataResponse) -> None:
         self._addresses = {broker.node_id: (broker.host, broker.port) for broker in answer.brokers}
 
     async def topic_settings(self, topics: Sequence[str], names: Iterable[str]) -> list[DescribeConfigsResult]:

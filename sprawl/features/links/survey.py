@@ -103,7 +103,7 @@ async def all_topics(source: SourceCluster) -> MetadataResponse:
         topics=None, allow_auto_topic_creation=False, include_topic_authorized_operations=with_rights
     )
     answer = await source.read(request, _whole)
-    source.note_brokers(answer)
+    source.observe_brokers(answer)
     return answer
 
 

@@ -18,7 +18,7 @@ from sprawl.cluster.controller.controller import Controller
 from sprawl.cluster.controller.topic_changes import DecisionContext
 from sprawl.cluster.metadata.image import ConfigKind, MetadataImage, TopicImage
 from sprawl.cluster.metadata.link_settings import is_followed
-from sprawl.cluster.metadata.notes import all_notes
+from sprawl.cluster.metadata.metadata_map import all_map_entries
 from sprawl.cluster.metadata.own_settings import OwnTopicSettings, topic_settings
 from sprawl.cluster.metadata.records import MetadataRecord
 from sprawl.features.links.changes import SourceTopic, follow_topic, leave_topics, why_not_followed
@@ -98,7 +98,7 @@ class LinkWatcher:
         if news is not None:
             self._forget_settings(news)
             self._seen = news
-            self._source.note_brokers(news.answer)
+            self._source.observe_brokers(news.answer)
         seen = self._seen
         assert seen is not None, "the first answer is news"
         self.source_id = seen.answer.cluster_id or ""
@@ -141,7 +141,7 @@ class LinkWatcher:
         """Returns the parts of the image on which the decisions depend."""
         image = self._image()
         settings = image.revision(ConfigKind.TOPIC), image.revision(ConfigKind.BROKER)
-        return image.topics, *settings, image.brokers, all_notes(image)
+        return image.topics, *settings, image.brokers, all_map_entries(image)
 
     def _is_done(self, before: tuple[object, ...]) -> bool:
         """Returns True if nothing has changed here since `before`."""

@@ -54,7 +54,7 @@ class SqlRoutes(HttpRoutes):
             columns=[SqlColumn(name, kind) for name, kind in answer.rows.columns],
             more_rows=answer.rows.is_cut,
             topics=list(map(sql_topic, answer.topics)),
-            notes=[report.note() for report in answer.topics],
+            notes=[report.summary() for report in answer.topics],
             milliseconds=round(answer.seconds * 1000),
             rows=[],
         )

@@ -141,5 +141,7 @@ async def run_query(
 
 def _explained(problem: QueryError, reports: Sequence[QueriedTopic], access: TopicAccess) -> str:
     """A column may be missing because its records are."""
-    notes = [report.note() for report in reports if problem.is_unknown_name and (report.warnings() or report.is_empty)]
+    notes = [
+        report.summary() for report in reports if problem.is_unknown_name and (report.warnings() or report.is_empty)
+    ]
     return "\n".join([with_topics(str(problem), access.similar), *notes])

@@ -192,7 +192,7 @@ class TopicRecords:
                 if records.file is not None or records.batches:
                     offset = await take(records, ends[records.partition])
                     if offset <= records.start:
-                        group.reader.note_damage(records.partition)
+                        group.reader.record_damage(records.partition)
                 positions[records.partition] = Position(offset, -1)
             if fetched is None:
                 return

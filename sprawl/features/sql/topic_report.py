@@ -50,7 +50,7 @@ class QueriedTopic:
     def may_be_outdated(self) -> bool:
         return self.is_latest and self.rows.invalid > 0
 
-    def note(self) -> str:
+    def summary(self) -> str:
         return f"{self.name}: {'; '.join([self._extent(), *self.warnings()])}."
 
     def warnings(self) -> list[str]:

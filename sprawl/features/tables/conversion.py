@@ -125,7 +125,7 @@ class MergeFile:
 
 
 @dataclass(frozen=True, slots=True)
-class NoteTombstones:
+class MarkTombstones:
     """Notes the tombstones of a Parquet file for `EraseRows`."""
 
     ends: Sequence[int]
@@ -135,13 +135,13 @@ class NoteTombstones:
 
 @dataclass(frozen=True, slots=True)
 class TombstoneCounts:
-    noted: int
+    recorded: int
     later: int
     is_full: bool
 
 
 @dataclass(frozen=True, slots=True)
-class NoteOlderRows:
+class MarkOlderRows:
     """Finds the rows that noted tombstones of other partitions erase. A file without their keys `is_current`."""
 
     content: Buffer
@@ -264,9 +264,9 @@ Message = (
     | TakenRecords
     | FinishFiles
     | MergeFile
-    | NoteTombstones
+    | MarkTombstones
     | TombstoneCounts
-    | NoteOlderRows
+    | MarkOlderRows
     | ForgetTombstones
     | EraseRows
     | FinishMerge
@@ -282,8 +282,8 @@ Message = (
 _BODIES: Final = {
     "TakeRecords": "batches",
     "MergeFile": "content",
-    "NoteTombstones": "content",
-    "NoteOlderRows": "content",
+    "MarkTombstones": "content",
+    "MarkOlderRows": "content",
     "EraseRows": "content",
     "LearnRest": "content",
     "RenewFile": "content",

@@ -47,7 +47,7 @@ class TablesFeature(OptionalFeature):
         self._node = node
         self.node_id = node.identity.node_id
         self._registry = node.registry
-        self._note = metadata.events.note
+        self._record_event = metadata.events.observe
         self.cluster = NodeRequests(metadata.topic_dependencies, node.groups.service.topic, node.records.partitions)
         self._tiers = node.tiers
         self._calls = metadata.calls
@@ -121,7 +121,7 @@ class TablesFeature(OptionalFeature):
             node.runtime,
             self.cluster,
             self._registry.record_schemas,
-            self._note,
+            self._record_event,
             lambda writer, topic: self._calls.ask_node(writer, COMMIT_TABLE, OneTopic(topic)),
             self._tiers.confirm_history,
             node.open_store or open_table_store,

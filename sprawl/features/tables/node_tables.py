@@ -74,7 +74,7 @@ class NodeTables:
         runtime: Runtime,
         cluster: NodeRequests,
         schemas: Callable[[], CompiledSchemas],
-        note_event: Callable[[str, str, str], None],
+        record_event: Callable[[str, str, str], None],
         ask_node: Callable[[int, str], Awaitable[None]],
         confirm: ConfirmHistory,
         open_store: Callable[[str, Runtime], Awaitable[TableStore]],
@@ -84,7 +84,7 @@ class NodeTables:
         self._runtime = runtime
         self._cluster = cluster
         self._schemas = schemas
-        self._note_event = note_event
+        self._record_event = record_event
         self._ask_node = ask_node
         self._confirm = confirm
         self._verify_store = verify_store
@@ -222,16 +222,16 @@ class NodeTables:
                     wanted.settings,
                     self._schemas(),
                     self.progress,
-                    self._note_event,
+                    self._record_event,
                     self._apart,
                 )
                 self.writers[wanted.topic] = writer
-                self._note_begun()
+                self._mark_begun()
                 await writer.run()
             except (LostRecords, StoreError) as problem:
                 reason = f"{problem}{_HOW_TO_GO_ON if isinstance(problem, LostRecords) else ''}"
                 log.error("table of %s: %s; trying again in %d s", wanted.topic, reason, _AGAIN_AFTER)
-                self._note_event("table", wanted.topic, reason)
+                self._record_event("table", wanted.topic, reason)
                 await self._pause(wanted.topic)
             except Exception:
                 log.exception("table of %s: failed, trying again in %d s", wanted.topic, _AGAIN_AFTER)
@@ -241,13 +241,13 @@ class NodeTables:
 
     async def _pause(self, topic: str) -> None:
         self._paused.add(topic)
-        self._note_begun()
+        self._mark_begun()
         try:
             await sleep(_AGAIN_AFTER)
         finally:
             self._paused.remove(topic)
 
-    def _note_begun(self) -> None:
+    def _mark_begun(self) -> None:
         self._begun.set()
         self._begun = asyncio.Event()
 

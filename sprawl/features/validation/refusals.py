@@ -26,7 +26,7 @@ class SchemaRefusals:
         """Refused records by topic and client id."""
         self._latest: OrderedDict[str, OrderedDict[SchemaRefusal, SchemaRefusal]] = OrderedDict()
 
-    def note(self, topic: str, refusal: SchemaRefusal) -> None:
+    def observe(self, topic: str, refusal: SchemaRefusal) -> None:
         """Adds the refusal to an earlier one of the same client with the same reason."""
         labels = (topic, refusal.client_id)
         self.counts[labels if labels in self.counts or len(self.counts) < _MAX_COUNTERS else _OTHER] += refusal.records

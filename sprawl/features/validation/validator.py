@@ -150,7 +150,7 @@ class SchemaValidator:
             records=len(faults),
             latest=self._runtime.clock.wall_ms(),
         )
-        self._refusals.note(topic, refusal)
+        self._refusals.observe(topic, refusal)
         self._warn(topic, client, public.message)
         reasons = {fault.batch_index: fault.message for fault in faults[:_MAX_REASONS]}
         return RecordsRefused(

@@ -134,11 +134,11 @@ class MoveJournal:
             if event.get("kind") == MOVED and (made := made_of(event)) is not None:
                 self.add(made)
             elif event.get("kind") == OUTCOME:
-                self._note_outcome(event)
+                self._record_outcome(event)
             elif event.get("kind") == CHECKED and event.get("harmed") is True:
                 self.harmful.add(str(event.get("plan")))
 
-    def _note_outcome(self, event: Mapping[str, Any]) -> None:
+    def _record_outcome(self, event: Mapping[str, Any]) -> None:
         used = event.get("used")
         if isinstance(used, list) and len(used) == 2 and all(isinstance(each, int | float) for each in used):
             self.came(str(event.get("move")), (float(used[0]), float(used[1])))
@@ -202,4 +202,4 @@ async def make_move(controller: Controller, events: EventLog, image: MetadataIma
         (refusal,) = await controller.elect_leaders([election])
     if refusal is not None and refusal.code is not ErrorCode.ELECTION_NOT_NEEDED:
         raise refusal
-    events.note(MOVED, move.subject, move.reason, **move.event_fields())
+    events.observe(MOVED, move.subject, move.reason, **move.event_fields())

@@ -128,7 +128,7 @@ class NodeWatch:
         self._check = _PlanCheck(plan, ClientService.usual(before)) if before and is_for_load else None
         self._outdated = _REPORTED_SAMPLES if before else 0
 
-    def note_nodes(self, active: Set[int]) -> None:
+    def observe_nodes(self, active: Set[int]) -> None:
         """Gives up the check of a plan if a node has gone, because the latency then says nothing about the plan."""
         if self._active - active:
             self._check = None

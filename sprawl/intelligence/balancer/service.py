@@ -138,7 +138,7 @@ class BalancerService:
         answers = await self._calls.ask(LOAD, NoQuery())
         loads = [load for load in answers.by_node.values() if load is not None]
         async with self._busy:
-            self._watch.note_nodes({*answers.by_node, *answers.silent})
+            self._watch.observe_nodes({*answers.by_node, *answers.silent})
             verdict = self._watch.sample(loads, is_settled=not answers.silent and not self._is_copying())
             if verdict is not None:
                 await self._judge(verdict)
@@ -166,7 +166,7 @@ class BalancerService:
         balancer = await self._of_this_term()
         reverts = verdict.has_harmed and self.mode is BalancerMode.AUTO and not self.paused
         step = "; `sprawl-admin balancer undo` reverts them" if verdict.has_harmed and not reverts else ""
-        self._events.note(
+        self._events.observe(
             CHECKED,
             f"plan {verdict.plan}",
             verdict.text + step,
@@ -195,7 +195,7 @@ class BalancerService:
             elif proposal.id != self._proposed:
                 self._proposed = proposal.id
                 moves = [each.event_fields() for each in proposal.moves]
-                self._events.note(PLANNED, f"plan {proposal.id}", proposal.moves[0].reason, moves=moves)
+                self._events.observe(PLANNED, f"plan {proposal.id}", proposal.moves[0].reason, moves=moves)
 
     # -- requests of operators ------------------------------------------------------------------------------------
 
@@ -300,4 +300,4 @@ class BalancerService:
 
         assert self._balancer is not None, "the evaluation has created it"
         for made, used in self._balancer.outcomes(poll.time_ms, poll.survey):
-            self._events.note(OUTCOME, made.subject, outcome_in_words(made, used), move=made.id, used=list(used))
+            self._events.observe(OUTCOME, made.subject, outcome_in_words(made, used), move=made.id, used=list(used))

@@ -22,7 +22,7 @@ from sprawl.cluster.metadata.image import TopicIdPartition
 from sprawl.intelligence.forecast import hotspots
 from sprawl.intelligence.forecast.grid import HORIZON_MINUTES, MAIN_HORIZONS, Array, Grid
 from sprawl.intelligence.forecast.judge import ForecastSource, LoadForecast
-from sprawl.intelligence.forecast.messages import Expectation, NotedPartition
+from sprawl.intelligence.forecast.messages import Expectation, TrackedPartition
 
 SHOWN_STEPS: Final = 36
 _MAXIMUM: Final = 30
@@ -50,7 +50,9 @@ class PartitionCourses:
             maxlen=SHOWN_STEPS + grid.horizons[MAIN_HORIZONS[_SAID]]
         )
 
-    def noted(self, expected: Expectation, forecast: LoadForecast, week: Array, actual: Array) -> list[NotedPartition]:
+    def recorded(
+        self, expected: Expectation, forecast: LoadForecast, week: Array, actual: Array
+    ) -> list[TrackedPartition]:
         """Returns the partitions worth showing, the busiest first.
 
         `week` is `[partition, step]` with gaps filled, and `actual` has the last `SHOWN_STEPS` with gaps.
@@ -64,7 +66,7 @@ class PartitionCourses:
         rises = dict(nlargest(_MAXIMUM, self._rises(expected, forecast, week), key=lambda pair: pair[1].peak))
         shown = [*by_traffic[:_MAXIMUM], *nlargest(_MAXIMUM, firsts_of_topics, key=lambda row: week[row, -1]), *rises]
         courses = {row: self._course(expected, forecast, row, actual[row]) for row in dict.fromkeys(shown)}
-        return [NotedPartition(expected.partitions[row], course, rises.get(row)) for row, course in courses.items()]
+        return [TrackedPartition(expected.partitions[row], course, rises.get(row)) for row, course in courses.items()]
 
     def _rises(self, expected: Expectation, forecast: LoadForecast, week: Array) -> Iterator[tuple[int, LoadRise]]:
         grid, minimum = self._grid, MIN_HOT_TRAFFIC[self._measure]
@@ -122,10 +124,10 @@ class PartitionCourses:
         return {at_ms + ahead_ms: said[rows[key]] for at_ms, rows, said in self._earlier if key in rows}
 
 
-def one_rise_each(noted: Sequence[NotedPartition]) -> list[NotedPartition]:
+def one_rise_each(recorded: Sequence[TrackedPartition]) -> list[TrackedPartition]:
     """Returns the partitions with a rise. A present rise goes before an expected one, and else the first counts."""
-    rises = [(partition.rise.chance is not None, partition) for partition in noted if partition.rise is not None]
-    by_key: dict[TopicIdPartition, NotedPartition] = {}
+    rises = [(partition.rise.chance is not None, partition) for partition in recorded if partition.rise is not None]
+    by_key: dict[TopicIdPartition, TrackedPartition] = {}
     for _, partition in sorted(rises, key=lambda pair: pair[0]):
         by_key.setdefault(partition.key, partition)
     return list(by_key.values())

@@ -29,8 +29,8 @@ from sprawl.intelligence.forecast.messages import (
     Foresee,
     HotspotFindings,
     Learn,
-    NotedPartition,
     Take,
+    TrackedPartition,
 )
 from sprawl.intelligence.forecast.online import Online
 from sprawl.intelligence.forecast.trees import Trees, TreesUnavailableError, load_library
@@ -117,12 +117,12 @@ class Forecaster:
         return messages.pack_expectation(replace(expected, batches=batches, findings=self._findings(expected.at_ms)))
 
     def _findings(self, at_ms: int) -> HotspotFindings:
-        noted = [*self._bytes.noted, *self._batches.noted]
-        hotspots = one_rise_each(noted)
+        recorded = [*self._bytes.recorded, *self._batches.recorded]
+        hotspots = one_rise_each(recorded)
         rises = {partition.key: partition.rise for partition in hotspots if partition.rise is not None}
         self._ledger = self._ledger or WarningLedger(at_ms)
         self._ledger.step(at_ms, {key for key, rise in rises.items() if rise.chance is None}, rises.keys())
-        return HotspotFindings(hotspots, noted, self._ledger.record, self._ended.step(at_ms, rises))
+        return HotspotFindings(hotspots, recorded, self._ledger.record, self._ended.step(at_ms, rises))
 
     def _learn(self) -> messages.Lesson:
         """Continues to learn. The present, incomplete step is not used."""
@@ -157,8 +157,8 @@ class MeasureForecaster:
     def __init__(self, grid: Grid, maximum: int, measure: LoadMeasure) -> None:
         self._grid = grid
         self._courses = PartitionCourses(grid, measure)
-        self.noted: list[NotedPartition] = []
-        """`PartitionCourses.noted` for the latest forecast."""
+        self.recorded: list[TrackedPartition] = []
+        """`PartitionCourses.recorded` for the latest forecast."""
         self.history = History(grid, maximum, measure)
         self.shipped: Trees | None = None
         self.online: Online | None = None
@@ -201,7 +201,7 @@ class MeasureForecaster:
     def _expectation(self, online: Online, forecast: LoadForecast, at_ms: int) -> Expectation | None:
         rows = np.flatnonzero(online.known()[: len(self.history.keys)])
         if not rows.size:
-            self.noted = []
+            self.recorded = []
             return None
         median = forecast.median[:, rows]
         upper = np.maximum(forecast.upper[:, rows], median)
@@ -219,7 +219,7 @@ class MeasureForecaster:
             all_steps=median,
         )
         actual = self.history.values(range(self.looked_at + 1 - SHOWN_STEPS, self.looked_at + 1))
-        self.noted = self._courses.noted(expected, forecast, week, actual[rows])
+        self.recorded = self._courses.recorded(expected, forecast, week, actual[rows])
         return expected
 
 

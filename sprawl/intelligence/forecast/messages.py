@@ -57,7 +57,7 @@ class Lesson:
 
 
 @dataclass(frozen=True, slots=True)
-class NotedPartition:
+class TrackedPartition:
     key: TopicIdPartition
     course: LoadCourse
     rise: LoadRise | None
@@ -65,8 +65,8 @@ class NotedPartition:
 
 @dataclass(frozen=True, slots=True)
 class HotspotFindings:
-    hotspots: list[NotedPartition]
-    courses: list[NotedPartition]
+    hotspots: list[TrackedPartition]
+    courses: list[TrackedPartition]
     """Hot and busy partitions by bytes, the busiest first, and then by batches."""
     record: HotspotRecord
     ended: list[tuple[TopicIdPartition, int, int]]

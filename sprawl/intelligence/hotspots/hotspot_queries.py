@@ -103,9 +103,11 @@ def _add_findings(answer: ClusterHotspots, findings: HotspotFindings, image: Met
     """Leaves out deleted and internal topics."""
     topics = image.topics_by_id
     courses = [
-        CourseOfPartition(topic.name, noted.key[1], noted.course)
-        for noted in findings.courses
-        if noted.course.measure is LoadMeasure.BYTES and (topic := topics.get(noted.key[0])) and not topic.internal
+        CourseOfPartition(topic.name, recorded.key[1], recorded.course)
+        for recorded in findings.courses
+        if recorded.course.measure is LoadMeasure.BYTES
+        and (topic := topics.get(recorded.key[0]))
+        and not topic.internal
     ]
     places = {hotspot.name: place for place, hotspot in enumerate(answer.hotspots)}
     answer.busiest = courses[0] if courses else None

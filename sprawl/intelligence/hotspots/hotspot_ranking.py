@@ -31,7 +31,7 @@ from sprawl.intelligence.balancer.projection import Outlook
 from sprawl.intelligence.balancer.service import CAPACITY
 from sprawl.intelligence.balancer.survey import ClusterSurvey, NodeFacts, survey
 from sprawl.intelligence.forecast.grid import Array, Grid
-from sprawl.intelligence.forecast.messages import Expectation, NotedPartition
+from sprawl.intelligence.forecast.messages import Expectation, TrackedPartition
 from sprawl.intelligence.hotspots.hotspot_texts import has_room
 from sprawl.intelligence.load.present import unchanged, with_forecast, work_of
 from sprawl.intelligence.load.report import MINUTE_MS
@@ -48,7 +48,7 @@ def ranked(
 ) -> list[Hotspot]:
     """Returns the hotspots of users' topics without their texts, the most harmful first."""
     findings = None if expected is None else expected.findings
-    noted = {} if findings is None else {partition.key: partition for partition in findings.hotspots}
+    recorded = {} if findings is None else {partition.key: partition for partition in findings.hotspots}
     courses = {} if findings is None else {(row.key, row.course.measure): row.course for row in findings.courses}
     rates: dict[LoadMeasure, _Rates] = {measure: {} for measure in LoadMeasure}
     shares: dict[tuple[TopicIdPartition, LoadMeasure], float] = {}
@@ -59,10 +59,10 @@ def ranked(
             for key, share in far_above(rates[measure], MIN_HOT_TRAFFIC[measure]):
                 shares[key, measure] = round(share, 2)
                 course = courses.get((key, measure))
-                noted.setdefault(key, _without_rise(key, measure, rates[measure][key], outlook.at_ms, course))
-        peaks = expected_peaks(outlook, image, network_bytes, expected) if noted else {}
+                recorded.setdefault(key, _without_rise(key, measure, rates[measure][key], outlook.at_ms, course))
+        peaks = expected_peaks(outlook, image, network_bytes, expected) if recorded else {}
     by_harm = []
-    for key, row in noted.items():
+    for key, row in recorded.items():
         partition, rise, step = image.partition(*key), row.rise, row.course.peak
         if partition is None or rise is None or image.topics_by_id[key[0]].internal:
             continue
@@ -101,13 +101,13 @@ def far_above(rates: _Rates, minimum: float) -> Iterator[tuple[TopicIdPartition,
 
 def _without_rise(
     key: TopicIdPartition, measure: LoadMeasure, rate: float, now_ms: int, course: LoadCourse | None
-) -> NotedPartition:
+) -> TrackedPartition:
     """A partition without a forecast gets a course of its last minute."""
     minute_ms = (now_ms // MINUTE_MS - 1) * MINUTE_MS
     course = course or LoadCourse(measure, HotspotSource.BASELINE, [minute_ms], [rate], [None], [None], [None])
     hour = [step for step in course.actual if step is not None][-Grid().hour :] or [rate]
     rise = LoadRise(at=minute_ms, chance=None, reason=None, usual=round(sum(hour) / len(hour), 1), peak=rate)
-    return NotedPartition(key, course, rise)
+    return TrackedPartition(key, course, rise)
 
 
 def _traffic(outlook: Outlook) -> tuple[Array, Array]:

@@ -97,7 +97,7 @@ class ClusterLoad:
                 continue
             try:
                 for record in records_of(data, position):
-                    self._note(parse(bytes(record.value or b"")), now_ms // MINUTE_MS)
+                    self._observe(parse(bytes(record.value or b"")), now_ms // MINUTE_MS)
             except (ProtocolError, ValueError) as problem:
                 log.debug("load report at offset %d skipped: %s", header.base_offset, problem)
         return end
@@ -108,7 +108,7 @@ class ClusterLoad:
             return None
         return (self._present.with_recent(recent, now_ms) if recent else self._present).outlook(now_ms, image)
 
-    def _note(self, report: LoadReport, now: int) -> None:
+    def _observe(self, report: LoadReport, now: int) -> None:
         if report.minute <= now + _AHEAD:
             self.course.take(report)
             if report.minute >= now - _PRESENT_MINUTES:

@@ -60,7 +60,7 @@ class Present:
         """Takes a report. Reports may arrive in any order, because delayed ones come later."""
         self._lags.take(report)
         self._minutes.take(report)
-        self._note(report)
+        self._observe(report)
 
     def take_past(self, report: LoadReport) -> None:
         """Takes a report that is too old for the present load, but tells what traffic costs."""
@@ -72,10 +72,10 @@ class Present:
         view._leads, view._given, view._latest = dict(self._leads), dict(self._given), dict(self._latest)
         minute = max([now_ms // MINUTE_MS, *(latest.minute + 1 for latest in self._latest.values())])
         for report in reports:
-            view._note(replace(report, minute=minute))
+            view._observe(replace(report, minute=minute))
         return view
 
-    def _note(self, report: LoadReport) -> None:
+    def _observe(self, report: LoadReport) -> None:
         minute, node = report.minute, report.node
         loads: dict[TopicIdPartition, Array] = {}
         for topic, partition, leads, load in zip(

@@ -95,7 +95,7 @@ class GroupLagMetrics:
         async for key, end in in_turns(found.ends.items()):
             if key not in self._timelines:
                 self._timelines[key] = Timeline()
-            self._timelines[key].note(found.at, end)
+            self._timelines[key].observe(found.at, end)
         self.members, self.unknown = found.members, found.unknown
         self._ends_before = {
             (each.group, each.key): self._ends_before.get((each.group, each.key), found.ends[each.key])
@@ -325,10 +325,10 @@ class Timeline:
         self._ends = array("q")
         self.hourly = HourlyEnds()
 
-    def note(self, now: float, end: int) -> None:
+    def observe(self, now: float, end: int) -> None:
         """Adds a sample. `now` never goes back. An end that goes back means lost records, so earlier samples are
         dropped."""
-        self.hourly.note(now, end)
+        self.hourly.observe(now, end)
         if self._ends and end < self._ends[-1]:
             del self._times[:]
             del self._ends[:]

@@ -100,9 +100,9 @@ class ProcessMetrics:
 
     def _expect(self, loop: asyncio.AbstractEventLoop) -> None:
         due = loop.time() + LAG_SECONDS
-        self._timer = loop.call_at(due, self._note, loop, due)
+        self._timer = loop.call_at(due, self._observe, loop, due)
 
-    def _note(self, loop: asyncio.AbstractEventLoop, due: float) -> None:
+    def _observe(self, loop: asyncio.AbstractEventLoop, due: float) -> None:
         late = max(0.0, loop.time() - due)
         self._lag.observe(late)
         self._worst_lag = max(late, self._worst_lag or 0.0)

@@ -67,11 +67,11 @@ class Traffic:
         now: Callable[[], float],
         *,
         by_topic: TrafficByTopic | None = None,
-        note_writer: Callable[[str, TopicWriter], None] = lambda *_: None,
+        record_writer: Callable[[str, TopicWriter], None] = lambda *_: None,
     ) -> None:
-        """`note_writer` gets topics and clients that write to them: for the first Produce request of each connection,
+        """`record_writer` gets topics and clients that write to them: for the first Produce request of each connection,
         and for one request in 32."""
-        self._note_writer = note_writer
+        self._record_writer = record_writer
         self._image = image
         self._partitions = partitions
         self._now = now
@@ -170,7 +170,7 @@ class Traffic:
         for each in request.topic_data:
             topic = self._image().topics.get(each.name) or self._image().topics_by_id.get(each.topic_id)
             if topic is not None:
-                self._note_writer(topic.name, writer)
+                self._record_writer(topic.name, writer)
 
     def _check_produced(self, answer: Any) -> Any:
         if not isinstance(answer, Response):

@@ -125,7 +125,9 @@ class Watch:
             lambda: services.records.partitions,
             clock.monotonic,
             by_topic=services.records.traffic,
-            note_writer=lambda topic, writer: services.monitoring.history.writers.note(topic, writer, clock.wall_ms()),
+            record_writer=lambda topic, writer: services.monitoring.history.writers.observe(
+                topic, writer, clock.wall_ms()
+            ),
         )
         self.traffic.count(routes)
         self.load = NodeLoadMetrics(
@@ -223,7 +225,7 @@ class Watch:
         self.services.used_capacity.fullness = self.load.latest.full
         await finish_in_turns(self.traffic.updating())
         self.traffic.forget_deleted(self.services.image())
-        self.services.monitoring.history.note_traffic(
+        self.services.monitoring.history.record_traffic(
             self._runtime.clock.wall_ms(),
             {name: (each.bytes_in, each.bytes_out, each.records_in) for name, each in self.traffic.topics.items()},
         )
@@ -235,7 +237,7 @@ class Watch:
         self.harm = self.services.listeners.harm.poll(clock.monotonic(), clock.wall_ms() / 1000)
         if self.filling.is_due(clock.monotonic()):
             logs = await limited_logs(self.services.logs.logs, clock.wall_ms())
-            self.filling.note(clock.monotonic(), self.free_bytes(), logs)
+            self.filling.observe(clock.monotonic(), self.free_bytes(), logs)
         changes = self._evaluate(self._rules.of_node)
         self.services.diagnosis.alerts = self.alerts.firing
         self._report(changes)
@@ -253,7 +255,7 @@ class Watch:
         if self._rests:
             return
         lags = await self._judge_groups()
-        self.services.monitoring.history.note_lags(
+        self.services.monitoring.history.observe_lags(
             self._runtime.clock.wall_ms(),
             ((each.group, each.topic, each.partition, each.records, each.seconds) for each in lags),
             {group: len(partitions) for group, partitions in self.lag.unknown.items()},
@@ -301,7 +303,7 @@ class Watch:
         kind, severity = "alert" if change.firing else "alert-over", str(alert.level)
         now, events = self._runtime.clock.monotonic(), self.services.metadata.events
         duration = {} if change.firing else {"seconds": round(now - change.since)}
-        events.note(kind, subject, change.text(now), alert=alert.kind, severity=severity, **duration)
+        events.observe(kind, subject, change.text(now), alert=alert.kind, severity=severity, **duration)
 
     async def _run(self) -> None:
         while True:

@@ -55,13 +55,13 @@ from sprawl.cluster.metadata.capabilities import Capability, brokers_without
 from sprawl.cluster.metadata.deleted_topics import (
     DeletedTopic,
     deleted_topics,
-    end_note,
     find_deleted,
     give_up_all,
     mark_returning,
+    remove_marker,
 )
 from sprawl.cluster.metadata.image import MetadataImage, TopicImage
-from sprawl.cluster.metadata.notes import all_notes
+from sprawl.cluster.metadata.metadata_map import all_map_entries
 from sprawl.cluster.metadata.records import MetadataRecord
 from sprawl.cluster.raft.quorum import MetadataQuorum
 from sprawl_protocol.errors import ApiError, ErrorCode
@@ -95,7 +95,7 @@ class DeletedTopicOrders:
         self._tier_bytes = tier_bytes
         self._attempts: set[str] = set()
         """Undeletions that run on this node."""
-        self._idle_notes: object = None
+        self._idle_entries: object = None
         """The notes that `_tend` has gone through last, unless one had a mark."""
         self._earliest_ms = 0
         """Time of the earliest deletion in them."""
@@ -295,7 +295,7 @@ class DeletedTopicOrders:
         oldest_ms = (
             self._runtime.clock.expiry_ms() - self._controller.context().broker.sprawl_deleted_topic_retention_ms
         )
-        if all_notes(image) is self._idle_notes and oldest_ms < self._earliest_ms:
+        if all_map_entries(image) is self._idle_entries and oldest_ms < self._earliest_ms:
             return
         all_deleted = [deleted async for deleted in in_turns(deleted_topics(image))]
         self._earliest_ms = min((deleted.deleted_ms for deleted in all_deleted), default=0)
@@ -307,7 +307,7 @@ class DeletedTopicOrders:
             elif deleted.deleted_ms <= oldest_ms or number < len(all_deleted) - _MAX_KEPT:
                 await self._controller.commit(partial(_purge, deleted.id))
                 log.info("topic %s: can no longer be undeleted", deleted.name)
-        self._idle_notes = None if any(deleted.returning for deleted in all_deleted) else all_notes(image)
+        self._idle_entries = None if any(deleted.returning for deleted in all_deleted) else all_map_entries(image)
 
 
 def _holdings(logs: Mapping[int, Mapping[UUID, Sequence[KeptLog]]], topic_id: UUID) -> Holdings:
@@ -324,7 +324,7 @@ def _purge(topic_id: UUID, context: DecisionContext) -> list[MetadataRecord]:
     deleted = find_deleted(context.image, topic_id)
     if deleted is None:
         raise _changed_meanwhile()
-    return end_note(deleted)
+    return remove_marker(deleted)
 
 
 def _changed_meanwhile() -> ApiError:

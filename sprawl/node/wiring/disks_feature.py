@@ -23,7 +23,7 @@ from sprawl.base.contract.loads import DISK, DiskFigures
 from sprawl.base.reporting.slow_disk import SlowDisk
 from sprawl.base.runtime.turns import in_turns
 from sprawl.base.security.access import CLUSTER, Operation, Requester, check_access
-from sprawl.cluster.controller.slow_disks import may_step_aside, note_slow, noted_slow, stepped_aside
+from sprawl.cluster.controller.slow_disks import mark_slow, marked_slow, may_step_aside, stepped_aside
 from sprawl.cluster.gossip.sync_times import DiskComparison, SyncGauge
 from sprawl.cluster.metadata.addresses import host_label
 from sprawl.cluster.metadata.image import MetadataImage
@@ -52,7 +52,7 @@ class DisksFeature(NodeFeature):
         self._comparison = DiskComparison()
         self._probe_due = asyncio.Event()
         self._orders_due = asyncio.Event()
-        self._compared_notes: Mapping[int, int] = {}
+        self._compared_entries: Mapping[int, int] = {}
         """The notes of slow brokers in the image of the last comparison."""
         self._may_resign_at = -math.inf
         self._relieved: MetadataImage | None = None
@@ -82,7 +82,7 @@ class DisksFeature(NodeFeature):
     def _slow_disk(self, node: int) -> SlowDisk:
         image, times = self._node.image(), self._comparison.sync_times
         own_ms = times.pop(node, None)
-        return SlowDisk(node, own_ms, times, noted_slow(image).get(node) if node in stepped_aside(image) else None)
+        return SlowDisk(node, own_ms, times, marked_slow(image).get(node) if node in stepped_aside(image) else None)
 
     async def _describe(self, requester: Requester, _: NoQuery) -> DiskFigures:
         """Raises `ApiError`."""
@@ -113,7 +113,7 @@ class DisksFeature(NodeFeature):
         clock, meter = self._node.runtime.clock, self._node.runtime.files.syncs
         self._gauge.sample(meter.ended, meter.seconds, meter.longest_open, loop_lag=0.0)
         while True:
-            is_alone = len(self._node.image().brokers) < 2 and not noted_slow(self._node.image())
+            is_alone = len(self._node.image().brokers) < 2 and not marked_slow(self._node.image())
             pause = _ALONE_SECONDS if is_alone and not self._node.config.seeds else _SAMPLE_SECONDS
             due = clock.monotonic() + pause
             await sleep(pause)
@@ -132,12 +132,12 @@ class DisksFeature(NodeFeature):
         machines = {broker.id: host_label(broker) for broker in image.brokers.values() if not broker.fenced}
         aside = stepped_aside(image) & image.brokers.keys() if limit_ms else frozenset()
         comparison.compare(node.gossip.digests(), machines, aside, limit_ms or math.inf, now)
-        self._compared_notes = noted_slow(image)
+        self._compared_entries = marked_slow(image)
         is_news = (self.sync_ms or 0.0) >= limit_ms > comparison.sync_times.get(me, limit_ms)
         if is_news or comparison.awaits_reports(now):
             self.report_due.set()
         node.quorum.spare_disk(self.is_slow)
-        if node.quorum.leading and (comparison.slow or self._compared_notes):
+        if node.quorum.leading and (comparison.slow or self._compared_entries):
             self._orders_due.set()
 
     async def _resign_as_controller(self) -> None:
@@ -177,28 +177,28 @@ class DisksFeature(NodeFeature):
             self._orders_due.clear()
             try:
                 if quorum.in_charge:
-                    await self._note_verdicts()
+                    await self._record_verdicts()
                     await self._relieve()
             except ApiError as problem:
                 log.warning("brokers with slow disks keep their partitions for now, retrying: %s", problem)
 
-    async def _note_verdicts(self) -> None:
+    async def _record_verdicts(self) -> None:
         """Raises `ApiError`."""
         quorum, events = self._node.quorum, self._metadata.events
         image, times = quorum.proposed, self._comparison.sync_times
-        noted = noted_slow(image).keys()
-        if noted != self._compared_notes.keys():
+        recorded = marked_slow(image).keys()
+        if recorded != self._compared_entries.keys():
             return  # the verdicts are older than the notes
-        slow = self._comparison.slow & (noted | times.keys()) if may_step_aside(image) else frozenset()
-        records = note_slow(image, slow, times)
+        slow = self._comparison.slow & (recorded | times.keys()) if may_step_aside(image) else frozenset()
+        records = mark_slow(image, slow, times)
         if not records:
             return
         await quorum.propose(records)
-        for node in sorted(slow ^ noted):
+        for node in sorted(slow ^ recorded):
             disk = SlowDisk(node, times.get(node), {other: times[other] for other in times if other != node})
             more = {"broker": node, "sync_ms": {str(broker): round(ms, 1) for broker, ms in times.items()}}
             kind = "stepped-aside" if node in slow else "stepped-back"
-            events.note(kind, f"node {node}", disk.times_text(), **more)
+            events.observe(kind, f"node {node}", disk.times_text(), **more)
 
     async def _relieve(self) -> None:
         """Raises `ApiError`."""

@@ -100,7 +100,9 @@ class GroupPauseCalls:
         if await pauses.pause(query.group, str(requester.principal), options):
             self.changed.set()
             length = "until a resume" if options.seconds is None else f"for up to {duration_text(options.seconds)}"
-            self._note("group-paused", requester, query, f"paused it {length}: {options.reason or 'no reason given'}")
+            self._observe(
+                "group-paused", requester, query, f"paused it {length}: {options.reason or 'no reason given'}"
+            )
         return pauses.status(query.group)
 
     async def _resume(self, requester: Requester, query: ResumeQuery) -> PauseStatus:
@@ -108,7 +110,7 @@ class GroupPauseCalls:
         pauses = self._groups.shard_of(query.group).pauses
         if await pauses.resume(query.group, query.move_id):
             self.changed.set()
-            self._note("group-resumed", requester, query, "resumed it")
+            self._observe("group-resumed", requester, query, "resumed it")
         return pauses.status(query.group)
 
     async def _move(self, requester: Requester, query: PausedMoveQuery) -> PauseStatus:
@@ -124,7 +126,7 @@ class GroupPauseCalls:
         else:
             await shard.move_paused(query.group, offsets)
         places = some_names([f"{at.topic}-{at.partition} to {commit.offset}" for at, commit in offsets.items()])
-        self._note(OFFSETS_MOVED, requester, query, f"moved it in a pause: {places}")
+        self._observe(OFFSETS_MOVED, requester, query, f"moved it in a pause: {places}")
         return shard.pauses.status(query.group)
 
     def _commit_of(self, requester: Requester, row: MovedOffset) -> CommittedOffset:
@@ -154,5 +156,5 @@ class GroupPauseCalls:
         self._check(requester, query, Operation.ALTER_CONFIGS)
         self._reload_shares(query.group)
 
-    def _note(self, kind: str, requester: Requester, query: OneGroup, act: str) -> None:
-        self._metadata.events.note(kind, f"group {query.group}", f"{requester.principal} {act}")
+    def _observe(self, kind: str, requester: Requester, query: OneGroup, act: str) -> None:
+        self._metadata.events.observe(kind, f"group {query.group}", f"{requester.principal} {act}")

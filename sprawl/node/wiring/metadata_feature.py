@@ -138,9 +138,9 @@ class MetadataFeature(NodeFeature):
         self.audit.denied(requester, operation, resource)
         if isinstance(requester, RequestContext) and operation in (Operation.READ, Operation.DESCRIBE):
             if resource.type is ResourceType.TOPIC:
-                self.client_journal.note_request(ClientFactKind.DENIED, requester, topic=resource.name)
+                self.client_journal.record_request(ClientFactKind.DENIED, requester, topic=resource.name)
             elif resource.type is ResourceType.GROUP:
-                self.client_journal.note_request(ClientFactKind.DENIED, requester, group=resource.name)
+                self.client_journal.record_request(ClientFactKind.DENIED, requester, group=resource.name)
 
     def tasks(self) -> Mapping[str, Coroutine[Any, Any, None]]:
         return {"events": self.events.run()}

@@ -40,7 +40,7 @@ from sprawl.broker.groups.health.consumer_lag import ConsumerLag, PartitionKey
 from sprawl.cluster.metadata.capabilities import Capability, upgrade_advice
 from sprawl.cluster.metadata.image import TopicIdPartition
 from sprawl.cluster.metadata.latest_limits import LATEST_LIMITS
-from sprawl.cluster.metadata.notes import all_notes
+from sprawl.cluster.metadata.metadata_map import all_map_entries
 from sprawl.node.feature import NodeParts
 from sprawl.node.wiring.metadata_feature import MetadataFeature
 from sprawl_protocol.errors import ApiError, ErrorCode
@@ -51,7 +51,7 @@ _LOG_END_SECONDS: Final = 0.5
 """Longest delay of a running group's OffsetFetch. The member's heartbeats may wait behind it."""
 _PUBLISH_SECONDS: Final = 3.0
 _CLEANUP_SECONDS: Final = 0.5
-_STARTS_PER_NOTE: Final = 100
+_STARTS_PER_ENTRY: Final = 100
 """A note has at most 32,767 bytes, including the IDs of its group and client."""
 
 
@@ -147,9 +147,9 @@ class PauseStarts:
         starts = list(missing)
         notes = {
             UUID(bytes=self._node.runtime.token_bytes(16)): with_fields(
-                limit, starts=starts[at : at + _STARTS_PER_NOTE]
+                limit, starts=starts[at : at + _STARTS_PER_ENTRY]
             )
-            for at in range(0, len(starts), _STARTS_PER_NOTE)
+            for at in range(0, len(starts), _STARTS_PER_ENTRY)
         }
         committed = await self._metadata.calls.ask_controller(CHANGE_LATEST_LIMITS, LatestLimitChanges(added=notes))
         self._published.update({key: _PublishedLimit(shard, note, committed.offset) for key, note in notes.items()})
@@ -174,7 +174,7 @@ class PauseStarts:
     async def remove_unused_limits(self) -> None:
         """Runs until it is cancelled."""
         while True:
-            await self._node.quorum.until(lambda image: bool(all_notes(image).get(LATEST_LIMITS.name)))
+            await self._node.quorum.until(lambda image: bool(all_map_entries(image).get(LATEST_LIMITS.name)))
             await sleep(_CLEANUP_SECONDS)
             self._forget_removed()
             remaining: dict[UUID, list[StartOffset]] = {}

@@ -199,7 +199,7 @@ class RecordsFeature(NodeFeature):
             unwritten.begin,
             expirable_until,
         )
-        self._note_trim = None if tiering is None else tiering.note_trim
+        self._record_trim = None if tiering is None else tiering.record_trim
 
     def handlers(self, guard: TransactionGuard, hooks: FeatureHooks) -> Iterable[ApiHandlers]:
         node, config, access = self._node, self._node.config, self._metadata.authorizer
@@ -245,7 +245,7 @@ class RecordsFeature(NodeFeature):
         return (
             self._fetch,
             LogDirHandlers(node.logs, image, runtime.files, access),
-            LogOffsetHandlers(self.router, access, self._metadata.latest_limits, self._note_trim),
+            LogOffsetHandlers(self.router, access, self._metadata.latest_limits, self._record_trim),
             self._produce,
         )
 

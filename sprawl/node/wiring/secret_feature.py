@@ -19,7 +19,7 @@ from sprawl.base.security.access import CLUSTER, Operation, Requester, check_acc
 from sprawl.base.security.cluster_secrets import fingerprint
 from sprawl.base.security.peers import PeerSession
 from sprawl.cluster.metadata.image import MetadataImage
-from sprawl.cluster.metadata.notes import Notes
+from sprawl.cluster.metadata.metadata_map import MetadataMap
 from sprawl.cluster.metadata.records import MetadataRecord
 from sprawl.node.feature import NodeFeature, NodeParts
 from sprawl.node.wiring.feature_hooks import FeatureHooks
@@ -30,7 +30,7 @@ log = logging.getLogger("sprawl.node.secret_feature")
 
 _POLL_SECONDS: Final = 10.0
 _STEP_SECONDS: Final = 2.0
-_ROTATION: Final = Notes("cluster secret", key_type=str, value_type=int)
+_ROTATION: Final = MetadataMap("cluster secret", key_type=str, value_type=int)
 _SEEN: Final = "rotating"
 """Key for the latest time at which the controller had several secrets, to the hour."""
 _HOUR_MS: Final = 3_600_000

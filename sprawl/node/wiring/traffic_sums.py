@@ -62,7 +62,7 @@ class TrafficSums:
             for began, ended in pairwise(query.times)
         ]
 
-    def note_shown(self, topic: str) -> None:
+    def mark_shown(self, topic: str) -> None:
         self._kept[topic] = self._kept.pop(topic, {})
         for oldest in [name for name in self._kept if name is not None][:-_MAX_TOPICS]:
             del self._kept[oldest]

@@ -28,7 +28,7 @@ class HistoryRoutes(HttpRoutes):
         times = [end - step * ago for ago in range(POINTS, -1, -1)]
         steps, missing = await sums.rates(TrafficQuery(topic or None, times), call.caller)
         if topic:
-            sums.note_shown(topic)
+            sums.mark_shown(topic)
         points = [
             TrafficPoint(time, *(round(rate * 1000, 1) for rate in rates or ()))
             for time, rates in zip(times[1:], steps, strict=True)

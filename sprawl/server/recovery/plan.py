@@ -48,7 +48,7 @@ from sprawl.cluster.metadata.voters import Address, ReplicaKey, Voters
 from sprawl.server.recovery.bucket import SurvivingBucket
 from sprawl.server.recovery.logs import RecoveredLogs
 from sprawl.server.recovery.stopped_nodes import RecoveryRefusedError, StoppedNode
-from sprawl.storage.files.damage_notes import lost_records, was_damage_found
+from sprawl.storage.files.damage_markers import lost_records, was_damage_found
 from sprawl.storage.files.directories import partition_directories
 from sprawl_protocol.identifiers import text_of
 
@@ -165,7 +165,7 @@ def _survivors(
     return Survivors(nodes.keys(), elsewhere, directories, damaged, before_stop)
 
 
-def _note_of(runtime: Runtime, plan: RecoveryPlan) -> ClusterRecovery:
+def _marker_of(runtime: Runtime, plan: RecoveryPlan) -> ClusterRecovery:
     image, bucket, recovery_id = plan.image, plan.bucket, new_recovery_id(runtime.token_bytes)
     next_producer_id = max(image.next_producer_id, 0 if bucket is None else bucket.backup.cluster.next_producer_id)
     if bucket is not None and (other := bucket.other_recovery(image)):
@@ -187,7 +187,7 @@ def _note_of(runtime: Runtime, plan: RecoveryPlan) -> ClusterRecovery:
 
 async def recover(runtime: Runtime, plan: RecoveryPlan) -> str:
     """Returns the id of the recovery. Raises `OSError`, `ApiError`, `StoreError`."""
-    recovery, bucket, logs = _note_of(runtime, plan), plan.bucket, plan.logs
+    recovery, bucket, logs = _marker_of(runtime, plan), plan.bucket, plan.logs
     schema_id, reached = logs.highest_schema_id, (0, 0)
     if bucket is not None:
         await bucket.hand_over(recovery.id, plan.image, logs.catalogs)

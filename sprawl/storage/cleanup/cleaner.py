@@ -145,7 +145,7 @@ async def learn_keys(
     if header.is_control or not header.record_count or aborted.transaction_of(header) is not None:
         return
     try:
-        await inspect_content(batch, header, lambda content: keys.note(content, header), in_thread)
+        await inspect_content(batch, header, lambda content: keys.observe(content, header), in_thread)
     except TooLargeError:
         keys.left_some = True
 
@@ -248,12 +248,12 @@ class Cleaner:
             for run in self._runs(log, until):
                 if not await self._compact(log, run, rules, unfinished):
                     return False  # or a later tombstone would go before the records that it is about
-            log.index.note_compacted(until)
+            log.index.mark_compacted(until)
             if log.config.remote_storage_enable:
                 self._waiting[log] = rules.tally.waiting
             else:
                 self._waiting.pop(log, None)
-                log.index.note_tombstones(rules.tally)
+                log.index.mark_tombstones(rules.tally)
         except (CutError, ValueError):
             return False  # the log was cut or closed meanwhile
         except (ApiError, DamagedError, ProtocolError, OSError) as error:

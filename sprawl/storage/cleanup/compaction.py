@@ -68,7 +68,7 @@ class KeyMap:
         """Returns whether a batch fits. The first batch always does, although its last keys may be skipped."""
         return not self._last or len(self._last) + header.record_count <= self._maximum
 
-    def note(self, content: Buffer, header: BatchHeader) -> None:
+    def observe(self, content: Buffer, header: BatchHeader) -> None:
         """Adds a batch's keys. Its offsets must follow all earlier ones. Raises `ProtocolError`."""
         last, base = self._last, header.base_offset
         for some in keyed_records(bytes(content), header.record_count):
@@ -118,7 +118,7 @@ class Rules:
     keeps_markers: bool = False
     """True on the disk of a tiered log: a new replica needs the ends of the transactions that the tier has."""
 
-    def note_waiting(self, header: BatchHeader) -> None:
+    def mark_waiting(self, header: BatchHeader) -> None:
         """Records a batch whose tombstones are retained."""
         waiting, horizon = self.tally.waiting, self.horizon_of(header) or self.new_horizon
         if header.last_offset >= self.dated_until:
@@ -252,7 +252,7 @@ class Compactor:
         `content` is the decompressed records. Raises `ProtocolError`.
         """
         rules = self._rules
-        noted = header.base_timestamp if header.has_delete_horizon else None
+        recorded = header.base_timestamp if header.has_delete_horizon else None
         horizon, may_go = rules.horizon_of(header), rules.may_expire(header)
         past = may_go and horizon is not None and horizon < rules.now_ms
         past = past and header.last_offset < rules.awaited_from
@@ -267,7 +267,7 @@ class Compactor:
                 if may_go and (deletions := tombstones.intersection(kept)):
                     due_ms = rules.new_horizon if horizon is None else horizon
                     last_offset = header.base_offset + some.offsets[max(deletions)]
-                    rules.tally.note(TombstoneSpan(last_offset, due_ms - rules.delete_retention_ms, due_ms, past))
+                    rules.tally.observe(TombstoneSpan(last_offset, due_ms - rules.delete_retention_ms, due_ms, past))
                 if past:
                     kept = [at for at in kept if at not in tombstones]
                 else:
@@ -283,10 +283,10 @@ class Compactor:
             count += len(kept)
             newest = max(newest, max(times))
         if has_tombstones:
-            rules.note_waiting(header)
+            rules.mark_waiting(header)
         if horizon is None and has_tombstones and may_go:
             horizon = rules.new_horizon
-        elif count == header.record_count and horizon == noted:
+        elif count == header.record_count and horizon == recorded:
             return batch
         if not count:
             return _without_records(header) if self._keeps_sequence(header) else None

@@ -64,7 +64,7 @@ class Scrubber:
                 async for _ in batches(log, segment, self._pace):
                     pass
                 self.bytes_read += segment.size
-            log.index.note_scrubbed(self._clock.wall_ms())
+            log.index.mark_scrubbed(self._clock.wall_ms())
         except ApiError as damage:
             self.found_damaged += 1
             log_.error("segment check: damage found: %s", damage.message)

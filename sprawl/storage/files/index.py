@@ -17,7 +17,7 @@ and big-endian numbers:
     v                      -> time of the last complete scrub, in milliseconds
     c                      -> JSON: checkpoint (see `Checkpoint`)
     p                      -> producer states as of the checkpoint
-    q 2^63 - 1             -> JSON, a line feed and producer states: the written checkpoint (see `note_written`)
+    q 2^63 - 1             -> JSON, a line feed and producer states: the written checkpoint (see `mark_written`)
 """
 
 from __future__ import annotations
@@ -125,7 +125,7 @@ class IndexStore:
             self._store.write(changes)
             self.is_behind = self._store.is_behind
         except OSError as error:
-            self._note(error)
+            self._observe(error)
 
     def scan(self, start: bytes, end: bytes) -> Iterator[tuple[bytes, bytes]]:
         return self._store.scan(start, end)
@@ -137,7 +137,7 @@ class IndexStore:
         try:
             self._store.delete_range(start, end)
         except OSError as error:
-            self._note(error)
+            self._observe(error)
 
     async def flush(self) -> None:
         """Makes all earlier writes durable, unless the store is `broken` afterward.
@@ -159,7 +159,7 @@ class IndexStore:
         try:
             self._store.flush()
         except OSError as error:
-            self._note(error)
+            self._observe(error)
 
     def reopen(self) -> None:
         """Raises `OSError`."""
@@ -181,7 +181,7 @@ class IndexStore:
         except OSError as error:
             log_.warning("index of the logs: last changes not written, the next start takes longer: %s", error)
 
-    def _note(self, error: OSError) -> None:
+    def _observe(self, error: OSError) -> None:
         if self.broken is None:
             log_.error("index of the logs: not written, lookups take longer until it is open again: %s", error)
         self.broken = str(error)
@@ -306,8 +306,8 @@ class LogIndex:
 
     def compacted_until(self) -> int:
         """Returns the offset up to which the log is compacted, or 0."""
-        noted = self._store.get(self._id + b"d")
-        return 0 if noted is None else int(_LONG.unpack(noted)[0])
+        recorded = self._store.get(self._id + b"d")
+        return 0 if recorded is None else int(_LONG.unpack(recorded)[0])
 
     def high_watermark(self) -> tuple[int, int]:
         """Returns the stored high watermark and the leader epoch of the record before it, or (0, -1)."""
@@ -320,26 +320,26 @@ class LogIndex:
     def scrubbed_ms(self) -> int:
         """Returns the time of the last complete scrub, or 0 if there has been none."""
         if self._scrubbed_ms is None:
-            noted = self._store.get(self._id + b"v")
-            self._scrubbed_ms = 0 if noted is None else int(_LONG.unpack(noted)[0])
+            recorded = self._store.get(self._id + b"v")
+            self._scrubbed_ms = 0 if recorded is None else int(_LONG.unpack(recorded)[0])
         return self._scrubbed_ms
 
-    def note_scrubbed(self, now_ms: int) -> None:
+    def mark_scrubbed(self, now_ms: int) -> None:
         self._scrubbed_ms = now_ms
         self._store.write([(self._id + b"v", _LONG.pack(now_ms))])
 
-    def note_compacted(self, until: int) -> None:
+    def mark_compacted(self, until: int) -> None:
         self._store.write([(self._id + b"d", _LONG.pack(until))])
 
     def forget_compacted(self, offset: int) -> None:
         """Restarts compaction at `offset`, because later records may come from another replica."""
         if self.compacted_until() > offset:
-            self.note_compacted(offset)
+            self.mark_compacted(offset)
 
     def tombstones(self) -> list[TombstoneSpan]:
         return [TombstoneSpan(*span) for span in _TOMBSTONES.iter_unpack(self._store.get(self._id + b"e") or b"")]
 
-    def note_tombstones(self, tally: TombstoneTally) -> None:
+    def mark_tombstones(self, tally: TombstoneTally) -> None:
         spans = b"".join(_TOMBSTONES.pack(*astuple(span)) for span in tally.after(self.tombstones()))
         self._store.write([(self._id + b"e", spans or None)])
 
@@ -413,7 +413,7 @@ class LogIndex:
         except (ValueError, TypeError, KeyError):
             return None  # damaged, or from another version: recovery derives it from the log
 
-    def note_written(self, checkpoint: Checkpoint, producers: bytes, place: str) -> None:
+    def mark_written(self, checkpoint: Checkpoint, producers: bytes, place: str) -> None:
         """Stores a checkpoint up to which the log is written but not fsynced.
 
         `place` identifies the host's boot and the directory, because only that page cache has these bytes. The next
@@ -424,7 +424,7 @@ class LogIndex:
             self._store.write([(self._id + _WRITTEN, text + b"\n" + producers)])
 
     def written_checkpoint(self, place: str) -> tuple[Checkpoint, bytes] | None:
-        """Returns the checkpoint of `note_written` with its producer states, or None if there is none for `place`."""
+        """Returns the checkpoint of `mark_written` with its producer states, or None if there is none for `place`."""
         text, _, producers = (self._store.get(self._id + _WRITTEN) or b"").partition(b"\n")
         try:
             fields = json.loads(text)

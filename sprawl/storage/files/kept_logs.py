@@ -21,11 +21,11 @@ from sprawl.storage.files.directories import DELETED, STRAY, read_metadata, set_
 
 KEPT: Final = f"-kept{DELETED}"
 """Earlier versions remove directories with this ending at their start, as they should: they cannot bring them back."""
-_NOTE: Final = "kept.json"
+_MARKER: Final = "kept.json"
 
 
-def write_note(files: FileSystem, path: str, kept: KeptLog) -> None:
-    files.write_atomic(f"{path}/{_NOTE}", msgspec.json.encode(kept))
+def write_marker(files: FileSystem, path: str, kept: KeptLog) -> None:
+    files.write_atomic(f"{path}/{_MARKER}", msgspec.json.encode(kept))
 
 
 def find_kept_logs(files: FileSystem, root: str) -> dict[str, KeptLog]:
@@ -35,7 +35,7 @@ def find_kept_logs(files: FileSystem, root: str) -> dict[str, KeptLog]:
         if name.endswith(KEPT):
             path = f"{root}/{name}"
             try:
-                logs[path] = msgspec.json.decode(files.read_bytes(f"{path}/{_NOTE}"), type=KeptLog)
+                logs[path] = msgspec.json.decode(files.read_bytes(f"{path}/{_MARKER}"), type=KeptLog)
             except (FileNotFoundError, msgspec.DecodeError, UnicodeDecodeError):
                 files.remove_tree(path)
     return logs
@@ -49,17 +49,17 @@ def bring_back(files: FileSystem, kept_path: str, path: str, topic_id: UUID) -> 
         files.rename(kept_path, path)
     files.sync_dir(posixpath.dirname(path))
     if is_whole(files, path):
-        files.remove(f"{path}/{_NOTE}")
+        files.remove(f"{path}/{_MARKER}")
 
 
 def is_whole(files: FileSystem, path: str) -> bool:
-    return files.exists(f"{path}/{_NOTE}")
+    return files.exists(f"{path}/{_MARKER}")
 
 
 def remove_kept(files: FileSystem, path: str) -> None:
     """Removes a retained directory, without needing free disk space."""
     if is_whole(files, path):
-        files.remove(f"{path}/{_NOTE}")
+        files.remove(f"{path}/{_MARKER}")
         files.sync_dir(path)
     if files.exists(path):
         files.remove_tree(path)

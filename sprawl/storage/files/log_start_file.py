@@ -23,22 +23,22 @@ _TIER_FILE: Final = "log-start-in-tier"
 _RESET_FILE: Final = "reset-to"
 
 
-def noted_start(files: FileSystem, directory: str) -> int:
+def saved_start(files: FileSystem, directory: str) -> int:
     """Returns the stored log start offset, or 0. Raises `OSError`."""
     return _offset_in(files, f"{directory}/{_START_FILE}", "remove it to see all records again") or 0
 
 
-def note_start(files: FileSystem, directory: str, offset: int) -> None:
+def record_start(files: FileSystem, directory: str, offset: int) -> None:
     """Raises `OSError`."""
     files.write_atomic(f"{directory}/{_START_FILE}", f"{offset}\n".encode())
 
 
-def noted_tier_start(files: FileSystem, directory: str) -> int | None:
+def saved_tier_start(files: FileSystem, directory: str) -> int | None:
     """Returns the start offset in the tier, or None if the log starts at its first segment. Raises `OSError`."""
     return _offset_in(files, f"{directory}/{_TIER_FILE}", "remove it to have the log without its part in the tier")
 
 
-def note_tier_start(files: FileSystem, directory: str, offset: int) -> None:
+def save_tier_start(files: FileSystem, directory: str, offset: int) -> None:
     """Raises `OSError`."""
     files.write_atomic(f"{directory}/{_TIER_FILE}", f"{offset}\n".encode())
 
@@ -68,7 +68,7 @@ def finish_reset(files: FileSystem, directory: str) -> None:
     for name in files.list(directory):
         if base_offset_of(name) is not None:
             files.remove(f"{directory}/{name}")
-    if noted_start(files, directory) > offset:
+    if saved_start(files, directory) > offset:
         files.remove(f"{directory}/{_START_FILE}")
     files.sync_dir(directory)
     files.open(f"{directory}/{file_name(offset)}", create=True).close()

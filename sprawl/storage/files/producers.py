@@ -224,7 +224,7 @@ class ProducerStates:
             producer.transaction_start = _NONE
         self.unstable = UnstableTransactions()
 
-    def note(self, header: BatchHeader, buffer: Buffer, pos: int, now_ms: int) -> TransactionIndexEntry | None:
+    def observe(self, header: BatchHeader, buffer: Buffer, pos: int, now_ms: int) -> TransactionIndexEntry | None:
         """Records the data or control batch at `pos`, and returns the transaction that it aborts, if any.
 
         Raises `ProtocolError` for an unreadable marker.

@@ -83,19 +83,19 @@ class Segment:
         """The largest record timestamp or, as in Kafka, the file's modification time if no record has one."""
         return self.max_timestamp if self.max_timestamp > 0 else self.modified_ms
 
-    def note(self, header: BatchHeader) -> None:
+    def observe(self, header: BatchHeader) -> None:
         """Records an appended batch. `size` is updated separately, before or after this call."""
-        self.note_times(header.max_timestamp, header.max_timestamp, header.base_offset)
-        self.note_offsets(header.base_offset, header.next_offset)
+        self.observe_times(header.max_timestamp, header.max_timestamp, header.base_offset)
+        self.observe_offsets(header.base_offset, header.next_offset)
 
-    def note_times(self, first_timestamp: int, max_timestamp: int, max_timestamp_base: int) -> None:
+    def observe_times(self, first_timestamp: int, max_timestamp: int, max_timestamp_base: int) -> None:
         if self.first_timestamp < 0:
             self.first_timestamp = first_timestamp
         if max_timestamp > self.max_timestamp:
             self.max_timestamp = max_timestamp
             self.max_timestamp_base = max_timestamp_base
 
-    def note_offsets(self, base_offset: int, next_offset: int) -> None:
+    def observe_offsets(self, base_offset: int, next_offset: int) -> None:
         self.ends_after_gap = base_offset != self.next_offset
         self.next_offset = next_offset
 

@@ -36,7 +36,7 @@ class TombstoneTally:
         self._kept: list[TombstoneSpan] = []
         self._removed: list[TombstoneSpan] = []
 
-    def note(self, span: TombstoneSpan) -> None:
+    def observe(self, span: TombstoneSpan) -> None:
         spans = self._removed if span.is_removed else self._kept
         if spans and span.last_offset <= spans[-1].last_offset:
             return  # the cloud tier reads a segment twice

@@ -13,9 +13,9 @@ from sprawl.storage.log.writing import LogWriter
 if TYPE_CHECKING:
     from sprawl.storage.log.log import Log
 
-_NOTE_BYTES: Final = 16 * 1024 * 1024
+_PROGRESS_BYTES: Final = 16 * 1024 * 1024
 """Bytes between two written checkpoints. A start after `kill -9` reads no more of a log: 10 ms."""
-_NOTE_BYTES_PER_PRODUCER: Final = 64 * 1024
+_PROGRESS_BYTES_PER_PRODUCER: Final = 64 * 1024
 """Added for each producer, because a checkpoint has all of their states."""
 _FEW_PRODUCERS: Final = 1000
 _READ_PER_PRODUCER: Final = 1024
@@ -26,7 +26,7 @@ class LogCheckpoints:
     __slots__ = ("_is_wanted", "_log", "_place", "_stored_high_watermark", "_sync", "_writer", "is_outdated")
 
     def __init__(self, log: Log, sync: LogSync, writer: LogWriter, place: str | None) -> None:
-        """See `LogIndex.note_written` for `place`, which is None if the system has no boot ID."""
+        """See `LogIndex.mark_written` for `place`, which is None if the system has no boot ID."""
         self.is_outdated = True
         """False while the last checkpoint is still true."""
         self._log = log
@@ -85,7 +85,7 @@ class LogCheckpoints:
         """
         log = self._log
         after_gap = log.segments.active.ends_after_gap
-        if not (after_gap or self._is_wanted or self._is_note_due()):
+        if not (after_gap or self._is_wanted or self._is_progress_due()):
             return None
         if log.truncation.running is not None and self._sync.stable_offset >= log.segments.active.next_offset:
             return None  # the truncation may have lowered the checkpoint already
@@ -103,19 +103,19 @@ class LogCheckpoints:
 
         return store
 
-    def note_written_if_due(self) -> None:
+    def mark_written_if_due(self) -> None:
         """Records how far the log is written, so that startup after `kill -9` has little to read."""
         log = self._log
-        if self._place is None or log.config.durability is Durability.FSYNC or not self._is_note_due():
+        if self._place is None or log.config.durability is Durability.FSYNC or not self._is_progress_due():
             return
         if log.failed is None and log.damaged is None and not log.segments.active.ends_after_gap:
             self._writer.write_index()
             checkpoint = self._newest()
-            log.index.note_written(checkpoint, log.producers.as_of(checkpoint.offset).dump(), self._place)
+            log.index.mark_written(checkpoint, log.producers.as_of(checkpoint.offset).dump(), self._place)
             self._writer.unnoted_bytes = 0
 
-    def _is_note_due(self) -> bool:
-        return self._writer.unnoted_bytes >= _NOTE_BYTES + len(self._log.producers) * _NOTE_BYTES_PER_PRODUCER
+    def _is_progress_due(self) -> bool:
+        return self._writer.unnoted_bytes >= _PROGRESS_BYTES + len(self._log.producers) * _PROGRESS_BYTES_PER_PRODUCER
 
     def _newest(self) -> Checkpoint:
         active = self._log.segments.active

@@ -5,7 +5,7 @@ from __future__ import annotations
 import logging
 from typing import TYPE_CHECKING
 
-from sprawl.storage.files.damage_notes import forget_damage, note_damage_found, note_no_other_replica
+from sprawl.storage.files.damage_markers import forget_damage, mark_damage_found, mark_no_other_replica
 from sprawl.storage.files.segment import DamagedError
 from sprawl.storage.log.log_state import LogState
 from sprawl.storage.log.syncing import LogSync
@@ -27,7 +27,7 @@ class LogDamage:
         self._state = state
         self._sync = sync
 
-    def note(self, error: DamagedError) -> ApiError:
+    def observe(self, error: DamagedError) -> ApiError:
         """Marks the log as damaged, which stops appends. Returns the error for the reader that found the damage."""
         log = self._log
         log.write_index()
@@ -36,7 +36,7 @@ class LogDamage:
             log.damaged = str(error)
             log.damaged_from = offset
             log.index.forget_written()
-            self.update_notes()
+            self.update_markers()
             log_.error(
                 "%s is damaged from offset %d on; refusing new records until it is repaired: %s", log, offset, error
             )
@@ -59,7 +59,7 @@ class LogDamage:
         log.damaged = f"offset {start} has leader epoch {epoch}, but the partition's newest one is {newest}"
         log.damaged_from = max(start, log.log_start_offset)
         log.is_cut_short = True
-        self.update_notes()
+        self.update_markers()
         log_.error("%s is damaged; refusing new records until it is repaired: %s", log, log.damaged)
 
     async def healed(self, base_offset: int) -> None:
@@ -72,7 +72,7 @@ class LogDamage:
         forget_damage(self._state.files, log.directory)
         await self._state.sync_directory()
         if log.damaged_segments:
-            self.update_notes()  # a reader has found more meanwhile
+            self.update_markers()  # a reader has found more meanwhile
         else:
             log_.warning("%s: damaged segment replaced; accepting records again", log)
             self._mark_sound()
@@ -93,10 +93,10 @@ class LogDamage:
         log.damaged_from = -1
         log.is_cut_short = False
         log.damaged_segments.clear()
-        self.update_notes()
+        self.update_markers()
         log.owner.log_changed()
 
-    def update_notes(self, *, only_replica_in: int | None = None) -> None:
+    def update_markers(self, *, only_replica_in: int | None = None) -> None:
         """Persists whether the log is damaged, for the next startup.
 
         `only_replica_in` is the partition's leader epoch, if the partition has no other replica.
@@ -109,9 +109,9 @@ class LogDamage:
             if log.damaged is None:
                 forget_damage(files, log.directory)
             else:
-                note_damage_found(files, log.directory)
+                mark_damage_found(files, log.directory)
                 if only_replica_in is not None:
-                    note_no_other_replica(files, log.directory, only_replica_in)
+                    mark_no_other_replica(files, log.directory, only_replica_in)
         except OSError as error:
             log_.error("%s: the next start may not know whether the log is damaged: %s", log, error)
         self._sync.names_changed()

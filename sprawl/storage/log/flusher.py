@@ -209,7 +209,7 @@ class LogFlusher:
         except OSError as error:
             self._cannot_write(error)
         self._writer.write_index_if_due()
-        log.checkpoints.note_written_if_due()
+        log.checkpoints.mark_written_if_due()
         return True
 
     def _settle(self) -> None:

@@ -170,7 +170,7 @@ class Log:
     ) -> None:
         """`make_room` releases the disk reserve, and returns False if there is none. `may_use_reserve` returns True if
         this log may write to a full disk, because some of its records free space. `in_trouble` is called when the log
-        becomes `full` or `failed`. See `LogIndex.note_written` for `place`, which is None if the system has no boot ID.
+        becomes `full` or `failed`. See `LogIndex.mark_written` for `place`, which is None if the system has no boot ID.
         """
         self.topic_id = at.topic_id
         self.topic = at.topic
@@ -368,7 +368,7 @@ class Log:
                 )  # a right clock would at once expire a producer that a wrong one dated
             if not header.attributes & CONTROL:
                 self.producers.update(header, heard_ms)
-            elif (aborted := self.producers.note(header, batch, 0, heard_ms)) is not None:
+            elif (aborted := self.producers.observe(header, batch, 0, heard_ms)) is not None:
                 self.aborted.add(aborted)
         self.checkpoints.is_outdated = True
         self.flusher.schedule(header.size)

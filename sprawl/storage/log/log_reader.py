@@ -102,7 +102,7 @@ class LogReader:
         try:
             return self._files.read_now(offset, max_bytes, until, minimum_one)
         except DamagedError as error:
-            raise self._log.damage.note(error) from None
+            raise self._log.damage.observe(error) from None
         except (OSError, ValueError) as error:
             raise self._unreadable(error) from None
 
@@ -135,7 +135,7 @@ class LogReader:
         try:
             found = self._files.read_now(offset, max_bytes, min(until, log.written_offset), minimum_one)
         except DamagedError as error:
-            raise log.damage.note(error) from None
+            raise log.damage.observe(error) from None
         except OSError as error:
             raise self._unreadable(error) from None
         return None if found is None else self._files.as_part(found)
@@ -258,7 +258,7 @@ class LogReader:
         try:
             return await self._files.batches_at(segment, position, due)
         except DamagedError as error:
-            raise self._log.damage.note(error) from None
+            raise self._log.damage.observe(error) from None
 
     async def batches_for_repair(
         self, segment: Segment, position: int, due: int
@@ -275,7 +275,7 @@ class LogReader:
             except CutError:
                 continue
             except DamagedError as error:
-                raise self._log.damage.note(error) from None
+                raise self._log.damage.observe(error) from None
             except (OSError, ValueError) as error:
                 raise self._unreadable(error) from None
 

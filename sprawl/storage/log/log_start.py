@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 
 from sprawl.base.runtime import FileSystem
 from sprawl.base.runtime.interface import is_full
-from sprawl.storage.files.log_start_file import note_start, note_tier_start
+from sprawl.storage.files.log_start_file import record_start, save_tier_start
 from sprawl.storage.files.segment import Segment
 from sprawl.storage.log.log_state import LogState
 from sprawl.storage.log.reading import LogFiles
@@ -67,7 +67,7 @@ class LogStart:
             async with self._state.lock:
                 start = log.log_start_offset
                 try:
-                    await self._write(note_start, start)
+                    await self._write(record_start, start)
                 except OSError as error:
                     if not is_retry:
                         log_.error("%s: new start not stored, so a restart brings records back: %s", log, error)
@@ -105,7 +105,7 @@ class LogStart:
             await self._sync.until_synced()
         async with self._state.lock:
             if tiered and not log.closed:
-                await self._write(note_tier_start, log.log_start_offset)
+                await self._write(save_tier_start, log.log_start_offset)
             is_unchanged = log.segments.has(doomed) and doomed[-1].next_offset == end
             if not (is_unchanged and log.may_replace(heals=True) and self._sync.is_done_with(doomed[-1])):
                 return []

@@ -27,7 +27,7 @@ class _Place(NamedTuple):
     offset: int
     position: int
     segment: Segment
-    noted_ms: int
+    recorded_ms: int
 
 
 class SegmentPart(NamedTuple):
@@ -43,7 +43,7 @@ class RecentPlaces:
     def __init__(self) -> None:
         self._places: list[_Place] = []
 
-    def note(self, segment: Segment, offset: int, position: int, now_ms: int) -> None:
+    def observe(self, segment: Segment, offset: int, position: int, now_ms: int) -> None:
         """Records that a batch with this base offset is about to be written at `position`."""
         places = self._places
         if places and places[-1].segment is segment and position - places[-1].position < _STEP:
@@ -51,7 +51,7 @@ class RecentPlaces:
         places.append(_Place(offset, position, segment, now_ms))
         if len(places) > 2 * _MAXIMUM:
             del places[:_MAXIMUM]
-        while now_ms - places[0].noted_ms > _TRUSTED_MS:
+        while now_ms - places[0].recorded_ms > _TRUSTED_MS:
             del places[0]
 
     def clear(self) -> None:
@@ -70,7 +70,7 @@ class RecentPlaces:
         """Returns the batches from `offset` up to `until`, or None if no recent position has exactly this offset."""
         places = self._places
         at = bisect_right(places, offset, key=_OFFSET) - 1
-        if at < 0 or places[at].offset != offset or not 0 <= now_ms - places[at].noted_ms <= _TRUSTED_MS:
+        if at < 0 or places[at].offset != offset or not 0 <= now_ms - places[at].recorded_ms <= _TRUSTED_MS:
             return None
         first = places[at]
         segment, end, next_offset = first.segment, first.position, offset

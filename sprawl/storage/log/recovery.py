@@ -108,7 +108,7 @@ async def recover(
     """Recovers a log. An empty directory is an empty log without segments. Raises `OSError`.
 
     `power_failed` is None if unknown. `clean_end` is the log's end at a clean shutdown, if there was one. See
-    `LogIndex.note_written` for `place`, which is None if a written checkpoint must not be used.
+    `LogIndex.mark_written` for `place`, which is None if a written checkpoint must not be used.
     """
     for name in files.list(directory):
         if name.endswith((DELETED, CLEANED)):
@@ -134,7 +134,7 @@ async def recover(
     else:
         index.forget_behind(max(start.segment, 0), start.offset)
         if place is not None and start.stable is not None:
-            index.note_written(start.checkpoint, start.producers.dump(), place)
+            index.mark_written(start.checkpoint, start.producers.dump(), place)
     work = _Recovery(files, index, index_interval, start, aborted, power_failed, clean=clean)
     found = await work.run(segments)
     stable_segment, _ = start.stable or (start.segment, 0)
@@ -445,19 +445,21 @@ class _Recovery:
             if header.max_timestamp < header.base_timestamp:
                 header.max_timestamp = newest_timestamp(data, pos, header)
             if header.producer_id >= 0:
-                self._note_producer(segment, header, data, pos, at)
-            segment.note(header)
+                self._record_producer(segment, header, data, pos, at)
+            segment.observe(header)
             self._epochs.assign(header.partition_leader_epoch, header.base_offset)
             pos += size
         self._producers.commit()
         self._read += pos
         return pos
 
-    def _note_producer(self, segment: Segment, header: BatchHeader, data: memoryview, pos: int, position: int) -> None:
+    def _record_producer(
+        self, segment: Segment, header: BatchHeader, data: memoryview, pos: int, position: int
+    ) -> None:
         """Raises `DamagedError` for a transaction marker that cannot be read."""
         try:
             # The clock may have been wrong when the file was written. No batch came before its timestamp.
-            aborted = self._producers.note(header, data, pos, max(segment.modified_ms, header.max_timestamp))
+            aborted = self._producers.observe(header, data, pos, max(segment.modified_ms, header.max_timestamp))
         except ProtocolError as error:
             segment.size = position
             raise DamagedError(segment, position, str(error)) from None

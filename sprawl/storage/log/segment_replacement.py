@@ -56,7 +56,7 @@ class Replacement:
             segment.last_indexed = segment.size
         if header.is_control and header.record_count:
             self.markers.add(header.base_offset)
-        segment.note(header)
+        segment.observe(header)
         segment.size += header.size
 
     @property

@@ -329,7 +329,7 @@ class Tail:
             first -= 1
         return self._pieces[first:]
 
-    def note_written(self, offset: int, size: int) -> None:
+    def mark_written(self, offset: int, size: int) -> None:
         """Records that `size` more bytes are in the segments, which end at `offset` and include all logged batches."""
         assert offset >= self.logged_offset, "logged batches are written together"
         self.written_offset = self.logged_offset = offset

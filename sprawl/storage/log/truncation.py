@@ -31,7 +31,7 @@ from typing import TYPE_CHECKING, Final
 
 from sprawl.storage.files.directories import STRAY
 from sprawl.storage.files.index import Checkpoint
-from sprawl.storage.files.log_start_file import begin_reset, finish_reset, forget_tier_start, note_tier_start
+from sprawl.storage.files.log_start_file import begin_reset, finish_reset, forget_tier_start, save_tier_start
 from sprawl.storage.files.producers import ProducerStates
 from sprawl.storage.files.segment import DamagedError, Segment, file_name
 from sprawl.storage.log.log_state import LogState
@@ -166,7 +166,7 @@ class Truncation:
         try:
             place = await self._find(target, None if log.damaged is None else log.damaged_from)
         except DamagedError as error:
-            raise log.damage.note(error) from None
+            raise log.damage.observe(error) from None
         if target == log.log_start_offset or place.offset < log.log_start_offset:
             await self._reset(log.log_start_offset)
             return
@@ -221,9 +221,9 @@ class Truncation:
                         producers = ProducerStates.load(dumped)
                         times = mark.max_timestamp, mark.max_timestamp_base
                         return LogPlace(segment, mark.position, mark.offset, *times, producers), at
-                noted = self._index.producers_at(segment.base_offset)
-                if noted is not None:
-                    return LogPlace(segment, 0, segment.base_offset, -1, -1, ProducerStates.load(noted)), at
+                recorded = self._index.producers_at(segment.base_offset)
+                if recorded is not None:
+                    return LogPlace(segment, 0, segment.base_offset, -1, -1, ProducerStates.load(recorded)), at
             except ValueError:
                 continue  # another version wrote this state: try the one before
         oldest = self._segments[0]
@@ -268,7 +268,7 @@ class Truncation:
         """Makes the log start and end at `offset`. With `start`, it starts there instead, in the cloud tier."""
         files, directory = self._state.files, self._state.directory
         if start is not None:
-            await self._state.disk.run(note_tier_start, files, directory, start)
+            await self._state.disk.run(save_tier_start, files, directory, start)
         self._writer.begin_anew()
         self._index.forget()
         await self._flush_index()
@@ -327,4 +327,4 @@ class LogPlace:
             self.max_timestamp_base = header.base_offset
         self.position += header.size
         self.offset = header.next_offset
-        self.producers.note(header, data, pos, now_ms)
+        self.producers.observe(header, data, pos, now_ms)

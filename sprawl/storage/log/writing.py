@@ -46,7 +46,7 @@ class LogWriter:
         self._recent = recent
         active = state.segments.active
         if active.is_empty:
-            recent.note(active, active.next_offset, 0, state.clock.wall_ms())
+            recent.observe(active, active.next_offset, 0, state.clock.wall_ms())
         self.unnoted_bytes = 0
         """Bytes written since the last checkpoint."""
         self._changes: list[Change] = []
@@ -79,12 +79,12 @@ class LogWriter:
         for stretch in run:
             if active.size - active.last_indexed >= config.index_interval_bytes:
                 self._place(active, stretch.base_offset)
-            active.note_times(stretch.first_timestamp, stretch.max_timestamp, stretch.max_timestamp_base)
-            active.note_offsets(stretch.base_offset, stretch.next_offset)
+            active.observe_times(stretch.first_timestamp, stretch.max_timestamp, stretch.max_timestamp_base)
+            active.observe_offsets(stretch.base_offset, stretch.next_offset)
             active.size += len(stretch.data)
         aborted = self._aborted.ended_between(run[0].base_offset, active.next_offset)
         self._changes += map(self._index.aborted, aborted)
-        self._tail.note_written(active.next_offset, written)
+        self._tail.mark_written(active.next_offset, written)
         self.unnoted_bytes += written
         self._index_is_due = self._index_is_due or written >= LARGE_RUN or bool(aborted)
         self._sync.records += active.next_offset - run[0].base_offset
@@ -111,7 +111,7 @@ class LogWriter:
     def _place(self, segment: Segment, offset: int) -> None:
         self._changes += self._index.place(segment.base_offset, offset, segment.size, segment.max_timestamp)
         segment.last_indexed = segment.size
-        self._recent.note(segment, offset, segment.size, segment.modified_ms)
+        self._recent.observe(segment, offset, segment.size, segment.modified_ms)
 
     def roll(self) -> None:
         """Starts a new segment where the old one ends, even if the next batch follows a gap. Raises `OSError`.
@@ -122,7 +122,7 @@ class LogWriter:
         old = self._segments.active
         facts = SegmentFacts.of(old)
         now_ms = self._clock.wall_ms()
-        self._recent.note(self._segments.add(old.next_offset, now_ms), old.next_offset, 0, now_ms)
+        self._recent.observe(self._segments.add(old.next_offset, now_ms), old.next_offset, 0, now_ms)
         self._changes += self._index.closed(old.base_offset, facts)
         self._changes += self._index.began(old.next_offset, self._producers.as_of(old.next_offset).dump())
         self._index_is_due = True

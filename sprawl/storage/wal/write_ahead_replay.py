@@ -19,7 +19,7 @@ from crc32c import crc32c
 
 from sprawl.base.runtime import Buffer, File, Runtime
 from sprawl.base.runtime.tasks import side_by_side
-from sprawl.storage.files.damage_notes import note_lost_records
+from sprawl.storage.files.damage_markers import mark_lost_records
 from sprawl.storage.files.directories import DELETED, PartitionDirectory, partition_directories
 from sprawl.storage.files.index import log_id
 from sprawl.storage.files.segment import base_offsets_in, file_name
@@ -101,7 +101,7 @@ class Replay:
                 reason = (
                     f"acknowledged records may be missing, because the write-ahead log cannot be replayed: {damage}"
                 )
-                await self._runtime.in_disk_thread(partial(note_lost_records, self._files, path, reason))
+                await self._runtime.in_disk_thread(partial(mark_lost_records, self._files, path, reason))
         remove_generations(self._files, path)
         await self._runtime.in_disk_thread(lambda: self._files.sync_dir(path))
         self.forget(path)

@@ -15,7 +15,7 @@ GB = 10**9
 def after(minutes: int, free: Callable[[int], float]) -> DiskFilling:
     filling = DiskFilling()
     for minute in range(minutes + 1):
-        filling.note(minute * 60.0, int(free(minute)))
+        filling.observe(minute * 60.0, int(free(minute)))
     return filling
 
 
@@ -24,7 +24,7 @@ def with_log(retention_seconds: float = math.inf, retention_bytes: float = math.
     filling = DiskFilling()
     for minute in range(11):
         log = LimitedLog(minute * GB, retention_seconds, retention_bytes, DAY, GB, minute * 60.0)
-        filling.note(minute * 60.0, 100 * GB + (10 - minute) * (GB + other), {"orders-0": log})
+        filling.observe(minute * 60.0, 100 * GB + (10 - minute) * (GB + other), {"orders-0": log})
     return filling
 
 

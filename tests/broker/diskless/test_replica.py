@@ -21,7 +21,7 @@ def test_an_only_replica_shares_no_records_while_another_node_may_lead() -> None
             node_id=1,
             clock=log._clock,
             writer=writer,
-            note_start=nothing,
+            record_start=nothing,
             surely_leading=lambda: is_sure,
             events=ReplicaEvents(),
         )

@@ -258,11 +258,11 @@ def test_a_node_that_slept_deletes_nothing_of_its_successor(monkeypatch: pytest.
         catalog, sweeping = diskless._catalog, asyncio.Event()
         named_journals = catalog.named_journals
 
-        async def noted(*arguments: object) -> object:
+        async def recorded(*arguments: object) -> object:
             sweeping.set()
             return await named_journals(*arguments)  # type: ignore[arg-type]
 
-        catalog.named_journals = noted  # type: ignore[method-assign, assignment]
+        catalog.named_journals = recorded  # type: ignore[method-assign, assignment]
         await sweeping.wait()
         await asyncio.sleep(TierTopic.longest_wait - 1)  # so that it has read all records, and is about to delete
         first.machine.pause()

@@ -49,7 +49,7 @@ def test_a_copy_leaves_room_for_producers_while_the_store_is_slow() -> None:
             node_id=1,
             clock=log._clock,
             writer=writer,
-            note_start=nothing,
+            record_start=nothing,
             surely_leading=lambda: True,
             events=ReplicaEvents(),
         )

@@ -38,7 +38,7 @@ class FakeImage:
         self.topics_by_id = {each.id: each for each in topics}
         self.brokers = {ME: object()}
         self.configs = {}
-        self.notes_version = 0
+        self.maps_version = 0
 
     config = MetadataImage.config
 

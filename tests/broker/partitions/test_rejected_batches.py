@@ -20,7 +20,7 @@ TOO_FEW = ApiError(ErrorCode.NOT_ENOUGH_REPLICAS, "one is in sync")
 
 def test_what_follows_a_refused_batch_is_refused_for_the_same_reason() -> None:
     some = RejectedBatches()
-    some.note(batch(5), TOO_FEW, 0.0)
+    some.observe(batch(5), TOO_FEW, 0.0)
     assert some.reason_for_gap(batch(6), 1.0) is TOO_FEW
     assert some.reason_for_gap(batch(7), 1.0) is TOO_FEW
     assert some.reason_for_gap(batch(6, producer=8), 1.0) is None
@@ -34,7 +34,7 @@ def test_what_follows_a_refused_batch_is_refused_for_the_same_reason() -> None:
 
 def test_sequence_0_follows_the_last_one() -> None:
     some, last = RejectedBatches(), 2**31 - 1
-    some.note(batch(last), TOO_FEW, 0.0)
+    some.observe(batch(last), TOO_FEW, 0.0)
     assert some.reason_for_gap(batch(0), 1.0) is TOO_FEW
     some.taken(batch(last))
     assert some.reason_for_gap(batch(1), 1.0) is TOO_FEW, "0 has still to come"
@@ -44,7 +44,7 @@ def test_sequence_0_follows_the_last_one() -> None:
 
 def test_a_batch_that_its_producer_has_given_up_is_a_gap() -> None:
     some = RejectedBatches()
-    some.note(batch(5), TOO_FEW, 0.0)
+    some.observe(batch(5), TOO_FEW, 0.0)
     assert some.reason_for_gap(batch(6), PATIENCE) is TOO_FEW
     assert some.reason_for_gap(batch(6), PATIENCE + 0.1) is None, "that it came again does not count"
 

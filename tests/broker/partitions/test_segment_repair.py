@@ -125,9 +125,9 @@ async def test_aborted_records_do_not_come_back_from_a_replica_that_is_not_compa
         log.transactions_replicated(end)
         for _ in range(3):
             assert await compact(log) or log.index.compacted_until() == end
-            log.index.note_compacted(0)
+            log.index.mark_compacted(0)
             await asyncio.sleep(0.002)  # the horizon is a time of the real clock, in whole milliseconds
-        log.index.note_compacted(end)
+        log.index.mark_compacted(end)
         assert log.aborted_transactions(0, end) == []
         await log.make_stable()
     harm(one.segments[0], flipped(30))  # in the first batch

@@ -168,12 +168,12 @@ async def test_partitions_and_pipelined_requests_wait_in_vain_together(
         loop = asyncio.get_running_loop()
         real_time = loop.time
 
-        async def noted(find: Any, seconds: float) -> Any:
+        async def recorded(find: Any, seconds: float) -> Any:
             waited.append(seconds > 0)
             loop.call_soon(monkeypatch.setattr, loop, "time", lambda: real_time() + 11)  # the wait ends now
             return await until_told(find, seconds)
 
-        monkeypatch.setattr(node.partitions, "until_told", noted)
+        monkeypatch.setattr(node.partitions, "until_told", recorded)
         client = connection()
         refused = await asyncio.gather(*(node.produce(client, 0, 1, timeout_ms=10_000) for _ in range(3)))
         assert refused == [(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, -1)] * 3

@@ -23,7 +23,7 @@ from sprawl.cluster.controller.topic_rules.gate import admit_restored, violation
 from sprawl.cluster.controller.undeletion import Undeletion, admit_again, undelete
 from sprawl.cluster.metadata.capabilities import Capability
 from sprawl.cluster.metadata.cluster_state import STATE_TOPICS
-from sprawl.cluster.metadata.deleted_topics import deleted_topics, find_deleted, note_deletion
+from sprawl.cluster.metadata.deleted_topics import deleted_topics, find_deleted, mark_deletion
 from sprawl.cluster.metadata.features import REGISTERED
 from sprawl.cluster.metadata.image import INTERNAL_TOPICS, BrokerImage, ConfigKind, MetadataImage
 from sprawl.cluster.metadata.link_settings import link_settings, stored_link
@@ -120,7 +120,7 @@ class Topics:
     def delete(self, name):
         topic = self.image.topics[name]
         self.take(
-            delete_topic(self.context, topic.id) + ([] if topic.internal else note_deletion(self.image, topic, 0))
+            delete_topic(self.context, topic.id) + ([] if topic.internal else mark_deletion(self.image, topic, 0))
         )
 
     def undelete(self, topic_id, name):

@@ -35,7 +35,7 @@ async def test_dead_brokers_are_fenced_while_a_leader_does_not_answer() -> None:
     brokers: Any = SimpleNamespace(
         wrong_clocks=frozenset({2}),
         check_interval=0.1,
-        note_awake=Mock(),
+        mark_awake=Mock(),
         fence_stale=AsyncMock(),
         change_rest=AsyncMock(),
     )

@@ -9,7 +9,7 @@ import pytest
 from sprawl.base.config.broker import BrokerConfig
 from sprawl.cluster.controller import elections, leadership
 from sprawl.cluster.controller.elections import leadership_rules
-from sprawl.cluster.controller.slow_disks import note_slow, step_aside, stepped_aside
+from sprawl.cluster.controller.slow_disks import mark_slow, step_aside, stepped_aside
 from sprawl.cluster.metadata.features import REGISTERED
 from sprawl.cluster.metadata.image import MetadataImage, PartitionImage
 from sprawl.cluster.metadata.settings import ClusterSettings
@@ -19,7 +19,7 @@ from tests.cluster.controller.placed import at, first, placed, then
 def with_slow(slow: set[int], *partitions: PartitionImage) -> MetadataImage:
     image = placed(*partitions)
     image = replace(image, brokers={id_: replace(broker, features=REGISTERED) for id_, broker in image.brokers.items()})
-    return then(image, note_slow(image, slow, dict.fromkeys(slow, 400.0)))
+    return then(image, mark_slow(image, slow, dict.fromkeys(slow, 400.0)))
 
 
 def rules_of(image: MetadataImage, min_isr: int = 2) -> leadership.RulesOf:
@@ -55,7 +55,7 @@ def test_no_periodic_task_gives_a_leadership_to_a_slow_broker():
     image = with_slow({1}, at([1, 2], 2, [1, 2]))
     assert not elections.return_leaders(image, rules_of(image))
     assert not elections.relieve(image, {2})
-    well = then(image, note_slow(image, set(), {}))
+    well = then(image, mark_slow(image, set(), {}))
     assert first(then(well, elections.return_leaders(well, rules_of(well)))).leader == 1
 
 

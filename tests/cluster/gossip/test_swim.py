@@ -26,7 +26,7 @@ import pytest
 
 from sprawl.cluster.gossip.lifeguard import SwimSettings
 from sprawl.cluster.gossip.members import MemberChange, Rumour, State
-from sprawl.cluster.gossip.packets import DigestNote, GossipMessage, GossipSnapshot, MessageKind
+from sprawl.cluster.gossip.packets import GossipMessage, GossipSnapshot, MemberDigest, MessageKind
 from tools.gossip_world import GossipWorld
 
 STORIES = sorted((Path(__file__).parent / "swim").glob("*.txt"))
@@ -164,7 +164,7 @@ def test_late_digests_are_not_taken_for_news() -> None:
         world.boot(node_id)
     world.know_all()
     swim = world.machines[1].swim
-    note = DigestNote(3, world.machines[3].swim.me.life, 1, b"digest")
+    note = MemberDigest(3, world.machines[3].swim.me.life, 1, b"digest")
     world.deliver(2, 1, GossipMessage(MessageKind.NEWS, digests=(note,)))
     assert swim.digests_of_others() == [(note, world.now)]
     told = world.machines[2].swim.snapshot().rumours

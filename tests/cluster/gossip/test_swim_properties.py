@@ -13,9 +13,9 @@ from sprawl.cluster.gossip.lifeguard import SwimSettings
 from sprawl.cluster.gossip.members import MemberChange, Rumour, State
 from sprawl.cluster.gossip.packets import (
     MAX_PACKET_BYTES,
-    DigestNote,
     GossipMessage,
     GossipSnapshot,
+    MemberDigest,
     MessageKind,
     decode,
     decode_snapshot,
@@ -162,10 +162,10 @@ def test_noise_is_a_protocol_error_or_a_small_message(noise: bytes) -> None:
     st.sampled_from(MessageKind),
     st.integers(0, 2**31 - 1),
     st.lists(RUMOURS, max_size=5),
-    st.lists(st.builds(DigestNote, st.integers(0, 9), st.integers(0, 9), st.integers(0, 9), st.binary(max_size=256))),
+    st.lists(st.builds(MemberDigest, st.integers(0, 9), st.integers(0, 9), st.integers(0, 9), st.binary(max_size=256))),
 )
 def test_messages_come_out_as_they_went_in(
-    kind: MessageKind, number: int, rumours: list[Rumour], notes: list[DigestNote]
+    kind: MessageKind, number: int, rumours: list[Rumour], notes: list[MemberDigest]
 ) -> None:
     settled = tuple(one if number % 2 else replace(one, member=None) for one in rumours)
     message = GossipMessage(kind, number, 3, settled, tuple(notes[:2]))

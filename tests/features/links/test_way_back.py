@@ -134,11 +134,11 @@ def test_the_lag_is_the_age_of_the_oldest_missing_record_also_if_the_former_sour
     lag = WayBackLag(100)
     assert (lag.records, lag.seconds(0)) == (0, 0)
     for second in range(1, 61):
-        lag.note_committed(100 + 10 * second, second)
+        lag.mark_committed(100 + 10 * second, second)
     assert (lag.records, lag.seconds(61)) == (None, 60)
-    lag.note_written(200)
+    lag.mark_written(200)
     assert (lag.records, lag.seconds(61)) == (500, 50)
-    lag.note_written(700)
+    lag.mark_written(700)
     assert (lag.records, lag.seconds(61)) == (0, 0)
 
 

@@ -103,7 +103,7 @@ async def test_a_table_is_read_with_the_records_behind_it(tmp_path: Path) -> Non
     query = "SELECT kafka.offset, id, who.name, who.city FROM orders ORDER BY 1"
     rows, read = await answer(query, topic, Author(), tmp_path)
     assert rows == [[0, 1, "Ada", None], [1, 2, None, None], [2, 3, "Eve", "Rome"]]
-    assert read.note() == "orders: 2 rows of its table and 1 newer record."
+    assert read.summary() == "orders: 2 rows of its table and 1 newer record."
 
 
 async def test_fields_are_hidden_in_avro_too_and_not_read_from_the_table(tmp_path: Path) -> None:
@@ -129,7 +129,7 @@ async def test_a_table_in_a_bucket_is_read_by_the_node(tmp_path: Path, monkeypat
     assert (await answer("SELECT sum(id) FROM orders", topic, Author(), tmp_path))[0] == [[3]]
     rows, read = await answer("SELECT sum(id) FROM orders", topic, Author(), tmp_path, file_bytes=5000)
     assert rows == [[2]]
-    assert read.note() == "orders: 1 row of its table and 0 newer records; 1 older one was left out."
+    assert read.summary() == "orders: 1 row of its table and 0 newer records; 1 older one was left out."
 
 
 async def test_records_that_their_schema_cannot_read_are_counted(tmp_path: Path) -> None:
@@ -183,7 +183,7 @@ async def test_records_without_fields_are_counted(value: bytes, mode: str, tmp_p
     await written([b'{"n": 1}', value, None], tmp_path, topic=topic)
     rows, report = await answer("SELECT sum(n) FROM orders", topic, Author(sprawl_table_mode=mode), tmp_path)
     assert (rows, report.rows.without_fields) == ([[1]], 1)
-    assert "NULL in all columns: 1 record" in report.note()
+    assert "NULL in all columns: 1 record" in report.summary()
 
 
 async def test_records_that_a_table_has_set_aside_are_counted(tmp_path: Path) -> None:
@@ -198,6 +198,6 @@ async def test_a_mask_on_another_topic_leaves_the_table_alone(tmp_path: Path) ->
     await written([b'{"n": 1}'] * 3, tmp_path, topic=topic)
     topic.partitions[0].append([b'{"n": 1}'])
     rows, report = await answer("SELECT sum(n) FROM orders", topic, Author(["pay:value.card"]), tmp_path)
-    assert (rows, report.note()) == ([[4]], "orders: 3 rows of its table and 1 newer record.")
+    assert (rows, report.summary()) == ([[4]], "orders: 3 rows of its table and 1 newer record.")
     _, report = await answer("SELECT sum(n) FROM orders", topic, Author(["orders:value.card"]), tmp_path)
-    assert "rows that only its table has are left out" in report.note()
+    assert "rows that only its table has are left out" in report.summary()

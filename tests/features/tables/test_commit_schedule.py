@@ -45,6 +45,6 @@ def test_many_queries_cause_a_commit_every_few_seconds() -> None:
         read = batch(second, began=float(second))
         if schedule.is_due(read, second):
             commits += 1
-            schedule.note_commit(read, second)
+            schedule.record_commit(read, second)
             schedule.answered(read.positions)
     assert commits == 12

@@ -95,7 +95,7 @@ def test_a_million_records_need_few_deaths() -> None:
         if start <= fatal < end:
             deaths += 1
             assert deaths <= 6
-            records.note_death({0: range(start, end), 1: range(5 if deaths < 3 else 0)})
+            records.record_death({0: range(start, end), 1: range(5 if deaths < 3 else 0)})
         else:
             start = end
 
@@ -103,7 +103,7 @@ def test_a_million_records_need_few_deaths() -> None:
 def test_deaths_with_other_records_blame_none() -> None:
     records = FatalRecords()
     for at in range(10):
-        records.note_death({0: range(at, at + 1)})
+        records.record_death({0: range(at, at + 1)})
     assert records.found(0, 0) == []
 
 

@@ -117,11 +117,11 @@ def test_few_unusual_values_are_found_among_usual_ones(monkeypatch: pytest.Monke
     values = [odd.get(at, usual) for at in range(2000)]
     columns, one_by_one, read = ValueColumns(TableMode.AUTO, has_registry=False), ValueColumns._one_by_one, []
 
-    def noted(self: ValueColumns, records: RecordColumns, schema: TableSchema) -> Any:
+    def recorded(self: ValueColumns, records: RecordColumns, schema: TableSchema) -> Any:
         read.append(len(records))
         return one_by_one(self, records, schema)
 
-    monkeypatch.setattr(ValueColumns, "_one_by_one", noted)
+    monkeypatch.setattr(ValueColumns, "_one_by_one", recorded)
     first = columns.convert(RecordColumns(values=values), NEW_TABLE)
     again = columns.convert(RecordColumns(values=values), first.schema)
     assert read[0] == 2000 and sum(read[1:]) < 500

@@ -12,7 +12,7 @@ from sprawl.node.collectors.groups import NOTES, Timeline
 def timeline(*notes: tuple[float, int]) -> Timeline:
     made = Timeline()
     for now, end in notes:
-        made.note(now, end)
+        made.observe(now, end)
     return made
 
 
@@ -48,7 +48,7 @@ def test_lag_timeline_is_bounded_and_monotonic(steps: list[int]) -> None:
     seen, end = Timeline(), 0
     for now, step in enumerate(steps):
         end += step
-        seen.note(now, end)
+        seen.observe(now, end)
     assert len(seen._times) <= NOTES
     times = [seen.passed(offset) for offset in range(end)]
     known = [time for time in times if time is not None]

@@ -36,10 +36,10 @@ async def test_a_sum_with_an_unknown_part_is_left_out() -> None:
 def test_history_has_a_gap_where_a_part_is_unknown() -> None:
     history = NodeHistory()
     both = [("billing", "orders", 0, 5, 1.0), ("billing", "orders", 1, 90, 2.0)]
-    history.note_lags(1000, both, {})
-    history.note_lags(2000, both[:1], {"billing": 1})
+    history.observe_lags(1000, both, {})
+    history.observe_lags(2000, both[:1], {"billing": 1})
     assert history.lag_of("billing") == [(1000, 95, 2.0)]
     assert (history.lags["billing"].records, history.lags["billing"].unknown) == (5, 1)
-    history.note_lags(3000, [], {"billing": 2})
-    history.note_lags(4000, both, {})
+    history.observe_lags(3000, [], {"billing": 2})
+    history.observe_lags(4000, both, {})
     assert history.lag_of("billing") == [(1000, 95, 2.0), (4000, 95, 2.0)]

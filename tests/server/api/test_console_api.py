@@ -14,7 +14,7 @@ async def test_traffic_and_lag_over_time(tmp_path: Path) -> None:
         await api.world.commit("billing", "orders", 0)
         now, history = api.world.runtime.clock.wall_ms(), api.world.built[0].monitoring.history
         for ago in range(6, -1, -1):
-            history.note_traffic(now - 60_000 * ago, {"orders": (60_000.0 * (6 - ago), 0.0, 0.0)})
+            history.record_traffic(now - 60_000 * ago, {"orders": (60_000.0 * (6 - ago), 0.0, 0.0)})
         traffic = await api.get("/v1/traffic?minutes=60")
         assert (len(traffic["points"]), traffic["missing"]) == (60, [])
         assert (traffic["points"][0]["bytes_in"], traffic["points"][-1]["bytes_in"]) == (None, 1000.0)

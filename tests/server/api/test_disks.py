@@ -42,7 +42,7 @@ async def test_days_until_full_follow_the_free_space(tmp_path, bytes_per_day, da
         filling = api.world.watch.filling
         filling._samples.clear()
         for now in range(0, 4 * 3600, 60):
-            filling.note(now, int(10**10 - bytes_per_day * now / DAY))
+            filling.observe(now, int(10**10 - bytes_per_day * now / DAY))
         [disk] = await api.get("/v1/disks")
         assert (disk["fills"], disk["days_until_full"]) == (bool(bytes_per_day), days)
 

@@ -41,7 +41,7 @@ class MemoryLog:
         aborted = AbortedBatches(self.aborted)
         for batch, header in self.found():
             if header.last_offset < until and not header.is_control and aborted.transaction_of(header) is None:
-                keys.note(content_of(batch, 0, header), header)
+                keys.observe(content_of(batch, 0, header), header)
         rules = Rules(keys, until, self.now_ms, RETENTION, until, until, self._newest_sequences(), {}, self.end)
         unfinished: set[int] = set()
         for at in range(0, len(self.batches), run):

@@ -185,7 +185,7 @@ def test_a_state_that_is_restored_is_not_taken_back() -> None:
 
 def test_batches_without_a_producer_are_not_noted() -> None:
     some = ProducerStates()
-    some.note(batch(-1, producer=-1, epoch=-1), b"", 0, 1_000)
+    some.observe(batch(-1, producer=-1, epoch=-1), b"", 0, 1_000)
     assert len(some) == 0
 
 

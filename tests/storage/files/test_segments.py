@@ -126,7 +126,7 @@ def test_the_newest_timestamp_and_the_first_batch_that_has_it_are_noted(tmp_path
     for base, time in ((0, 500), (2, 900), (4, 900), (6, 100)):
         data = build_batch([Record(0, time, None, b"")])
         stamp(data, 0, base, 0)
-        segment.note(read_header(data))
+        segment.observe(read_header(data))
     assert (segment.first_timestamp, segment.max_timestamp, segment.max_timestamp_base) == (500, 900, 2)
     assert segment.next_offset == 7
 

@@ -76,7 +76,7 @@ class Model:
     origin: int = 0
     """Offset at which the log was begun anew."""
     start: int = 0
-    noted_start: int = 0
+    saved_start: int = 0
     """The start cannot be lower, whatever happens: DeleteRecords is durable."""
     written: int = 0
     """A kill loses nothing below."""
@@ -143,7 +143,7 @@ class Model:
 
     def begin_anew(self, offset: int) -> None:
         self.batches = []
-        self.origin = self.start = self.noted_start = self.high_watermark = offset
+        self.origin = self.start = self.saved_start = self.high_watermark = offset
         self.written = self.confirmed = self.stable = offset
 
     def lose_from(self, offset: int) -> None:
@@ -170,7 +170,7 @@ class Model:
             floor = min(floor, self.cutting_to)
         assert max(floor, 0) <= log.log_end_offset <= self.end, f"nothing below {floor} was lost, nothing was made up"
         start = log.log_start_offset
-        assert start >= min(self.noted_start, log.log_end_offset), "what was deleted does not come back"
+        assert start >= min(self.saved_start, log.log_end_offset), "what was deleted does not come back"
         assert start >= self.start or ended is End.POWER_LOST, "nor does what retention removed, unless power failed"
         assert start <= self.start or self.retaining or self.cutting_to is not None, "no start moves by itself"
         ends = {self.origin, *(batch.next for batch in self.batches)}
@@ -180,7 +180,7 @@ class Model:
         self.high_watermark = min(self.high_watermark, log.log_end_offset)
         self.written = log.log_end_offset
         self.confirmed = self.stable = self.written
-        self.noted_start = min(self.noted_start, start)
+        self.saved_start = min(self.saved_start, start)
         self.cutting_to = self.resetting_to = None
         self.retaining = False
 
@@ -211,9 +211,9 @@ class Life:
         for _ in range(steps):
             (act,) = self.rng.choices([act for _, act in acts], [weight for weight, _ in acts])
             await act()
-            self.note()
+            self.observe()
 
-    def note(self) -> None:
+    def observe(self) -> None:
         model, log = self.model, self.log
         assert log.failed is None
         assert (log.log_start_offset, log.log_end_offset) == (model.start, model.end)
@@ -289,7 +289,7 @@ class Life:
         if self.log.durable_offset > self.model.start:
             offset = self.rng.randint(self.model.start, self.log.durable_offset - 1)
             self.log.start.advance(offset)
-            self.model.start = self.model.noted_start = offset
+            self.model.start = self.model.saved_start = offset
 
     async def retain(self) -> None:
         """Deletes by size, by time, or by both, as the manager does in the background."""
@@ -383,8 +383,8 @@ class Life:
             last = model.last_of(producer)
             if last is not None and last.base >= model.start:
                 assert producer in log.producers
-                noted = log.producers[producer].batches[-1]
-                assert (noted.last_sequence, noted.last_offset) == (last.last_sequence, last.next - 1)
+                recorded = log.producers[producer].batches[-1]
+                assert (recorded.last_sequence, recorded.last_offset) == (last.last_sequence, last.next - 1)
 
     def compare_transactions(self) -> None:
         """Compares the records that a read_committed consumer reads."""
@@ -458,7 +458,7 @@ async def lives(world: Simulation, node: SimulatedNode, durability: str) -> None
 @pytest.mark.parametrize("seed", range(SEEDS))
 def test_log_matches_list_model(seed: int, durability: str, monkeypatch: pytest.MonkeyPatch) -> None:
     if seed % 2:  # half of the logs have written checkpoints in all places
-        monkeypatch.setattr("sprawl.storage.log.checkpoints._NOTE_BYTES", 1 + seed * 100)
-        monkeypatch.setattr("sprawl.storage.log.checkpoints._NOTE_BYTES_PER_PRODUCER", 0)
+        monkeypatch.setattr("sprawl.storage.log.checkpoints._PROGRESS_BYTES", 1 + seed * 100)
+        monkeypatch.setattr("sprawl.storage.log.checkpoints._PROGRESS_BYTES_PER_PRODUCER", 0)
     with Simulation(seed) as world:
         world.run(lives(world, world.node("broker"), durability))

@@ -19,7 +19,7 @@ def segment(base: int = 0) -> Segment:
 def write(places: RecentPlaces, to: Segment, batches: int, size: int, now_ms: int = 0) -> None:
     """Writes batches of ten records."""
     for _ in range(batches):
-        places.note(to, to.next_offset, to.size, now_ms)
+        places.observe(to, to.next_offset, to.size, now_ms)
         to.size += size
         to.next_offset += 10
 
@@ -90,5 +90,5 @@ def test_the_oldest_places_are_forgotten() -> None:
 def test_a_slow_log_does_not_gather_places_that_are_too_old_to_be_used() -> None:
     recent, segment = RecentPlaces(), Segment(0, None, size=1000 << 20, next_offset=1000)
     for minute in range(1000):
-        recent.note(segment, minute, minute << 20, minute * 60_000)
+        recent.observe(segment, minute, minute << 20, minute * 60_000)
     assert [place.offset for place in recent._places] == list(range(994, 1000))

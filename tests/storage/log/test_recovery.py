@@ -368,8 +368,8 @@ async def test_an_epoch_of_the_last_batch_that_has_not_begun_is_damage(disk: Dis
 
 @pytest.fixture
 def noted_often(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("sprawl.storage.log.checkpoints._NOTE_BYTES", 2_000)
-    monkeypatch.setattr("sprawl.storage.log.checkpoints._NOTE_BYTES_PER_PRODUCER", 0)
+    monkeypatch.setattr("sprawl.storage.log.checkpoints._PROGRESS_BYTES", 2_000)
+    monkeypatch.setattr("sprawl.storage.log.checkpoints._PROGRESS_BYTES_PER_PRODUCER", 0)
 
 
 @pytest.fixture
@@ -437,7 +437,7 @@ async def test_a_damaged_log_gets_no_checkpoint(disk: Disk) -> None:
     async with disk.log() as log:
         for _ in range(5):
             append(log, size=1_000)
-        log.damage.note(DamagedError(log.segments.active, 0, "found by a reader"))
+        log.damage.observe(DamagedError(log.segments.active, 0, "found by a reader"))
         await log.make_stable()
         assert log.index.last_checkpoint() is None
 
@@ -493,12 +493,12 @@ async def test_a_replica_that_returns_after_its_log_was_set_aside_begins_anew(di
 async def test_starts_between_repeated_kills_read_only_the_new_batches(disk: Disk, monkeypatch) -> None:
     read_bytes = []
 
-    async def noting(*arguments, **named):
+    async def tracking(*arguments, **named):
         recovered = await recover(*arguments, **named)
         read_bytes.append(recovered.read_bytes)
         return recovered
 
-    monkeypatch.setattr("sprawl.storage.manager.recover", noting)
+    monkeypatch.setattr("sprawl.storage.manager.recover", tracking)
     for _ in range(4):
         async with disk.log(sprawl_durability="fsync") as log:
             append(log, size=100_000)

@@ -260,7 +260,7 @@ def test_the_files_get_each_batch_once_whatever_the_steps(seed):
             assert b"".join(stretch.data for stretch in stretches) == b"".join(data for *_, data in run)
             newest = max(stretches, key=lambda stretch: stretch.max_timestamp)
             assert newest.max_timestamp_base == max(run, key=lambda batch: batch[2])[0]
-            tail.note_written(run[-1][1], tail.logged_bytes)
+            tail.mark_written(run[-1][1], tail.logged_bytes)
             waiting, logged = waiting[logged:], 0
         elif step == "drop":
             offset = end - rng.randrange(6)

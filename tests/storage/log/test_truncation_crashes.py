@@ -225,7 +225,7 @@ async def check_what_belongs_to_it(log: Log, batches: list[bytes]) -> None:
     all_headers = [read_header(each) for each in batches]
     for header, data in zip(all_headers, batches, strict=True):
         epochs.assign(header.partition_leader_epoch, header.base_offset)
-        ended = producers.note(header, data, 0, 0)
+        ended = producers.observe(header, data, 0, 0)
         if ended is not None:
             aborted.append(ended)
     assert log.epochs.entries == epochs.entries

@@ -13,9 +13,9 @@ from sprawl.cluster.gossip.envelope import Envelope, PacketRefused
 from sprawl.cluster.gossip.lifeguard import SwimSettings
 from sprawl.cluster.gossip.members import GossipMember, Peer, Rumour, State, about
 from sprawl.cluster.gossip.packets import (
-    DigestNote,
     GossipMessage,
     GossipSnapshot,
+    MemberDigest,
     MessageKind,
     decode,
     decode_snapshot,
@@ -82,10 +82,10 @@ def _rumours(rng: Random, maximum: int) -> tuple[Rumour, ...]:
     )
 
 
-def _digests(rng: Random) -> tuple[DigestNote, ...]:
+def _digests(rng: Random) -> tuple[MemberDigest, ...]:
     hottest = tuple(HotPartition(UUID(int=each), each, 1024.0 * each) for each in range(rng.randrange(4)))
     content = digest.encode(Digest(rng.random(), 1e6, 1e6, 1e9, None, 1.0, hottest))
-    return tuple(DigestNote(node_id, _LIFE, rng.randrange(9), content) for node_id in range(2, rng.choice((2, 4))))
+    return tuple(MemberDigest(node_id, _LIFE, rng.randrange(9), content) for node_id in range(2, rng.choice((2, 4))))
 
 
 def _sample_message(rng: Random) -> bytes:

@@ -198,7 +198,7 @@ def _sample_states(rng: Random) -> bytes:
             record = Record(0, NOW_MS, None, b"value")
             batch = build_batch([record], producer_id=7, producer_epoch=0, base_sequence=number, transactional=True)
         stamp(batch, 0, number, 0)
-        states.note(read_header(batch), batch, 0, NOW_MS)
+        states.observe(read_header(batch), batch, 0, NOW_MS)
     return states.dump()
 
 

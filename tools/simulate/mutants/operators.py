@@ -148,7 +148,7 @@ _OF_MAINTENANCE: Final = (
     Mutant(
         "second-machine-is-needed",
         "sprawl.cluster.metadata.growth_minimum:copies_needed",
-        "min(noted.copies, min_insync_replicas)",
+        "min(recorded.copies, min_insync_replicas)",
         "min_insync_replicas",
         world={"steps": [maintenance.add_machine, maintenance.lose_second_machine]},
     ),

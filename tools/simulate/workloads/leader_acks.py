@@ -77,7 +77,7 @@ class LeaderAcks(Workload):
                     answer = await client.request(request, version=12, expect=ProduceResponse)
                     told = answer.responses[0].partition_responses[0]
                     if not told.error_code:
-                        self._note(partition, value, told.base_offset, leader, acks)
+                        self._observe(partition, value, told.base_offset, leader, acks)
                         return told.base_offset
             except (ClientError, OSError):
                 pass
@@ -85,7 +85,7 @@ class LeaderAcks(Workload):
                 self._leaders.pop(partition, None)
             await asyncio.sleep(PAUSE)
 
-    def _note(self, partition: int, value: int, offset: int, leader: str, acks: int) -> None:
+    def _observe(self, partition: int, value: int, offset: int, leader: str, acks: int) -> None:
         self._acknowledged += 1
         entry: Entry = ["ack", self._runtime.clock.monotonic(), partition, value, offset]
         if acks == _BY_THE_LEADER:

@@ -180,7 +180,7 @@ class FilePlan:
                 wanted = " ".join(f"{key}={value}" for key, value in named.items() if value is not None)
                 return [change("create", wanted=wanted or None)]
             case PartitionsStep():
-                note = _note(await self._readers.before_more_partitions(step.name), _KEYS_MOVE)
+                note = _remarks(await self._readers.before_more_partitions(step.name), _KEYS_MOVE)
                 return [change("alter", "partitions", str(step.present), str(step.wanted), note)]
             case ReplicasStep():
                 counts = str(step.present or "mixed"), str(step.wanted)
@@ -199,7 +199,7 @@ class FilePlan:
                 (deletion,) = await plan_delete(self._cluster, [step.name])
                 records = f"{'at least ' if deletion.without_leader else ''}{deletion.records} records"
                 undoing = await undo_notes(self._cluster, [step.name])
-                note = _note(await self._readers.before_deletion(step.name), *undoing)
+                note = _remarks(await self._readers.before_deletion(step.name), *undoing)
                 return [change("delete", present=records, note=note)]
         return [change("keep", note=self._why_kept(step))]
 
@@ -218,7 +218,7 @@ class FilePlan:
         """Returns what an operator may not expect of a topic's changed setting."""
         if key in DELETING_SETTINGS:
             unread = await self._readers.before_settings(step.name, {key: step.changed.get(key)})
-            return _note(unread, "this setting decides which records are deleted")
+            return _remarks(unread, "this setting decides which records are deleted")
         if key == PROTECTION and OwnTopicSettings.described(step.present).protection:
             return "this ends the topic's delete protection"
         if key.endswith(".throttled.replicas") and key in step.present and self._present.topics[step.name].is_moving:
@@ -226,5 +226,5 @@ class FilePlan:
         return None
 
 
-def _note(unread: Sequence[UnreadWarning], *notes: str) -> str:
+def _remarks(unread: Sequence[UnreadWarning], *notes: str) -> str:
     return "; ".join([*notes, *(warning.message for warning in unread)])

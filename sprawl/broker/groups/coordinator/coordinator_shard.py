@@ -423,8 +423,8 @@ class GroupCoordinatorShard:
 
     async def _bring_in_line(self, group_id: str) -> None:
         """Lets no consumer of an undeleted topic find itself without offsets. Raises `ApiError`."""
-        if self._in_line_at != self._image().notes_version:
-            self._in_line_at = self._image().notes_version
+        if self._in_line_at != self._image().maps_version:
+            self._in_line_at = self._image().maps_version
             self._in_line.clear()
         if group_id in self._in_line:
             return
@@ -438,7 +438,7 @@ class GroupCoordinatorShard:
                 raise ApiError(ErrorCode.COORDINATOR_LOAD_IN_PROGRESS, f"topic {deleted.name} is being undeleted")
         if held & self._image().topics_by_id.keys():
             raise ApiError(ErrorCode.COORDINATOR_LOAD_IN_PROGRESS, "an open transaction has offsets of a renamed topic")
-        if not held and group_id in self._shard.groups and self._in_line_at == self._image().notes_version:
+        if not held and group_id in self._shard.groups and self._in_line_at == self._image().maps_version:
             self._in_line.add(group_id)
 
     def _moves_of(self, group_id: str) -> list[GroupsRecord]:

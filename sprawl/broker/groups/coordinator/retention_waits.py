@@ -53,7 +53,7 @@ class RetentionWaits:
         self._coordinator_of = coordinator_of
         self._find = find
         self._free_part = free_part
-        self._note = note
+        self._observe = note
         self._positions: dict[str, GroupPositions] = {}
         self._waiting: Sequence[Partition] = ()
         self._is_filling = False
@@ -94,7 +94,7 @@ class RetentionWaits:
         if self._is_filling and not was_filling:
             names = ", ".join(topics[:_MAX_NAMED]) + (" and others" if len(topics) > _MAX_NAMED else "")
             reason = f"{free:.0%} of the disk is free, so retention no longer waits for the groups of {names}"
-            self._note(STOPS_WAITING, f"node {self._cluster.node_id}", f"{reason}: free or add disk space")
+            self._observe(STOPS_WAITING, f"node {self._cluster.node_id}", f"{reason}: free or add disk space")
 
     async def _positions_of(self, group: str) -> GroupPositions:
         """Returns the former offsets if the coordinator does not answer."""

@@ -60,7 +60,7 @@ class HourlyEnds:
         self._hour_began = -inf
         self._yesterday: tuple[float, ...] | None = None
 
-    def note(self, now: float, end: int) -> None:
+    def observe(self, now: float, end: int) -> None:
         """Begins anew after a gap, or if the end has gone back."""
         if now - self._hour_began >= 2 * HOUR or end < self._ends[-1]:
             self._ends, self._hour_began, self._yesterday = array("q", [end]), now, None

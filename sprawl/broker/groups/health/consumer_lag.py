@@ -149,7 +149,7 @@ class ConsumerLag:
         topics = {name: TopicEnds(known[name].id, tuple(map(ends.get, keys[name]))) for name in names}
         measured = await self.measure(self._resting.choose(unused, topics, self._now()))
         behind = {read.group async for read in in_turns(measured.reads) if read.offset != measured.ends[read.key]}
-        self._resting.note_measured(behind.union(measured.unknown))
+        self._resting.mark_measured(behind.union(measured.unknown))
         return replace(measured, ends={**ends, **measured.ends})
 
     async def measure(self, resting: Set[str] = frozenset()) -> LagMeasurement:

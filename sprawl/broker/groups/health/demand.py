@@ -64,17 +64,17 @@ class ConsumerDemand:
         """None until a member has been busy."""
         self._has_taken_over = pace is not None
         self._unsure_until = -inf
-        self._noted_at = -inf
+        self._observed_at = -inf
         self._ends: dict[PartitionProgress, int] = {}
         self._marks: dict[str, _ReaderMark] = {}
         self._before_growth: _Throughput | None = None
         """Throughput in the present backlog, before the latest members joined."""
 
-    def note(self, facts: GroupFacts, cases: Sequence[TopicCase], verdicts: Sequence[Verdict]) -> None:
+    def observe(self, facts: GroupFacts, cases: Sequence[TopicCase], verdicts: Sequence[Verdict]) -> None:
         if self._has_taken_over or any(facts.unanswered.values()):
             self._has_taken_over = False
             self._unsure_until = facts.now + _UNSURE_SECONDS
-        seconds = facts.now - self._noted_at
+        seconds = facts.now - self._observed_at
         if seconds < _STEP_SECONDS or (self.pace is None and not any(case.behind for case in cases)):
             return
         if facts.is_share and any(member.client == HTTP_CLIENT_ID for member in facts.members):
@@ -83,7 +83,7 @@ class ConsumerDemand:
         cases = [case for case in cases if case.members]
         ends_before = self._ends
         self._ends = {part: part.lag.end for case in cases for part in case.partitions}
-        self._noted_at = facts.now
+        self._observed_at = facts.now
         is_hindered = any(_is_hindered(verdict) for verdict in verdicts if verdict.topic in facts.subscribed)
         if facts.pause or is_hindered or any(facts.unanswered.values()) or not self._ends:
             self._marks = {}

@@ -73,8 +73,8 @@ class GroupJudge:
 
     def judge(self, facts: GroupFacts) -> Judgement:
         self._began_at = min(self._began_at, facts.now)
-        self.stays.note(facts)
-        self._note_clients(facts)
+        self.stays.observe(facts)
+        self._observe_clients(facts)
         judgement = Judgement()
         cases = []
         for name in sorted({*facts.partitions, *facts.unanswered}):
@@ -88,7 +88,7 @@ class GroupJudge:
             judgement.verdicts.append(with_fields(verdict, cause=cause, markers=markers))
             judgement.losses += loss_case.losses
             judgement.wanted_keys += case.wanted_keys
-        self.demand.note(facts, cases, judgement.verdicts)
+        self.demand.observe(facts, cases, judgement.verdicts)
         judgement.verdicts = [self.demand.added_to(verdict, facts) for verdict in judgement.verdicts]
         # A group without commits has no topics between two of its members.
         self._topics = {
@@ -101,7 +101,7 @@ class GroupJudge:
         self._polled_at = facts.now
         return judgement
 
-    def _note_clients(self, facts: GroupFacts) -> None:
+    def _observe_clients(self, facts: GroupFacts) -> None:
         if not facts.events and not facts.committers and facts.now > self._began_at:
             return
         members = [*(event.member for event in facts.events if isinstance(event, MemberJoined)), *facts.members]
@@ -128,22 +128,22 @@ class GroupJudge:
                 unknown = facts.unanswered.get(topic, 0) + len(lags) - len(known)
                 facts = replace(facts, partitions={topic: known}, unanswered={topic: unknown})
                 lags = known
-        memory.progress.note(lags, facts.now)
+        memory.progress.observe(lags, facts.now)
         if facts.chooses_partitions:
-            self._note_run_without_members(memory, facts)
+            self._record_run_without_members(memory, facts)
         else:
-            self._note_run(topic, memory, facts)
+            self._record_run(topic, memory, facts)
         if memory.symptom.is_retired(facts) and failed_at(self._group, memory.symptom.history, lags):
-            memory.symptom.note_failure()
+            memory.symptom.record_failure()
         case = TopicCase(self._group, topic, facts, memory.progress, self.stays, memory.symptom)
         lacks_ages = is_settling and any(lag.records and not (lag.unread and lag.unread.next_record) for lag in lags)
-        memory.symptom.note_age(case.age, facts, is_certain=not lacks_ages and not facts.unanswered.get(topic))
+        memory.symptom.observe_age(case.age, facts, is_certain=not lacks_ages and not facts.unanswered.get(topic))
         return case
 
     def _by_positions(self, topic: str, memory: _TopicMemory, facts: GroupFacts) -> Sequence[PartitionLag]:
         """Returns the lags of a group that is not known to commit."""
         positions, symptom, lags = memory.positions, memory.symptom, facts.partitions.get(topic, ())
-        positions.note(lags, facts)
+        positions.observe(lags, facts)
         if positions.commits_promptly:
             symptom.history = with_fields(symptom.history, commits=True, fetches_ahead=False)
             return lags
@@ -167,20 +167,20 @@ class GroupJudge:
         failures += [stay for stay in self.stays.slow(facts.now) if stay.is_surely_slow and stay.ended >= since]
         return len(failures) + len(self.stays.lost_sessions(since)) >= REPEATED
 
-    def _note_run(self, topic: str, memory: _TopicMemory, facts: GroupFacts) -> None:
+    def _record_run(self, topic: str, memory: _TopicMemory, facts: GroupFacts) -> None:
         symptom = memory.symptom
         if facts.members and topic in facts.subscribed:
-            symptom.note_reading(facts)
+            symptom.observe_reading(facts)
             return
         if facts.members and not facts.subscribed:  # the members have not told their topics yet
             return
         has_joins = any(isinstance(event, MemberJoined) for event in facts.events)
         if has_joins and not facts.members and not symptom.history.has_moved:  # a whole run between two looks
-            symptom.note_reading(facts)
+            symptom.observe_reading(facts)
         if symptom.is_running:
-            symptom.note_departure(self._departure(memory, facts))
+            symptom.record_departure(self._departure(memory, facts))
         if facts.members:
-            symptom.note_other_topics(self._newest_topic_ms(facts.subscribed))
+            symptom.observe_other_topics(self._newest_topic_ms(facts.subscribed))
 
     def _departure(self, memory: _TopicMemory, facts: GroupFacts) -> GroupMemberChange:
         stay = self.stays.latest
@@ -190,13 +190,13 @@ class GroupJudge:
             stay.blames_poll |= _has_hung(memory, stay.member.poll_seconds, facts.now)
         return stay.departure(facts.now, facts.wall_ms)
 
-    def _note_run_without_members(self, memory: _TopicMemory, facts: GroupFacts) -> None:
+    def _record_run_without_members(self, memory: _TopicMemory, facts: GroupFacts) -> None:
         """Consumers with `assign()` do not tell their end. One move alone may be the seek of an operator."""
         symptom, parts = memory.symptom, memory.progress.partitions.values()
         if any(part.moves[-1] == facts.now and part.moves[-2] > -inf for part in parts):
-            symptom.note_reading(facts, is_established=True)
+            symptom.observe_reading(facts, is_established=True)
         elif len(facts.partitions) > 1 and symptom.is_running and symptom.history.waits_since_ms is not None:
-            symptom.note_successor(self._newest_topic_ms(facts.partitions), facts)
+            symptom.observe_successor(self._newest_topic_ms(facts.partitions), facts)
 
     def _newest_topic_ms(self, topics: Iterable[str]) -> int:
         return max((self._topics[name].symptom.history.began_ms for name in topics if name in self._topics), default=0)

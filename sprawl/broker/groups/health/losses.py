@@ -59,7 +59,7 @@ class LossCase:
 
     def verdict(self, behind: Verdict) -> Verdict:
         case = self._case
-        self._note_skips()
+        self._observe_skips()
         deleted = [part for part in case.partitions if part.deleted]
         if not (deleted or case.behind or self._memory.passed):
             return behind
@@ -67,7 +67,7 @@ class LossCase:
             cause = f"has not read {case.topic} for {duration_text(case.idle_seconds())}, and seems abandoned"
             step = "if the group no longer needs the topic, delete its offsets there"
             return case.says(VerdictKind.IDLE, Level.OK, cause, step, case.command("delete", "--topic", case.topic))
-        self._note_tombstones()
+        self._mark_tombstones()
         loss = self._lost(deleted) or self._passed() or self._foreseen(behind)
         if loss is None:
             return behind
@@ -125,7 +125,7 @@ class LossCase:
 
     # Losses that have happened
 
-    def _note_skips(self) -> None:
+    def _observe_skips(self) -> None:
         """A leader does not know the group of a consumer. A reset counts if it fits the offsets and a client id."""
         case, memory = self._case, self._memory
         skips = [loss for loss in case.facts.jumps if loss.topic == case.topic]
@@ -146,7 +146,7 @@ class LossCase:
             memory.passed[skip.partition] = self._now, skip
             self.losses.append(skip)
 
-    def _note_tombstones(self) -> None:
+    def _mark_tombstones(self) -> None:
         missed = [
             self._loss(part, part.lag.next_offset, span.last_offset, LossReason.COMPACTED)
             for part in self._case.behind

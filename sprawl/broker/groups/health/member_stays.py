@@ -77,7 +77,7 @@ class MemberStays:
         self.changed_at = -inf
         """Time of the latest join or removal."""
 
-    def note(self, facts: GroupFacts) -> None:
+    def observe(self, facts: GroupFacts) -> None:
         for event in facts.events:
             if isinstance(event, MemberJoined):
                 self._joined(event)

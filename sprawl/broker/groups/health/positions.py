@@ -39,7 +39,7 @@ class ReadPositions:
         self.commits_promptly = False
         self.fetches_ahead = False
 
-    def note(self, lags: Sequence[PartitionLag], facts: GroupFacts) -> None:
+    def observe(self, lags: Sequence[PartitionLag], facts: GroupFacts) -> None:
         for lag in lags:
             known = self._partitions.get(lag.partition)
             if known is None or lag.end < known.lag.end:  # a new topic of the same name

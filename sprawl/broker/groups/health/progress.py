@@ -57,13 +57,13 @@ class PartitionProgress:
         self.rewinds: CommitRewinds | None = None
         self._failure: tuple[VerdictKind, int] | None = None
         self._end_at_failure = 0
-        self._note_records(now)
+        self._observe_records(now)
 
-    def note(self, lag: PartitionLag, now: float) -> bool:
+    def observe(self, lag: PartitionLag, now: float) -> bool:
         """Returns True if the group has moved."""
         before = self.done
         waited = min(now - self.moved_at, self.lag.seconds or 0.0)
-        self._note_rewind(lag, now)
+        self._record_rewind(lag, now)
         self.lag = lag
         self.done_before = (self.done or 0) if before is None else before
         has_moved = self.done != before
@@ -72,10 +72,10 @@ class PartitionProgress:
             self.gap = waited
             self.age_at_move = lag.seconds or 0.0
             self.first_record = None
-        self._note_records(now)
+        self._observe_records(now)
         return has_moved
 
-    def _note_rewind(self, lag: PartitionLag, now: float) -> None:
+    def _record_rewind(self, lag: PartitionLag, now: float) -> None:
         before, rewinds = self.lag, self.rewinds
         if lag.is_fetched or before.is_fetched or lag.committed is None or before.committed is None:
             return
@@ -87,7 +87,7 @@ class PartitionProgress:
         else:
             self.rewinds = CommitRewinds(before.committed, 1, now)
 
-    def _note_records(self, now: float) -> None:
+    def _observe_records(self, now: float) -> None:
         lag = self.lag
         if lag.unread is not None and lag.unread.next_record is not None and (lag.committed or 0) >= lag.start:
             self.first_record = lag.unread.next_record.offset
@@ -164,7 +164,7 @@ class TopicProgress:
         self.growing_since: float | None = None
         """Time since which the lag has grown in each minute, in records and in seconds."""
 
-    def note(self, lags: Sequence[PartitionLag], now: float) -> None:
+    def observe(self, lags: Sequence[PartitionLag], now: float) -> None:
         moved = []
         was_moving = any(progress.is_moving(now) for progress in self.partitions.values())
         for lag in lags:
@@ -173,7 +173,7 @@ class TopicProgress:
                 self.partitions[lag.partition] = PartitionProgress(lag, now)
                 continue
             went_back = (lag.committed or 0) < (progress.lag.committed or 0)
-            if progress.note(lag, now):
+            if progress.observe(lag, now):
                 moved.append(progress)
             was_moving = was_moving and not went_back
         if not was_moving:

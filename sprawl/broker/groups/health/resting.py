@@ -71,7 +71,7 @@ class RestingGroups:
         self.quiet = quiet
         return quiet - self._measuring.keys()
 
-    def note_measured(self, behind: Container[str]) -> None:
+    def mark_measured(self, behind: Container[str]) -> None:
         """`behind`: the groups whose lag is not known to be 0."""
         for name, topics in self._measuring.items():
             group = self._unused[name] = self._unused.pop(name)

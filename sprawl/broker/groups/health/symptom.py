@@ -44,7 +44,7 @@ class TopicSymptom:
 
     # Runs
 
-    def note_reading(self, facts: GroupFacts, *, is_established: bool = False) -> None:
+    def observe_reading(self, facts: GroupFacts, *, is_established: bool = False) -> None:
         history = self.history
         if history.departure is not None or not history.runs:
             if self.is_retired(facts) and self._may_raise_limit(self.delay, facts):
@@ -62,15 +62,15 @@ class TopicSymptom:
     def is_running(self) -> bool:
         return self.history.runs > 0 and self.history.departure is None
 
-    def note_departure(self, departure: GroupMemberChange) -> None:
+    def record_departure(self, departure: GroupMemberChange) -> None:
         self.history = with_fields(self.history, departure=departure)
 
-    def note_failure(self) -> None:
+    def record_failure(self) -> None:
         """Notes that the last consumer has failed at a record. So it is a service, however briefly it ran."""
         self.had_fault = True
         self.history = with_fields(self.history, is_established=True)
 
-    def note_other_topics(self, began_ms: int) -> None:
+    def observe_other_topics(self, began_ms: int) -> None:
         """Notes that the group reads only other topics, the newest one since `began_ms`.
 
         After a crash they must be new, because two services may share a group."""
@@ -78,12 +78,12 @@ class TopicSymptom:
         if departure is not None and (departure.kind not in FAULTS or self._is_successor(began_ms, departure.at)):
             self.history = with_fields(history, has_moved=True)
 
-    def note_successor(self, began_ms: int, facts: GroupFacts) -> None:
+    def observe_successor(self, began_ms: int, facts: GroupFacts) -> None:
         """Notes the newest topic of a group without members, which has moved if that began when this one stopped."""
         stopped_ms = self.history.waits_since_ms or facts.wall_ms
         if self._is_successor(began_ms, stopped_ms):
-            self.note_departure(GroupMemberChange(MemberChangeKind.UNKNOWN, stopped_ms))
-            self.note_other_topics(began_ms)
+            self.record_departure(GroupMemberChange(MemberChangeKind.UNKNOWN, stopped_ms))
+            self.observe_other_topics(began_ms)
 
     def _is_successor(self, began_ms: int, stopped_ms: int) -> bool:
         return began_ms > max(stopped_ms - _MOVE_MS, self.history.began_ms + _TOGETHER_MS)
@@ -98,7 +98,7 @@ class TopicSymptom:
 
     # Delay and limit
 
-    def note_age(self, age: float, facts: GroupFacts, *, is_certain: bool) -> None:
+    def observe_age(self, age: float, facts: GroupFacts, *, is_certain: bool) -> None:
         """Takes the age of the oldest unread record. Unless that `is_certain`, older records may wait."""
         if facts.pause is not None:  # the backlog of a pause gets the whole limit, and does not raise it
             self.history = with_fields(self.history, waits_since_ms=None)

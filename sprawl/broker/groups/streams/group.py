@@ -63,7 +63,7 @@ class StreamsGroup(ModernGroup[StreamsGroupState, StreamsMembership]):
             return None
         if beat.instance_id is not None and state.member_of_instance(beat.instance_id) != beat.member_id:
             return None
-        self._note_reports(beat)
+        self._observe_reports(beat)
         membership.expect_heartbeat(beat.member_id, now)
         return self._answer(beat, current, current, now, image)
 
@@ -79,7 +79,7 @@ class StreamsGroup(ModernGroup[StreamsGroupState, StreamsMembership]):
         membership.replace_static(beat.instance_id, member_id)
         before = self.state.current_of(member_id)
         details = _merged(self.state.members.get(member_id, StreamsMemberDetails()), beat)
-        self._note_reports(beat)
+        self._observe_reports(beat)
         current = membership.put(member_id, details, beat.owned, now, image)
         membership.expect_heartbeat(member_id, now)
         return self._answer(beat, before, current, now, image)
@@ -131,7 +131,7 @@ class StreamsGroup(ModernGroup[StreamsGroupState, StreamsMembership]):
             statuses.append(StatusDetail(StreamsStatus.MISSING_CLIENT_TAGS, detail))
         return statuses
 
-    def _note_reports(self, beat: StreamsHeartbeat) -> None:
+    def _observe_reports(self, beat: StreamsHeartbeat) -> None:
         sessions = self.membership.sessions
         if beat.offsets is not None:
             sessions.offsets[beat.member_id] = beat.offsets
@@ -189,7 +189,7 @@ class StreamsGroup(ModernGroup[StreamsGroupState, StreamsMembership]):
     def _leave(self, beat: StreamsHeartbeat, image: MetadataImage) -> StreamsHeartbeatAnswer:
         state, member_id = self.state, beat.member_id
         self.membership.must_have(member_id, beat.instance_id)
-        self._note_reports(beat)
+        self._observe_reports(beat)
         if beat.epoch == LEAVING_FOR_A_WHILE:
             current = state.current_of(member_id)
             waiting = CurrentTasks(

@@ -41,7 +41,7 @@ class ArrivalTimes:
     def __init__(self, first_own_offset: int, since: float) -> None:
         self._marks = deque([_Mark(first_own_offset, since)])
 
-    def note(self, uploaded: int, log_end: int, now: float, *, exactly: bool = False) -> None:
+    def observe(self, uploaded: int, log_end: int, now: float, *, exactly: bool = False) -> None:
         """`exactly`: an upload will end at `log_end`."""
         marks = self._marks
         if marks[-1].offset >= log_end:
@@ -104,7 +104,7 @@ class BackupAges:
                 left_out.add(partition.topic)
                 continue
             led[partition] = _, arrivals = self._of(partition)
-            arrivals.note(self._uploaded(partition), end, now)
+            arrivals.observe(self._uploaded(partition), end, now)
             covered.add(partition.topic_id)
             if (age := self.age(partition)) is None:
                 unknown = f"the bucket lacks records of {partition} that are older than its leadership"
@@ -123,10 +123,10 @@ class BackupAges:
             return replace(records, age_seconds=state_age, oldest=_OWN_STATE)
         return replace(records, age_seconds=age)
 
-    def note_upload(self, partition: Partition, end: int) -> None:
+    def record_upload(self, partition: Partition, end: int) -> None:
         """Notes that an upload will take all present records, so that the age is exact afterwards."""
         _, arrivals = self._of(partition)
-        arrivals.note(self._uploaded(partition), end, self._clock.monotonic(), exactly=True)
+        arrivals.observe(self._uploaded(partition), end, self._clock.monotonic(), exactly=True)
 
     def age(self, partition: Partition) -> float | None:
         """Returns the seconds for a partition that this node leads; None if they are unknown."""

@@ -291,7 +291,7 @@ class BucketFence:
             raise
 
     def _image_changed(self, before: MetadataImage, after: MetadataImage) -> None:
-        binding = None if before.notes_version == after.notes_version else bucket_binding(after, self.region)
+        binding = None if before.maps_version == after.maps_version else bucket_binding(after, self.region)
         if binding is None or binding == bucket_binding(before, self.region):
             return
         if binding.is_reset:

@@ -51,7 +51,7 @@ def former_backup(recovery_id: str) -> str:
     return BEFORE_RECOVERY + recovery_id
 
 
-async def note_inherited(
+async def mark_inherited(
     store: ObjectStore, recovery_id: str, ids: Iterable[str], pages: Mapping[TopicIdPartition, Sequence[TierSegment]]
 ) -> None:
     """Raises `StoreError`."""

@@ -38,13 +38,13 @@ from sprawl.cluster.metadata.image import TopicIdPartition
 log = logging.getLogger("sprawl.tiers.trash")
 
 TRASH: Final = "trash/"
-_NOTE: Final = ".json"
+_MARKER: Final = ".json"
 _AT_ONCE: Final = 8
 _NEVER_MS: Final = 253_402_214_400_000
 """The last day of the year 9999, which older versions can still print."""
 
 
-class TrashNote(msgspec.Struct, frozen=True):
+class TrashMarker(msgspec.Struct, frozen=True):
     """The fields with defaults come from the manifest. An upload that was cut short has none."""
 
     topic_id: UUID
@@ -81,19 +81,19 @@ def _in_trash(name: str) -> str:
 
 async def trashed_names(store: ObjectStore, prefix: str = ROOT) -> list[str]:
     """Returns the names of the segments that have a note. Raises `StoreError`."""
-    keys = [listed.key async for listed in list_all(store, _in_trash(prefix)) if listed.key.endswith(_NOTE)]
-    return [ROOT + key.removeprefix(TRASH).removesuffix(_NOTE) for key in keys]
+    keys = [listed.key async for listed in list_all(store, _in_trash(prefix)) if listed.key.endswith(_MARKER)]
+    return [ROOT + key.removeprefix(TRASH).removesuffix(_MARKER) for key in keys]
 
 
-async def read_notes(store: ObjectStore, names: Sequence[str]) -> list[TrashNote]:
+async def read_trash_markers(store: ObjectStore, names: Sequence[str]) -> list[TrashMarker]:
     """Leaves out notes that are gone or damaged. Raises `StoreError`."""
-    notes: list[TrashNote] = []
+    notes: list[TrashMarker] = []
 
     async def read(name: str) -> None:
-        key = _in_trash(name) + _NOTE
+        key = _in_trash(name) + _MARKER
         try:
             with suppress(NotFound):
-                notes.append(msgspec.json.decode(await store.get(key), type=TrashNote))
+                notes.append(msgspec.json.decode(await store.get(key), type=TrashMarker))
         except (Corrupt, msgspec.DecodeError) as problem:
             log.error(
                 "%s in %s is damaged, and its segment stays until you delete the note: %s", key, store.url, problem
@@ -112,12 +112,12 @@ class SegmentTrash:
         self._confirm = confirm
         self._node_id = node_id
         self.longest_ms = longest_ms
-        self.notes: dict[str, TrashNote] = {}
+        self.notes: dict[str, TrashMarker] = {}
         """The notes that this node has written or read, by the names of their segments."""
-        self._last_expired: dict[TopicIdPartition, TrashNote] = {}
+        self._last_expired: dict[TopicIdPartition, TrashMarker] = {}
         """For each partition, the note of retention that stays longest."""
 
-    def remember(self, note: TrashNote) -> None:
+    def remember(self, note: TrashMarker) -> None:
         self.notes[note.name] = note
         if note.reason == TrashReason.RETENTION and note.until_ms >= self._last_expired.get(note.key, note).until_ms:
             self._last_expired[note.key] = note
@@ -131,7 +131,7 @@ class SegmentTrash:
         """Moves a segment to the trash. A repetition keeps the first note. Raises `StoreError`.
 
         Pass `newest_record_ms` if the segment may have the last copy of records, so that their age counts too."""
-        note = await self._note_of(name, reason, newest_record_ms) if self.longest_ms() else None
+        note = await self._marker_of(name, reason, newest_record_ms) if self.longest_ms() else None
         if note is None:
             await self.erase(name)
             return
@@ -140,7 +140,7 @@ class SegmentTrash:
 
     async def retain(self, name: str) -> None:
         """Lists a segment of a former cluster in the trash, and deletes nothing. Raises `StoreError`."""
-        if self.longest_ms() and (note := await self._note_of(name, TrashReason.FORMER, -1)) is not None:
+        if self.longest_ms() and (note := await self._marker_of(name, TrashReason.FORMER, -1)) is not None:
             await self._put(with_fields(note, until_ms=_NEVER_MS))
 
     async def erase(self, name: str) -> None:
@@ -150,16 +150,16 @@ class SegmentTrash:
 
     async def delete_note(self, name: str) -> None:
         """Raises `StoreError`."""
-        await delete_objects(self._store, [_in_trash(name) + _NOTE], self._confirm)
+        await delete_objects(self._store, [_in_trash(name) + _MARKER], self._confirm)
         self.forget(name)
 
-    async def _put(self, note: TrashNote) -> None:
+    async def _put(self, note: TrashMarker) -> None:
         await self._confirm()
         with suppress(PreconditionFailed):
-            await self._store.put(_in_trash(note.name) + _NOTE, msgspec.json.encode(note), if_absent=True)
+            await self._store.put(_in_trash(note.name) + _MARKER, msgspec.json.encode(note), if_absent=True)
             self.remember(note)
 
-    async def _note_of(self, name: str, reason: TrashReason, newest_record_ms: int) -> TrashNote | None:
+    async def _marker_of(self, name: str, reason: TrashReason, newest_record_ms: int) -> TrashMarker | None:
         """Returns None if the bucket has no records of the segment."""
         try:
             stored = await self._store.head(name + LOG)
@@ -172,7 +172,7 @@ class SegmentTrash:
         stay_ms = max(abs(now_ms - stored.modified_ms), now_ms - newest_record_ms if newest_record_ms > 0 else 0)
         if reason is TrashReason.RETENTION and (earlier := self._last_expired.get((topic_id, partition))):
             stay_ms = max(stay_ms, earlier.until_ms - now_ms)
-        note = TrashNote(
+        note = TrashMarker(
             topic_id=topic_id,
             partition=partition,
             base_offset=int(name.rpartition("/")[2].partition("-")[0]),

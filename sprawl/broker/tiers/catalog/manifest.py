@@ -198,7 +198,7 @@ class ManifestBuilder:
                 first = place if first[0] < 0 else first
                 newest = max(newest, timestamp)
             else:
-                self._note_in_last(place, timestamp)
+                self._add_to_last(place, timestamp)
             at += size
         self._left = bytes(data[at:])
         self._chunks.append(Chunk(crc32c(piece), *first, newest))
@@ -228,18 +228,18 @@ class ManifestBuilder:
         if epoch not in (-1, header.partition_leader_epoch):
             raise BadSegment(f"the batch at offset {header.base_offset} is of leader epoch {epoch}, and says another")
         self._due = header.next_offset
-        self._note_aborted(header)
+        self._mark_aborted(header)
         newest = newest_timestamp(data, at, header)
         self.max_timestamp = max(self.max_timestamp, newest)
         return header.base_offset, newest
 
-    def _note_aborted(self, header: BatchHeader) -> None:
+    def _mark_aborted(self, header: BatchHeader) -> None:
         if header.is_transactional and not header.is_control:
             transaction = self._aborted.transaction_of(header)
             if transaction is not None:
                 self._aborted_here.add(transaction)
 
-    def _note_in_last(self, place: tuple[int, int], timestamp: int) -> None:
+    def _add_to_last(self, place: tuple[int, int], timestamp: int) -> None:
         """A batch that began in the piece before, or in one before that."""
         number = place[0] // self._chunk_bytes
         chunk = self._chunks[number]

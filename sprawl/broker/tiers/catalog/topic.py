@@ -287,7 +287,7 @@ class TierTopic:
                 if catching_up is not None:
                     self._caught_up(index, catching_up.take(SnapshotPart.parse(value)))
             elif catching_up is not None:
-                catching_up.note(offset, TierRecord.parse(value))
+                catching_up.observe(offset, TierRecord.parse(value))
             else:
                 self._catalogs.apply(TierRecord.parse(value))
         except ValueError as problem:
@@ -328,7 +328,7 @@ async def catalogs_in(replica: Log) -> dict[TopicIdPartition, Catalog]:
             if record.key != SNAPSHOT and catching_up is None:
                 catalogs.apply(TierRecord.parse(value))
             elif record.key != SNAPSHOT and catching_up is not None:
-                catching_up.note(record.offset, TierRecord.parse(value))
+                catching_up.observe(record.offset, TierRecord.parse(value))
             elif catching_up is not None and (caught := catching_up.take(SnapshotPart.parse(value))) is not None:
                 catching_up = None
                 catalogs.begin_anew((), caught.catalogs)
@@ -360,7 +360,7 @@ class CatchingUp:
         self._records: list[tuple[int, TierRecord]] = []
         self._parts: dict[str, dict[int, SnapshotPart]] = {}
 
-    def note(self, offset: int, record: TierRecord) -> None:
+    def observe(self, offset: int, record: TierRecord) -> None:
         self._records.append((offset, record))
 
     def take(self, part: SnapshotPart) -> Caught | None:

@@ -18,7 +18,7 @@ from sprawl.base.objects.errors import StoreError
 from sprawl.base.runtime.turns import in_turns
 from sprawl.broker.partitions.partition import Partition
 from sprawl.broker.tiers.bucket.bucket import TierBucket
-from sprawl.broker.tiers.bucket.trash import TrashNote, read_notes, trashed_names
+from sprawl.broker.tiers.bucket.trash import TrashMarker, read_trash_markers, trashed_names
 from sprawl.broker.tiers.catalog.catalog import Catalog, SegmentState
 from sprawl.broker.tiers.catalog.segments import LOG, SegmentName, parse_object_name
 from sprawl.cluster.metadata.image import MetadataImage, TopicIdPartition
@@ -82,7 +82,7 @@ class TrashKeeper:
             self._listed_for = terms
             self._next_listing = self._clock.monotonic() + self._listing_seconds
         sizes = Counter[UUID]()
-        over: list[TrashNote] = []
+        over: list[TrashMarker] = []
         async for name, note in in_turns(list(self._trash.notes.items())):
             if not self._keeps(note.key, led):
                 self._trash.forget(name)
@@ -112,16 +112,16 @@ class TrashKeeper:
             and (parsed := parse_object_name(name + LOG))
             and self._keeps(parsed[:2], led)
         ]
-        async for note in in_turns(await read_notes(self._bucket.store, unread)):
+        async for note in in_turns(await read_trash_markers(self._bucket.store, unread)):
             self._trash.remember(note)
 
-    def _is_over(self, note: TrashNote, partition: Partition | None) -> bool:
+    def _is_over(self, note: TrashMarker, partition: Partition | None) -> bool:
         if self._clock.expiry_ms() >= min(note.until_ms, note.deleted_ms + self._trash.longest_ms()):
             return True
         config = None if partition is None else partition.config
         return must_be_erased(config, self._bucket.catalogs[note.key], note.end_offset or note.base_offset + 1)
 
-    async def _is_used(self, note: TrashNote) -> bool:
+    async def _is_used(self, note: TrashMarker) -> bool:
         """A recovery may have taken the segment into use before its manifest was gone."""
         name = SegmentName(note.key, note.base_offset, note.segment_id)
         is_readable = await self._bucket.state_of(name) is SegmentState.COPY_FINISHED

@@ -68,7 +68,7 @@ class TierFetching:
         """Calls back with the segment and the number of bytes each time that records are read for clients."""
         self._read_callbacks.append(callback)
 
-    def note_read(self, key: TopicIdPartition, segment: TierSegment, size: int) -> None:
+    def record_read(self, key: TopicIdPartition, segment: TierSegment, size: int) -> None:
         for callback in self._read_callbacks:
             callback(key, segment, size)
 

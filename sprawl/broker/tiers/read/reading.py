@@ -132,7 +132,7 @@ class TieredRecords:
             return LogRead([], 0, max(offset, entry.end_offset))
         if found.size > max_bytes and not minimum_one:
             return LogRead([], 0, offset)
-        self._fetching.note_read(self._key, entry.segment, found.size)
+        self._fetching.record_read(self._key, entry.segment, found.size)
         if self._readers.at(self._key, offset):
             self._fetch_ahead(manifest, found.next_offset)
         self._readers.went_on(self._key, offset, found.next_offset)

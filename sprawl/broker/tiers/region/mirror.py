@@ -97,7 +97,7 @@ class Mirror:
         self._catalogs = catalogs
         self._partitions: dict[TopicIdPartition, _Partition] = {}
         self._changes = count(1)
-        catalogs.when_changed(self._note_change)
+        catalogs.when_changed(self._record_change)
 
     def answer_for(self, keys: Iterable[TopicIdPartition]) -> None:
         """From now on this node owns these partitions, and no others."""
@@ -144,7 +144,7 @@ class Mirror:
             partition.spoken_of = {
                 of: entry for of, entry in partition.spoken_of.items() if entry.segment.id not in gone
             }
-            self._note_change(key)
+            self._record_change(key)
 
     def version(self, key: TopicIdPartition) -> int:
         partition = self._partitions.get(key)
@@ -199,7 +199,7 @@ class Mirror:
             partition.stale = False
         return partition
 
-    def _note_change(self, key: TopicIdPartition) -> None:
+    def _record_change(self, key: TopicIdPartition) -> None:
         partition = self._partitions.get(key)
         if partition is not None:
             partition.version = next(self._changes)

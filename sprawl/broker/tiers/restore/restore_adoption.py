@@ -37,7 +37,7 @@ from sprawl.broker.tiers.backup.backup import (
     TierBody,
     section_key,
 )
-from sprawl.broker.tiers.bucket.former_objects import FormerObjects, note_inherited
+from sprawl.broker.tiers.bucket.former_objects import FormerObjects, mark_inherited
 from sprawl.broker.tiers.catalog.segments import TierSegment
 from sprawl.broker.tiers.catalog.topic import home_of
 from sprawl.broker.tiers.restore.restorable import Restorable
@@ -121,7 +121,7 @@ async def inherit(
         needless -= await FormerObjects.of_owner(store, marker).kept(needless)  # from an earlier recovery
     ids = {segment.id for chain in used.values() for segment in chain if not segment.paged}
     pages = {key: [segment for segment in chain if segment.paged] for key, chain in used.items()}
-    await note_inherited(store, recovery_id, ids | needless, pages)
+    await mark_inherited(store, recovery_id, ids | needless, pages)
 
 
 async def uncover_journals(store: ObjectStore, sections: Iterable[LeftRecords]) -> None:

@@ -16,7 +16,7 @@ from sprawl.base.runtime import Buffer
 from sprawl.base.runtime.durations import moment_text
 from sprawl.base.runtime.turns import without_thread
 from sprawl.broker.tiers.backup.backup_reading import owner_of
-from sprawl.broker.tiers.bucket.trash import TrashNote, read_notes, trashed_names
+from sprawl.broker.tiers.bucket.trash import TrashMarker, read_trash_markers, trashed_names
 from sprawl.broker.tiers.catalog.segments import LOG
 from sprawl.storage.cleanup.walking import whole_batches
 from sprawl.storage.files.transactions import AbortedBatches, TransactionIndexEntry
@@ -24,17 +24,17 @@ from sprawl_protocol.batches import without_producer
 from sprawl_protocol.records import HEADER_SIZE, BatchHeader, headers
 
 
-async def read_trash(store: ObjectStore) -> list[TrashNote]:
+async def read_trash(store: ObjectStore) -> list[TrashMarker]:
     """Raises `StoreError`, and `NoCluster`, because a mistyped prefix must not look like an empty trash."""
-    notes = await read_notes(store, await trashed_names(store))
+    notes = await read_trash_markers(store, await trashed_names(store))
     if not notes:
         await owner_of(store)
     names = {note.topic_id: note.topic for note in sorted(notes, key=attrgetter("stored_ms")) if note.topic}
     return [with_fields(note, topic=names.get(note.topic_id)) for note in sorted(notes, key=attrgetter("name"))]
 
 
-def trash_rows(notes: Iterable[TrashNote]) -> list[TrashedRecords]:
-    alike = defaultdict[tuple[str, UUID, int, str], list[TrashNote]](list)
+def trash_rows(notes: Iterable[TrashMarker]) -> list[TrashedRecords]:
+    alike = defaultdict[tuple[str, UUID, int, str], list[TrashMarker]](list)
     for note in notes:
         alike[note.topic or "", note.topic_id, note.partition, note.reason].append(note)
     return [
@@ -54,7 +54,7 @@ def trash_rows(notes: Iterable[TrashNote]) -> list[TrashedRecords]:
     ]
 
 
-async def trashed_batches(store: ObjectStore, notes: Iterable[TrashNote]) -> AsyncIterator[Buffer]:
+async def trashed_batches(store: ObjectStore, notes: Iterable[TrashMarker]) -> AsyncIterator[Buffer]:
     """Yields the batches of one partition in order, each once, without aborted transactions.
 
     The batches of a segment without a manifest keep their producers and markers, because only these tell the outcomes.
@@ -73,12 +73,12 @@ async def trashed_batches(store: ObjectStore, notes: Iterable[TrashNote]) -> Asy
                 yield without_producer(header, header.last_offset_delta, batch[HEADER_SIZE:])
 
 
-def _choose_sources(spans: Iterable[tuple[range, TrashNote]]) -> list[tuple[range, TrashNote]]:
+def _choose_sources(spans: Iterable[tuple[range, TrashMarker]]) -> list[tuple[range, TrashMarker]]:
     """Gives each offset to the oldest whole segment that has it, because a later one may be compacted. Pure."""
     waiting = sorted(spans, key=lambda span: span[0].start, reverse=True)
     bounds = sorted({bound for offsets, _ in waiting for bound in (offsets.start, offsets.stop)})
-    present: list[tuple[range, TrashNote]] = []
-    chosen: list[tuple[range, TrashNote]] = []
+    present: list[tuple[range, TrashMarker]] = []
+    chosen: list[tuple[range, TrashMarker]] = []
     for start, stop in pairwise(bounds):
         while waiting and waiting[-1][0].start <= start:
             present.append(waiting.pop())
@@ -90,7 +90,7 @@ def _choose_sources(spans: Iterable[tuple[range, TrashNote]]) -> list[tuple[rang
     return chosen
 
 
-async def _end_of(store: ObjectStore, note: TrashNote) -> int:
+async def _end_of(store: ObjectStore, note: TrashMarker) -> int:
     if note.end_offset is not None:
         return note.end_offset
     end = note.base_offset
@@ -99,7 +99,7 @@ async def _end_of(store: ObjectStore, note: TrashNote) -> int:
     return end
 
 
-async def _batches_of(store: ObjectStore, note: TrashNote) -> AsyncIterator[tuple[BatchHeader, memoryview]]:
+async def _batches_of(store: ObjectStore, note: TrashMarker) -> AsyncIterator[tuple[BatchHeader, memoryview]]:
     async for batches in whole_batches(stream(store, note.name + LOG, crc32c=note.crc32c), without_thread):
         for position, header in headers(batches):
             yield header, batches[position : position + header.size]

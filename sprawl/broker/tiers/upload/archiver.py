@@ -211,7 +211,7 @@ class Archiver:
         await partition.log.start.until_stored()  # or a restart would look for records that the tier has deleted
         await self._trim(epoch)
         if self._active_end is None and self._is_aging():
-            await self._note_active_end()
+            await self._record_active_end()
         if self._has_part(self._catalog.end_offset):
             await self._upload(epoch)
         if self._active_end is not None and self._is_stable(self._active_end):
@@ -438,11 +438,11 @@ class Archiver:
         age = ages.age(self.partition)
         return age is None or age > _PART_OF_AGE * ages.target_seconds
 
-    async def _note_active_end(self) -> None:
+    async def _record_active_end(self) -> None:
         """Syncs the log, or a power failure could leave the tier with records that the leader lacks."""
         here = self.partition.log
         end = here.reader.active_end()
-        self._dependencies.ages.note_upload(self.partition, here.log_end_offset)
+        self._dependencies.ages.record_upload(self.partition, here.log_end_offset)
         await here.make_stable()
         self._active_end = end
 
@@ -494,7 +494,7 @@ class Archiver:
         Raises as `_round`."""
         epoch = self.partition.leader_epoch
         await self._claim(epoch)
-        await self._note_active_end()
+        await self._record_active_end()
         deadline = self._clock.monotonic() + _STABLE_SECONDS
         while self._active_end is not None and not self._is_stable(self._active_end):
             if self._clock.monotonic() >= deadline:

@@ -278,15 +278,15 @@ class Backups:
             try:
                 await self._write_schemas()
             except BadBackup as problem:  # keeps no other section from being written
-                self._note_error(problem)
+                self._record_error(problem)
             await self._write_all(there, topics_only=topics_only)
             self._seen = image
             if not topics_only:
                 self._bucket.counters.last_backup = began
         except (StoreError, BadBackup) as problem:
-            self._note_error(problem)
+            self._record_error(problem)
 
-    def _note_error(self, problem: Exception) -> None:
+    def _record_error(self, problem: Exception) -> None:
         self._bucket.counters.backup_errors += 1
         log.warning("backup in the bucket not updated, retrying: %s", problem)
 
@@ -523,7 +523,7 @@ class Catalogued:
         self._segment_tag = segment_tag
         self._versions: dict[TopicIdPartition, int] = {}
         self._changes = count(1)
-        catalogs.when_changed(self._note_change)
+        catalogs.when_changed(self._record_change)
 
     def knows(self, key: TopicIdPartition) -> bool:
         return True
@@ -535,7 +535,7 @@ class Catalogued:
         catalog = self._catalogs[key]
         return [] if catalog.is_abandoned(self._segment_tag()) else catalog.chain
 
-    def _note_change(self, key: TopicIdPartition) -> None:
+    def _record_change(self, key: TopicIdPartition) -> None:
         if key in self._catalogs:
             self._versions[key] = next(self._changes)
         else:

@@ -183,7 +183,7 @@ class TierCompaction:
         self._failures.pop(run.key, None)
         self._waiting[run.key] = WaitingTombstones() if run.newest.left_some else run.tally.waiting
         if not partition.log.closed:
-            partition.log.index.note_tombstones(run.tally)
+            partition.log.index.mark_tombstones(run.tally)
         log.info("%s: compacted the tier up to offset %d", partition, run.until)
         return Compacted(run.until, min(run.dated_until, run.until))
 

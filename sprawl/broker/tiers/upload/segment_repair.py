@@ -53,7 +53,7 @@ _EMPTY_READS: Final = 20
 """The tier may answer so often in a row that the records are being fetched."""
 
 
-class NoteEvent(Protocol):
+class RecordEvent(Protocol):
     """As `EventLog.note`."""
 
     def __call__(self, kind: str, subject: str, reason: str, **more: object) -> None: ...
@@ -67,7 +67,7 @@ class TierSegmentRepair:
         bucket: TierBucket,
         fetching: TierFetching,
         elsewhere: ReplicaReader,
-        note_event: NoteEvent,
+        record_event: RecordEvent,
     ) -> None:
         self.damages = damages
         self._uploads = uploads
@@ -75,7 +75,7 @@ class TierSegmentRepair:
         self._fetching = fetching
         self._elsewhere = elsewhere
         self._clock = bucket.runtime.clock
-        self._note_event = note_event
+        self._record_event = record_event
 
     def due(self, key: TopicIdPartition) -> bool:
         return bool(self.damages.due(key, self._clock.monotonic()))
@@ -124,23 +124,23 @@ class TierSegmentRepair:
                 continue
             if published:
                 self._bucket.counters.repaired_segments += 1
-                self._note_event("tier-mended", str(partition), f"uploaded again: {damage.what}", **offsets)
+                self._record_event("tier-mended", str(partition), f"uploaded again: {damage.what}", **offsets)
             return published
         if damage.tries == 0:
             reason = f"{damage.what}; no replica has the records, so reads of them fail: {why}"
             log.error("%s, offsets %s: %s", partition, offsets, reason)
-            self._note_event("tier-damaged", str(partition), reason, **offsets)
+            self._record_event("tier-damaged", str(partition), reason, **offsets)
         return False
 
     async def _producers(self, partition: Partition, entry: Entry) -> tuple[bytes | None, bool]:
         """Producer states at the segment's end, and whether its manifest can be read."""
-        noted = partition.log.index.producers_at(entry.end_offset)
+        recorded = partition.log.index.producers_at(entry.end_offset)
         try:
             manifest = await self._fetching.manifest((partition.topic_id, partition.index), entry.segment)
         except (StoreError, BadSegment):
-            return noted, False
+            return recorded, False
         whole = entry.end_offset == entry.segment.end_offset
-        return (manifest.producers if whole and manifest.producers is not None else noted), True
+        return (manifest.producers if whole and manifest.producers is not None else recorded), True
 
     async def _aborted(
         self, partition: Partition, entry: Entry, pieces: AsyncGenerator[Buffer, None]

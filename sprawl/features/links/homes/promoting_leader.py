@@ -116,7 +116,7 @@ class PromotingLeader:
         """Waits until all in-sync replicas have what the source has now. Returns the high watermark."""
         partition = mirror.partition
         end = await self._source_end(key, partition)
-        mirror.arrivals.note_end(end, self._clock.monotonic())
+        mirror.arrivals.record_end(end, self._clock.monotonic())
         with FetchWait([partition.watchers]) as more:
             while partition.high_watermark < end:
                 await more.within(_PAUSE)

@@ -139,7 +139,7 @@ class SourceInventory:
             text = f"{description}, so the link uses the brokers that it knows"
             findings.append(self._of_link(FindingKind.WRONG_ADDRESS, text, "name them with `link alter --from`"))
         topics = [topic for topic in answer.topics if not topic.is_internal and (not only or topic.name in only)]
-        await self._note_partitions(topics)
+        await self._observe_partitions(topics)
         starts = asyncio.create_task(self._starts(), name=f"first offsets of link {self._link}")
         parts = [
             self._part(LinkAspect.TOPICS, "topics", self._topics(topics, answer, only)),
@@ -216,7 +216,7 @@ class SourceInventory:
 
     # -- records ----------------------------------------------------------------------------------------------------
 
-    async def _note_partitions(self, topics: Sequence[MetadataResponseTopic]) -> None:
+    async def _observe_partitions(self, topics: Sequence[MetadataResponseTopic]) -> None:
         async for topic in in_turns(topics):
             if not self._comparison.is_linked(topic):
                 continue
@@ -262,7 +262,7 @@ class SourceInventory:
             if all(place in known for known in offsets):
                 bounds = self.bounds[place] = PartitionBounds(*(known[place] for known in offsets))
                 by_topic[place[0]][place[1]] = bounds
-                self._note_range(place, bounds)
+                self._observe_range(place, bounds)
             else:
                 unknown.append(place)
         findings: list[LinkFinding] = []
@@ -303,7 +303,7 @@ class SourceInventory:
             ends |= newer
         return ends
 
-    def _note_range(self, place: Place, bounds: PartitionBounds) -> None:
+    def _observe_range(self, place: Place, bounds: PartitionBounds) -> None:
         start = max(bounds.start, bounds.source_start)
         end = min(bounds.end, bounds.written_back)
         promotion = promoted_at(self._image, *place)

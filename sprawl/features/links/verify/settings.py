@@ -84,7 +84,7 @@ class SettingComparison:
         self._known: dict[object, list[_SettingDifference]] = {}
         """Differences by the settings on both sides, which most topics share."""
 
-    def note_topic(self, topic: MetadataResponseTopic, described: SourceSettings) -> None:
+    def observe_topic(self, topic: MetadataResponseTopic, described: SourceSettings) -> None:
         image = self._context.image
         name = topic.name or ""
         own = topic_settings(image, name)

@@ -131,7 +131,7 @@ class TopicComparison:
         elif described is None or isinstance(described, ErrorCode):
             yield unchecked(LinkAspect.SETTINGS, f"topic {name}", why_unknown(described), [name])
         if isinstance(described, Mapping):
-            self.settings.note_topic(topic, described)
+            self.settings.observe_topic(topic, described)
         there = len(topic.partitions)
         here = len(self._image.topics[name].partitions)
         counts = f"has {there} partitions at the source, and {here} here"

@@ -207,7 +207,7 @@ class BackWriter:
             self._stop(written, "the topic was deleted and created again there")
         elif index >= len(topic.partitions):
             written.problem = f"the former source has only {len(topic.partitions)} partitions of {name}: add more there"
-            written.lag.note_written(0)
+            written.lag.mark_written(0)
         else:
             written.broker = next((part.leader_id for part in topic.partitions if part.partition_index == index), -1)
             if written.broker < 0:
@@ -273,13 +273,13 @@ class BackWriter:
         if written.stopped:
             log.info("%s: written back again, because both clusters have the same records now", written.partition)
         written.way_back.resume(end)
-        written.lag.note_written(end)
+        written.lag.mark_written(end)
         written.stopped = ""
         if not written.is_due:  # otherwise the problem stands until the next write succeeds
             written.problem = ""
         written.left_behind = None
         written.is_only_ahead = False
-        self._note_progress()
+        self._observe_progress()
         self._begin(written)
 
     async def _has_copy(self, written: WrittenPartition, offset: int) -> bool:
@@ -324,7 +324,7 @@ class BackWriter:
     # -- writing ----------------------------------------------------------------------------------------------------
 
     def _begin(self, written: WrittenPartition) -> None:
-        written.lag.note_committed(written.partition.high_watermark, self._clock.monotonic())
+        written.lag.mark_committed(written.partition.high_watermark, self._clock.monotonic())
         if written.is_due:
             broker = written.broker
             self._waiting[broker].setdefault(written)
@@ -423,14 +423,14 @@ class BackWriter:
         error = error_code(answer.error_code)
         if written.way_back.answered(sent, error, answer.base_offset, throttled=throttled):
             written.problem = ""
-            written.lag.note_written(sent.last.next_offset)
-            self._note_progress()
+            written.lag.mark_written(sent.last.next_offset)
+            self._observe_progress()
         elif error:
             self._lose(written, f"the former source answers {error.name}: {answer.error_message or 'without a reason'}")
         else:
             self._lose(written, f"offset {sent.last.base_offset} here became {answer.base_offset} there")
 
-    def _note_progress(self) -> None:
+    def _observe_progress(self) -> None:
         progress, self._progress = self._progress, asyncio.Event()
         progress.set()
 
@@ -442,7 +442,7 @@ class BackWriter:
     def _stop(self, written: WrittenPartition, reason: str, *, is_only_ahead: bool = False) -> None:
         written.stopped = reason
         written.is_only_ahead = is_only_ahead
-        self._note_progress()
+        self._observe_progress()
         log.error("%s: no longer written back to the former source, because %s", written.partition, reason)
 
 

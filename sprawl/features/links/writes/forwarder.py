@@ -187,7 +187,7 @@ class WriteForwarder:
         self._latest_channels.clear()
         for writes in list(self._mirrors.values()):
             writes.refuse_all("the link stops: retry")
-        self._note_answers()
+        self._observe_answers()
 
     def _end_holds(self) -> bool:
         """Returns True if more held batches are to be appended."""
@@ -284,7 +284,7 @@ class WriteForwarder:
         channel.active_at = self._clock.monotonic()
         if self._waiting:
             self._due.set()
-        self._note_answers()
+        self._observe_answers()
 
     def _take(self, stream: _Stream, batch: ForwardedBatch, answer: PartitionProduceResponse) -> None:
         """Takes the source's answer for one batch."""
@@ -302,11 +302,11 @@ class WriteForwarder:
         batch.answer.log_start_offset = answer.log_start_offset
         mirror = self._follower.mirrors.get(writes.key)
         if mirror is not None:
-            mirror.arrivals.note_passed_on(answer.base_offset, answer.base_offset + batch.header.last_offset_delta + 1)
+            mirror.arrivals.mark_passed_on(answer.base_offset, answer.base_offset + batch.header.last_offset_delta + 1)
         writes.confirmed.append(batch)
         writes.answer_confirmed()
 
-    def _note_answers(self) -> None:
+    def _observe_answers(self) -> None:
         answered, self._answered = self._answered, asyncio.Event()
         answered.set()
 
@@ -326,7 +326,7 @@ class WriteForwarder:
                     self._latest_channels.pop(queue, None)
             if writes.is_idle:
                 del self._mirrors[partition]
-        self._note_answers()
+        self._observe_answers()
 
     def _allow_for_channel(self, queue: ForwardQueue[ForwardedBatch], now: float) -> None:
         """Lets batches wait for a busy or throttled channel, as they would in a connection to the source itself."""

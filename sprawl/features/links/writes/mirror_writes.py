@@ -93,7 +93,7 @@ class MirrorWrites:
         if queue is not None and queue.is_full:
             why = f"{self.partition}: {MAX_WAITING_BYTES >> 20} MB of this producer wait for the source: slow down"
             refusal = ApiError(ErrorCode.LEADER_NOT_AVAILABLE, why)
-            self.partition.rejected.note(batch.header, refusal, now)
+            self.partition.rejected.observe(batch.header, refusal, now)
             raise refusal
         if batch.is_idempotent:
             rejected = self.partition.rejected
@@ -118,7 +118,7 @@ class MirrorWrites:
             if refusal.code is ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER:
                 error = self.partition.rejected.reason_for_gap(header, self._clock.monotonic()) or error
             elif refusal.code.retriable:
-                self.partition.rejected.note(header, error, self._clock.monotonic())
+                self.partition.rejected.observe(header, error, self._clock.monotonic())
             refusal.batch.answer.settle(error)
 
     def answer_confirmed(self) -> None:

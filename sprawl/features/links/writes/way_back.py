@@ -198,7 +198,7 @@ class WayBackLag:
         self._commits: deque[tuple[int, float]] = deque()
         """High watermarks here that the former source has not reached, each with the time of its first record."""
 
-    def note_committed(self, high_watermark: int, now: float) -> None:
+    def mark_committed(self, high_watermark: int, now: float) -> None:
         if high_watermark <= max(self._committed, self._written or 0):
             return
         self._committed = high_watermark
@@ -207,7 +207,7 @@ class WayBackLag:
             now = self._commits.pop()[1]
         self._commits.append((high_watermark, now))
 
-    def note_written(self, end: int) -> None:
+    def mark_written(self, end: int) -> None:
         self._written = end
         while self._commits and self._commits[0][0] <= end:
             self._commits.popleft()

@@ -27,10 +27,10 @@ from sprawl.features.tables.conversion import (
     GetColumns,
     KnownSchema,
     LearnRest,
+    MarkOlderRows,
+    MarkTombstones,
     MergeFile,
     Message,
-    NoteOlderRows,
-    NoteTombstones,
     ReadFile,
     RenewFile,
     SeenFile,
@@ -56,7 +56,7 @@ from sprawl.features.tables.converter.schema import (
     with_types,
 )
 from sprawl.features.tables.converter.time_units import Path, TimeUnits
-from sprawl.features.tables.converter.tombstones import NotedTombstones
+from sprawl.features.tables.converter.tombstones import MarkedTombstones
 from sprawl.features.tables.converter.values import ConvertedValues, ValueColumns
 from sprawl.features.tables.table_columns import (
     INVALID_RECORDS,
@@ -140,7 +140,7 @@ class Converter:
         self._files, self._invalid, self._merged = FileWriter(), FileWriter(), FileWriter()
         self._rows = rows or self._files
         self._merge_schema = self._schema
-        self._tombstones = NotedTombstones()
+        self._tombstones = MarkedTombstones()
         self._rest: Counter[str] = Counter()
         """Values in `rest` since the last `FinishFiles`, by field."""
         self._table_rows = begin.rows
@@ -184,12 +184,12 @@ class Converter:
                 return self._finish()
             case MergeFile():
                 return self._merge(request)
-            case NoteTombstones():
-                return self._tombstones.note(request.content, request.ends)
-            case NoteOlderRows():
-                return SeenFile(is_current=not self._tombstones.note_older_rows(request.content))
+            case MarkTombstones():
+                return self._tombstones.observe(request.content, request.ends)
+            case MarkOlderRows():
+                return SeenFile(is_current=not self._tombstones.mark_older_rows(request.content))
             case ForgetTombstones():
-                self._tombstones = NotedTombstones()
+                self._tombstones = MarkedTombstones()
                 return TakenRecords(0, -1, 0)
             case EraseRows():
                 return self._erase(request)

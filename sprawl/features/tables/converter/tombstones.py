@@ -23,7 +23,7 @@ _BYTES_PER_KEY: Final = 400
 """Memory of an entry, besides the bytes of its key."""
 
 
-class NotedTombstones:
+class MarkedTombstones:
     def __init__(self) -> None:
         self._offsets: dict[tuple[int, bytes | None], int] = {}
         """Offset of the last erased row, by partition and key."""
@@ -35,9 +35,9 @@ class NotedTombstones:
     def is_full(self) -> bool:
         return self._size >= _FULL_BYTES
 
-    def note(self, content: Buffer, ends: Sequence[int]) -> TombstoneCounts:
+    def observe(self, content: Buffer, ends: Sequence[int]) -> TombstoneCounts:
         """Notes the tombstones of a Parquet file that lie before the `ends` of their partitions."""
-        noted = later = 0
+        recorded = later = 0
         for kafka in _kafka_columns(content):
             for rank, key, offset in _ranked(kafka.filter(kafka.field("tombstone"))):
                 if key is None:
@@ -48,15 +48,15 @@ class NotedTombstones:
                 self._erase_up_to(rank.partition, key, offset)
                 self._ranks[key] = max(rank, self._ranks.get(key, rank))
                 self._size += _BYTES_PER_KEY + len(key)
-                noted += 1
-        return TombstoneCounts(noted, later, self.is_full)
+                recorded += 1
+        return TombstoneCounts(recorded, later, self.is_full)
 
-    def note_older_rows(self, content: Buffer) -> bool:
+    def mark_older_rows(self, content: Buffer) -> bool:
         """Extends the tombstones to other partitions. Returns True if the file has rows of their keys."""
         has_keys = False
         for kafka in _kafka_columns(content):
-            is_noted = pa.array([key in self._ranks for key in kafka.field("key").to_pylist()], pa.bool_())
-            for rank, key, offset in _ranked(kafka.filter(is_noted)):
+            is_marked = pa.array([key in self._ranks for key in kafka.field("key").to_pylist()], pa.bool_())
+            for rank, key, offset in _ranked(kafka.filter(is_marked)):
                 has_keys = True
                 if rank.partition != self._ranks[key].partition and rank < self._ranks[key]:
                     self._erase_up_to(rank.partition, key, offset)

@@ -82,7 +82,7 @@ class CommitSchedule(Generic[Q]):
         is_late = now >= batch.began + self._lag_seconds
         return is_late or batch.is_full or batch.is_suspect or self._is_wanted(batch.positions, now)
 
-    def note_commit(self, batch: UnwrittenBatch, now: float) -> None:
+    def record_commit(self, batch: UnwrittenBatch, now: float) -> None:
         if self._is_wanted(batch.positions, now):
             self._last_for_query = now
 

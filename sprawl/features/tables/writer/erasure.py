@@ -18,8 +18,8 @@ from sprawl.features.tables.conversion import (
     Files,
     FinishMerge,
     ForgetTombstones,
-    NoteOlderRows,
-    NoteTombstones,
+    MarkOlderRows,
+    MarkTombstones,
     SeenFile,
     TakenRecords,
     TombstoneCounts,
@@ -57,7 +57,7 @@ class TableErasure:
             return None
         while True:
             base = await topic.settled()
-            if not await self._note_tombstones(topic.rows, base, ends):
+            if not await self._mark_tombstones(topic.rows, base, ends):
                 break
             self._needs_sweep = True
             if not await self._erase(topic, base):
@@ -71,7 +71,7 @@ class TableErasure:
         self._needs_sweep = self._needs_sweep and not await topic.sweep()
         return not self._needs_sweep
 
-    async def _note_tombstones(self, table: LakeTable, base: TableVersion, ends: Sequence[int]) -> bool:
+    async def _mark_tombstones(self, table: LakeTable, base: TableVersion, ends: Sequence[int]) -> bool:
         """Gives the converter as many tombstones as it can hold. Returns False if the table has none."""
         await self._ask(ForgetTombstones(), TakenRecords)
         files = [entry.file for entry in await table.files(base)]
@@ -79,10 +79,10 @@ class TableErasure:
         has_tombstones = False
         for file in files:
             if file.path not in self._without_tombstones:
-                counts = await self._ask(NoteTombstones(ends, await table.read(file)), TombstoneCounts)
-                if not counts.noted and not counts.later:
+                counts = await self._ask(MarkTombstones(ends, await table.read(file)), TombstoneCounts)
+                if not counts.recorded and not counts.later:
                     self._without_tombstones.add(file.path)
-                has_tombstones |= counts.noted > 0
+                has_tombstones |= counts.recorded > 0
                 if counts.is_full:
                     break
         return has_tombstones
@@ -90,9 +90,9 @@ class TableErasure:
     async def _erase(self, topic: TopicTable, base: TableVersion) -> bool:
         """Begins with the invalid records, because the tombstones leave with the other rows."""
         invalid = await topic.newest_invalid()
-        suspects = await self._with_noted_keys(topic.rows, base)
+        suspects = await self._with_marked_keys(topic.rows, base)
         if invalid.snapshot is not None:
-            suspects |= await self._with_noted_keys(topic.invalid, invalid)
+            suspects |= await self._with_marked_keys(topic.invalid, invalid)
             change = await self._without_erased(topic.invalid, invalid, suspects)
             await topic.invalid.newest()  # a commit must follow a look within minutes
             if await topic.invalid.add(invalid, change) is None:
@@ -102,12 +102,12 @@ class TableErasure:
             log.info("table at %s: %d rows erased by tombstones", topic.rows.location, base.rows - version.rows)
         return version is not None
 
-    async def _with_noted_keys(self, table: LakeTable, base: TableVersion) -> set[str]:
+    async def _with_marked_keys(self, table: LakeTable, base: TableVersion) -> set[str]:
         """Shows all files to the converter before it erases a row. Returns the paths of those with noted keys."""
         return {
             entry.file.path
             for entry in await table.files(base)
-            if not (await self._ask(NoteOlderRows(await table.read(entry.file)), SeenFile)).is_current
+            if not (await self._ask(MarkOlderRows(await table.read(entry.file)), SeenFile)).is_current
         }
 
     async def _without_erased(self, table: LakeTable, base: TableVersion, suspects: set[str]) -> TableChange:

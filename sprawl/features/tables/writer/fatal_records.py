@@ -25,7 +25,7 @@ class FatalRecords:
         self._deaths = 0
         self._found: dict[int, set[int]] = {}
 
-    def note_death(self, uncommitted: Mapping[int, range]) -> None:
+    def record_death(self, uncommitted: Mapping[int, range]) -> None:
         """`uncommitted` are the records that the process had, by partition; none if it was merging files."""
         if not uncommitted:
             return
@@ -46,7 +46,7 @@ class FatalRecords:
     def is_searching(self) -> bool:
         return bool(self._suspects)
 
-    def note_committed(self, positions: Mapping[int, int]) -> None:
+    def mark_committed(self, positions: Mapping[int, int]) -> None:
         """Ends the search if the table has all suspected records."""
         if all(positions.get(partition, 0) >= each.stop for partition, each in self._suspects.items()):
             self._suspects, self._deaths = {}, 0

@@ -125,14 +125,14 @@ class TableWriter:
         settings: WriterSettings,
         schemas: CompiledSchemas | None = None,
         progress: WriterProgress | None = None,
-        note_event: Callable[[str, str, str], None] = lambda kind, subject, reason: None,
+        record_event: Callable[[str, str, str], None] = lambda kind, subject, reason: None,
         apart: RecordConverter | None = None,
     ) -> None:
         """Without `schemas`, values name none. `apart` converts records that may end its process, so that other topics
         can use `converter`."""
         self._schemas = schemas
         self._versions: SchemaVersions | None = None
-        self._note_event = note_event
+        self._record_event = record_event
         self._reader = reader
         self._lake = lake
         self._converter = converter
@@ -203,8 +203,8 @@ class TableWriter:
                 self._lost = lost
             except (ClientError, StoreError, ApiError, RegistryError, OSError) as problem:
                 if isinstance(problem, ConverterEndedError):
-                    self._fatal.note_death(await self._runtime.in_thread(self._batch.offsets))
-                self._note_waiting()
+                    self._fatal.record_death(await self._runtime.in_thread(self._batch.offsets))
+                self._mark_waiting()
                 pause = self._backoff.after(self._clock.monotonic() - began)
                 is_usual = isinstance(problem, ApiError) and problem.code.retriable and pause < _LONG_PAUSE
                 level = logging.INFO if is_usual else logging.WARNING
@@ -229,7 +229,7 @@ class TableWriter:
                 if committed is None:
                     log.info("table of %s: another writer was quicker", self._reader.topic)
                     return False
-                self._schedule.note_commit(batch, now)
+                self._schedule.record_commit(batch, now)
                 batch = self._batch = UnwrittenBatch(batch.positions, now)
                 base = await self._files.merge(topic, committed, self._settings.merged_files) or committed
                 if await self._has_found_fatal():
@@ -289,7 +289,7 @@ class TableWriter:
         await self._reader.check(base.positions)
         renewed = await self._files.renew(topic, base)
         if renewed is not None:
-            self._note_rest(renewed.rest)
+            self._record_rest(renewed.rest)
         return renewed
 
     async def _tell_schemas(self, schemas: Sequence[KnownSchema]) -> bool:
@@ -307,7 +307,7 @@ class TableWriter:
     async def _has_found_fatal(self) -> bool:
         """Returns True once the table has all records that may have ended the converter."""
         if self._fatal.is_searching:
-            self._fatal.note_committed({at: position.offset for at, position in self._batch.positions.items()})
+            self._fatal.mark_committed({at: position.offset for at, position in self._batch.positions.items()})
             if not self._fatal.is_searching:
                 await self._apart.forget(self._reader.topic)
                 return True
@@ -332,7 +332,7 @@ class TableWriter:
                 idle = min(max(_POLL_SECONDS, self._settings.lag_seconds / 10), _IDLE_POLL_SECONDS)
                 await set_within(self._hurry, _POLL_SECONDS if self._schedule.has_queries else idle)
         except RegistryError as problem:
-            self._note_waiting()
+            self._mark_waiting()
             if str(problem) != self._registry_problem:
                 self._registry_problem = str(problem)
                 log.warning("table of %s waits for a schema: %s", self._reader.topic, problem)
@@ -348,7 +348,7 @@ class TableWriter:
                 f"records {gap.first} to {gap.last} of partition {partition} were deleted before they were in the table"
             )
             log.warning("table of %s: %s", self._reader.topic, reason)
-            self._note_event("table-gap", self._reader.topic, reason)
+            self._record_event("table-gap", self._reader.topic, reason)
         end, fatal = self._fatal.end(partition, fetched.start), self._fatal.found(partition, fetched.start)
         records = TakeRecords(
             partition, fetched.start, fetched.aborted, end, fatal, schema, fetched.batches, fetched.file
@@ -357,7 +357,7 @@ class TableWriter:
         taken = await self._ask(records, TakenRecords)
         if taken.is_damaged:
             batch.taking = None
-            self._reader.note_damage(partition)
+            self._reader.record_damage(partition)
             return
         if taken.missing:
             assert self._versions is not None, "the converter was told that there is a registry"
@@ -369,11 +369,11 @@ class TableWriter:
         batch.taking = None
         if taken.rows and not batch.rows:
             batch.began = self._clock.monotonic()
-            self._note_waiting()
+            self._mark_waiting()
         batch.rows += taken.rows
         batch.is_full = taken.is_full
 
-    def _note_waiting(self) -> None:
+    def _mark_waiting(self) -> None:
         if self.waiting_since is None:
             self.waiting_since = self._clock.monotonic()
 
@@ -401,19 +401,19 @@ class TableWriter:
             self.progress.files += len(addition.files)
             self.progress.commits += 1
             self.waiting_since = None
-            self._note_rest(version.rest)
+            self._record_rest(version.rest)
             log.info("table of %s: %d more records, version %d", self._reader.topic, batch.rows, version.number)
             await self._show(batch.positions)
         return version
 
-    def _note_rest(self, rest: Mapping[str, int]) -> None:
+    def _record_rest(self, rest: Mapping[str, int]) -> None:
         for name in rest.keys() - self.rest.keys():
             reason = (
                 f"{rest[name]} values of {name} do not fit its column, and are in the column rest. To have all in one "
                 f"column, set sprawl.table.columns='{name} string' on the topic, or another type"
             )
             log.warning("table of %s: %s", self._reader.topic, reason)
-            self._note_event("table-rest", self._reader.topic, reason)
+            self._record_event("table-rest", self._reader.topic, reason)
         self.rest = rest
 
     async def _delete_lost(self, topic: TopicTable, base: TableVersion, lost: LostRecords) -> None:
@@ -434,7 +434,7 @@ class TableWriter:
         if await topic.change(change) is not None:
             reason = f"{lost}. The table has the records before offset {position.offset}, and continues there"
             log.warning("table of %s: %s", self._reader.topic, reason)
-            self._note_event("table", self._reader.topic, reason)
+            self._record_event("table", self._reader.topic, reason)
 
     async def _erase(self, topic: TopicTable, base: TableVersion, now: float, *, is_last: bool) -> TableVersion | None:
         """Erases rows if that is due, and before retention removes tombstones. Returns None as `_commit`."""

@@ -173,7 +173,7 @@ class TopicReader:
                 found.append(place)
         return found, others
 
-    def note_damage(self, partition: int) -> None:
+    def record_damage(self, partition: int) -> None:
         """Lets the leader read this partition from now on, because a leader tells damage from gaps, and repairs it."""
         self._damaged.add(partition)
 

@@ -87,7 +87,7 @@ async def scenario(world: Simulation) -> int:
 
 def course(seed: int) -> list[str]:
     with Simulation(seed, record=True) as world:
-        world.note(f"echoed {world.run(scenario(world))}")
+        world.observe(f"echoed {world.run(scenario(world))}")
         assert world.trace.lines is not None
         return [*world.trace.lines, world.trace.digest()]
 

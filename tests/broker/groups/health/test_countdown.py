@@ -82,7 +82,7 @@ def office_hours(now: float) -> int:
 def test_arrivals_follow_the_daily_cycle_while_it_holds(recent_rate: float, hours: float) -> None:
     history, now = HourlyEnds(), (24 + 15.5) * HOUR
     for at in range(0, int(now) + 1, 600):
-        history.note(at, office_hours(at))
+        history.observe(at, office_hours(at))
     arrivals = history.arrivals(now, recent_rate)
     assert arrivals.seconds_for(20 * HOUR) == pytest.approx(hours * HOUR)
     assert arrivals.records_in(hours * HOUR) == pytest.approx(20 * HOUR)

@@ -150,7 +150,7 @@ def test_a_group_that_ran_briefly_gets_advice_and_an_event() -> None:
 def test_the_notes_of_many_tombstones_are_bounded_and_never_late() -> None:
     tally = TombstoneTally()
     for offset in range(1000):
-        tally.note(TombstoneSpan(offset, offset, offset + 5000, is_removed=False))
+        tally.observe(TombstoneSpan(offset, offset, offset + 5000, is_removed=False))
     spans = tally.after(())
     assert len(spans) <= 32
     for offset in range(1000):

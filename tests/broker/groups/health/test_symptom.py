@@ -255,9 +255,9 @@ def test_two_troubles_are_both_shown() -> None:
 def test_the_journal_is_bounded_and_one_client_displaces_no_other() -> None:
     journal = ClientJournal(float)
     for number in range(2 * MAX_CLIENTS):
-        journal.note(ClientFact(ClientFactKind.THROTTLED, ClientName(str(number), "host")))
+        journal.observe(ClientFact(ClientFactKind.THROTTLED, ClientName(str(number), "host")))
     for number in range(1000):
-        journal.note(ClientFact(ClientFactKind.DENIED, CLIENT, topic=str(number)))
+        journal.observe(ClientFact(ClientFactKind.DENIED, CLIENT, topic=str(number)))
     assert len(journal.facts()) == MAX_CLIENTS - 1 + MAX_FACTS
 
 

@@ -40,7 +40,7 @@ def seconds_of_lost_records(world: TieredWorld, restored_end: int) -> float:
 def test_arrival_times_are_never_too_recent_and_need_few_marks() -> None:
     arrivals = ArrivalTimes(10, 0.0)
     for second in range(1, 100_000):
-        arrivals.note(10, 10 + second, second)  # the record at offset 10 + n arrives in second n
+        arrivals.observe(10, 10 + second, second)  # the record at offset 10 + n arrives in second n
     assert arrivals.age(9, 100_009, 100_000) is None, "a former leader got this record"
     assert arrivals.age(100_009, 100_009, 100_000) == 0
     for second in (0, 5, 777, 60_000, 99_990):

@@ -9,7 +9,7 @@ import pytest
 
 from sprawl.admin.tier_undelete import offsets_in
 from sprawl.broker.tiers.audit.audit import verify
-from sprawl.broker.tiers.bucket.trash import TRASH, SegmentTrash, TrashNote
+from sprawl.broker.tiers.bucket.trash import TRASH, SegmentTrash, TrashMarker
 from sprawl.broker.tiers.catalog.segments import LOG, ROOT
 from sprawl.broker.tiers.restore.trash_reading import read_trash, trash_rows, trashed_batches
 from sprawl.cluster.metadata.image import ConfigKind
@@ -207,7 +207,7 @@ def test_only_committed_transactions_come_back_also_if_their_markers_are_elsewhe
             )
             for offset in range(4)
         ]
-        note = TrashNote(UUID(int=1), 0, 0, "id", 0, "retention", 1, 0, 0, 0, end_offset=4, aborted=((8, 1, 9),))
+        note = TrashMarker(UUID(int=1), 0, 0, "id", 0, "retention", 1, 0, 0, 0, end_offset=4, aborted=((8, 1, 9),))
         await world.store.put(note.name + LOG, b"".join(batches))
         back = [read_header(batch) async for batch in trashed_batches(world.store, [note])]
         assert [(header.base_offset, header.is_transactional) for header in back] == [(0, False), (2, False)]

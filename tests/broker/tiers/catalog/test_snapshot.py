@@ -63,7 +63,7 @@ def test_a_node_that_begins_behind_the_first_records_comes_to_the_same_catalogs(
     older = SnapshotPart("old", start - 1, 0, 1, ())
     assert catching_up.take(older) is None, "what came after it is gone in part"
     for offset in range(start, ends):
-        catching_up.note(offset, records[offset])
+        catching_up.observe(offset, records[offset])
     for part in parts[:-1]:
         assert catching_up.take(part) is None
     caught = catching_up.take(parts[-1])

@@ -95,7 +95,7 @@ def test_segment_without_intact_copy_is_refused_and_reported_once() -> None:
         entry = await uploaded(world, {})
         told: list[tuple[str, str]] = []
         for id_ in world.cluster.members:
-            world.tiering(id_).note_event = lambda kind, subject, reason, **more: told.append((kind, subject))
+            world.tiering(id_).record_event = lambda kind, subject, reason, **more: told.append((kind, subject))
         world.bucket.flip(name_of(world, entry) + LOG, 100)
         await asyncio.sleep(60)
         assert told == [("tier-damaged", "orders-0")]

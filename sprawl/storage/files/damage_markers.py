@@ -4,7 +4,7 @@
     damage-found       invalid bytes are corruption, and must not be mistaken for a write torn by a power failure
     no-other-replica   no replica can repair the log, so an operator may accept the loss (`storage/salvage.py`)
 
-The functions raise `OSError`. Only `note_lost_records` fsyncs.
+The functions raise `OSError`. Only `mark_lost_records` fsyncs.
 """
 
 from __future__ import annotations
@@ -19,17 +19,17 @@ _DAMAGE_FOUND: Final = "damage-found"
 _NO_OTHER_REPLICA: Final = "no-other-replica"
 
 
-def note_lost_records(files: FileSystem, directory: str, reason: str) -> None:
+def mark_lost_records(files: FileSystem, directory: str, reason: str) -> None:
     files.write_atomic(f"{directory}/{RECORDS_LOST}", f"{reason}\n".encode())
 
 
 def lost_records(files: FileSystem, directory: str) -> str | None:
-    """Returns the reason given to `note_lost_records`, or None."""
+    """Returns the reason given to `mark_lost_records`, or None."""
     path = f"{directory}/{RECORDS_LOST}"
     return files.read_bytes(path).decode(errors="replace").strip() if files.exists(path) else None
 
 
-def note_damage_found(files: FileSystem, directory: str) -> None:
+def mark_damage_found(files: FileSystem, directory: str) -> None:
     files.open(f"{directory}/{_DAMAGE_FOUND}", create=True).close()
 
 
@@ -37,7 +37,7 @@ def was_damage_found(files: FileSystem, directory: str) -> bool:
     return files.exists(f"{directory}/{_DAMAGE_FOUND}")
 
 
-def note_no_other_replica(files: FileSystem, directory: str, leader_epoch: int) -> None:
+def mark_no_other_replica(files: FileSystem, directory: str, leader_epoch: int) -> None:
     if only_replicas_epoch(files, directory) != leader_epoch:
         with closing(files.open(f"{directory}/{_NO_OTHER_REPLICA}", create=True)) as file:
             file.truncate(0)

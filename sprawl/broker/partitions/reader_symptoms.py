@@ -15,7 +15,7 @@ _KEPT_SECONDS: Final = 600.0
 _LONGEST_ID: Final = 200
 
 
-class ReaderNotes:
+class ReaderSymptoms:
     __slots__ = ("_now", "_refused", "_resets", "_starts")
 
     def __init__(self, now: Callable[[], float]) -> None:

@@ -26,7 +26,7 @@ _KIND: Final = ConfigKind.BROKER_LOGGER
 
 
 @dataclass(frozen=True, slots=True)
-class Notes(Generic[K, V]):
+class MetadataMap(Generic[K, V]):
     """A typed map in the metadata. Its name, prefix and types are stored, and must not change."""
 
     name: str
@@ -59,10 +59,10 @@ class Notes(Generic[K, V]):
         return ConfigRecord(resource_type=_KIND, resource_name=self.name, name=key, value=text)
 
 
-def all_notes(image: MetadataImage) -> Mapping[str, StoredSettings]:
+def all_map_entries(image: MetadataImage) -> Mapping[str, StoredSettings]:
     """Returns the stored maps by name. The same object means the same notes.
 
-    Notes may have come and gone in between. To notice that, compare `image.notes_version`.
+    Notes may have come and gone in between. To notice that, compare `image.maps_version`.
     """
     return image.configs.get(_KIND, NO_RESOURCES)
 
