@@ -25,7 +25,7 @@ from sprawl.cluster.metadata.delta import apply
 from sprawl.cluster.metadata.image import BrokerImage, MetadataImage, PartitionImage, TopicImage
 from sprawl.intelligence.balancer.balancer import Balancer
 from sprawl.intelligence.balancer.cluster import FOLLOWER
-from sprawl.intelligence.balancer.move_journal import BalancerMove, MoveJournal
+from sprawl.intelligence.balancer.move_history import BalancerMove, MoveHistory
 from sprawl.intelligence.balancer.moves import Goal, MoveKind
 from sprawl.intelligence.balancer.projection import Expected, Outlook
 from sprawl.intelligence.balancer.survey import NodeFacts, survey
@@ -63,7 +63,7 @@ def play(seed: int) -> Morning:
     load = traffic(seed)
     first = (DAYS - 1) * GRID.day + FROM_HOUR * GRID.hour
     last = first + (TO_HOUR - FROM_HOUR) * GRID.hour
-    online, balancer, image = Online(PARTITIONS, GRID), Balancer(GRID.step_seconds, MoveJournal()), _cluster()
+    online, balancer, image = Online(PARTITIONS, GRID), Balancer(GRID.step_seconds, MoveHistory()), _cluster()
     online.warm(load[:, :first], range(first))
     began, balanced, moves = image, [], []
     for step in range(first, last + 1):
@@ -74,7 +74,7 @@ def play(seed: int) -> Morning:
         for made in balancer.poll(now_ms, survey(image, outlook, {}, _node)).moves:
             if made.what is MoveKind.LEADER:
                 image = _moved(image, made)
-                balancer.journal.add(made)
+                balancer.move_history.add(made)
                 moves.append((step - first, made))
     alone = [carried(_leaders(began), load[:, step]) for step in range(first, last + 1)]
     return Morning(load[:, first : last + 1], np.stack(alone, axis=1), np.stack(balanced, axis=1), tuple(moves))

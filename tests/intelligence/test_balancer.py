@@ -9,7 +9,7 @@ import pytest
 
 from sprawl.cluster.metadata.image import MetadataImage
 from sprawl.intelligence.balancer.balancer import Balancer, Proposal
-from sprawl.intelligence.balancer.move_journal import MOVED, OUTCOME, BalancerMove, MoveJournal, outcome_in_words
+from sprawl.intelligence.balancer.move_history import MOVED, OUTCOME, BalancerMove, MoveHistory, outcome_in_words
 from sprawl.intelligence.balancer.moves import HoldReason
 from tests.cluster.controller.placed import at, placed
 from tests.intelligence.test_survey import of, outlook
@@ -23,18 +23,18 @@ def proposed(balancer: Balancer, image: MetadataImage = ALL_ON_1, now_ms: int = 
     return balancer.poll(now_ms, of(image, outlook(BUSY)))
 
 
-def events(journal: MoveJournal) -> list[dict[str, object]]:
+def events(move_history: MoveHistory) -> list[dict[str, object]]:
     """Returns the events in the form that they have in the log."""
     told = [
         {"kind": MOVED, "time": each.time_ms, "reason": each.reason, "subject": each.subject, **each.event_fields()}
-        for each in journal
+        for each in move_history
     ]
-    told += [{"kind": OUTCOME, "move": each.id, "used": list(each.came)} for each in journal if each.came]
+    told += [{"kind": OUTCOME, "move": each.id, "used": list(each.came)} for each in move_history if each.came]
     return [json.loads(json.dumps(each)) for each in told]
 
 
 def test_a_proposal_names_nodes_and_stays_the_same_while_nothing_changes() -> None:
-    balancer = Balancer(300, MoveJournal())
+    balancer = Balancer(300, MoveHistory())
     first = proposed(balancer)
     assert {(each.source, each.before) for each in first.moves} == {(1, (1, 2, 3))}
     assert all(each.after[0] == each.target for each in first.moves)
@@ -43,33 +43,33 @@ def test_a_proposal_names_nodes_and_stays_the_same_while_nothing_changes() -> No
 
 
 def test_next_controller_does_not_move_recently_moved_partitions() -> None:
-    balancer = Balancer(300, MoveJournal())
+    balancer = Balancer(300, MoveHistory())
     for each in proposed(balancer).moves:
-        balancer.journal.add(each)
-    moved = {each.partition for each in balancer.journal}
-    later = Balancer(300, MoveJournal([*events(balancer.journal), {"kind": MOVED, "move": 5}, {}]))
-    assert list(later.journal) == list(balancer.journal)
+        balancer.move_history.add(each)
+    moved = {each.partition for each in balancer.move_history}
+    later = Balancer(300, MoveHistory([*events(balancer.move_history), {"kind": MOVED, "move": 5}, {}]))
+    assert list(later.move_history) == list(balancer.move_history)
     again = proposed(later, now_ms=5 * MINUTE)
     assert again.moves
     assert not moved & {each.partition for each in again.moves}
 
 
 def test_the_last_plan_is_taken_back_once_the_last_move_first() -> None:
-    balancer = Balancer(300, MoveJournal())
+    balancer = Balancer(300, MoveHistory())
     made = proposed(balancer).moves
     for each in made:
-        balancer.journal.add(each)
+        balancer.move_history.add(each)
     back = balancer.back(MINUTE)
     assert [(each.undoes, each.after) for each in back] == [(each.id, each.before) for each in reversed(made)]
     for each in back:
-        balancer.journal.add(each)
+        balancer.move_history.add(each)
     assert balancer.back(2 * MINUTE) == []
 
 
 def test_when_its_time_has_come_a_move_is_judged_by_what_its_nodes_use() -> None:
-    balancer = Balancer(300, MoveJournal())
+    balancer = Balancer(300, MoveHistory())
     made: BalancerMove = proposed(balancer).moves[0]
-    balancer.journal.add(made)
+    balancer.move_history.add(made)
     survey = of(placed(at([2, 1, 3], 2, [1, 2, 3]), *[at([1, 2, 3], 1, [1, 2, 3])] * 3), outlook(BUSY))
     assert not list(balancer.outcomes(made.due_ms - 1, survey))
     ((judged, used),) = balancer.outcomes(made.due_ms, survey)
@@ -77,10 +77,10 @@ def test_when_its_time_has_come_a_move_is_judged_by_what_its_nodes_use() -> None
     assert used == (pytest.approx(1.0), pytest.approx(0.625))
     assert "node 1 uses 100% of its cpu, node 2 62%" in outcome_in_words(judged, used)
     assert not list(balancer.outcomes(made.due_ms, survey)), "once"
-    assert list(MoveJournal(events(balancer.journal))) == list(balancer.journal)
+    assert list(MoveHistory(events(balancer.move_history))) == list(balancer.move_history)
 
 
 def test_nothing_is_proposed_while_a_node_is_emptied() -> None:
-    balancer = Balancer(300, MoveJournal())
+    balancer = Balancer(300, MoveHistory())
     survey = replace(of(ALL_ON_1, outlook(BUSY)), settled=False)
     assert (balancer.poll(0, survey).moves, balancer.poll(0, survey).held) == ((), HoldReason.NODES)

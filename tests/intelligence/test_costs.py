@@ -12,7 +12,7 @@ import pytest
 from sprawl.base.reporting.metrics import Registry
 from sprawl.cluster.metadata.image import MetadataImage
 from sprawl.intelligence.balancer.balancer import Balancer, Proposal
-from sprawl.intelligence.balancer.move_journal import CHECKED, MoveJournal
+from sprawl.intelligence.balancer.move_history import CHECKED, MoveHistory
 from sprawl.intelligence.balancer.moves import Goal, HoldReason
 from sprawl.intelligence.balancer.projection import Outlook
 from sprawl.intelligence.forecast.messages import Expectation
@@ -70,9 +70,9 @@ def forecast(now: Outlook, growth: float) -> Outlook:
 
 
 def planned(
-    outlook: Outlook, image: MetadataImage = HOT, journal: MoveJournal | None = None, at_ms: int = 0
+    outlook: Outlook, image: MetadataImage = HOT, move_history: MoveHistory | None = None, at_ms: int = 0
 ) -> Proposal:
-    return Balancer(300, journal or MoveJournal()).poll(at_ms, of(image, outlook))
+    return Balancer(300, move_history or MoveHistory()).poll(at_ms, of(image, outlook))
 
 
 def leader_ahead(outlook: Outlook, image: MetadataImage) -> tuple[float, float]:
@@ -157,15 +157,15 @@ def test_partition_that_is_too_large_for_any_node_needs_more_partitions() -> Non
 
 
 def test_plan_that_has_harmed_clients_is_not_tried_with_other_partitions_by_the_next_controller() -> None:
-    outlook, journal = reported(LARGE_BATCHES), MoveJournal()
+    outlook, move_history = reported(LARGE_BATCHES), MoveHistory()
     proposal = planned(outlook)
     for move in proposal.moves:
-        journal.add(move)
-    told = [*events(journal), {"kind": CHECKED, "plan": proposal.id, "harmed": True}]
+        move_history.add(move)
+    told = [*events(move_history), {"kind": CHECKED, "plan": proposal.id, "harmed": True}]
     day_ms = 86_400_000
-    assert planned(outlook, journal=journal, at_ms=day_ms).moves
-    assert planned(outlook, journal=MoveJournal(told), at_ms=day_ms).held is HoldReason.NO_HELP
-    assert planned(outlook, journal=MoveJournal(told), at_ms=8 * day_ms).moves
+    assert planned(outlook, move_history=move_history, at_ms=day_ms).moves
+    assert planned(outlook, move_history=MoveHistory(told), at_ms=day_ms).held is HoldReason.NO_HELP
+    assert planned(outlook, move_history=MoveHistory(told), at_ms=8 * day_ms).moves
 
 
 def test_calm_forecast_hides_no_present_overload() -> None:

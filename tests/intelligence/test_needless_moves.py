@@ -10,7 +10,7 @@ import pytest
 
 from sprawl.cluster.metadata.image import BrokerImage, MetadataImage, PartitionImage, TopicImage
 from sprawl.intelligence.balancer.cluster import ClusterArrays, disk_move
-from sprawl.intelligence.balancer.move_journal import BalancerMove, make_move
+from sprawl.intelligence.balancer.move_history import BalancerMove, make_move
 from sprawl.intelligence.balancer.moves import Goal, MoveKind
 from sprawl_protocol.errors import ApiError, ErrorCode
 

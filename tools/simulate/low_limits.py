@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from typing import Any
 from unittest.mock import patch
 
-from sprawl.broker.coordinators.journal import CoordinatorJournal
+from sprawl.broker.coordinators.writer import CoordinatorWriter
 from sprawl.broker.transactions import records, state_machine
 from sprawl.features.delays import copier, copy_plan, delay_index
 from sprawl.node import node
@@ -23,16 +23,16 @@ class LowLimits:
 
     @contextmanager
     def applied(self) -> Iterator[None]:
-        begin = CoordinatorJournal.__init__
+        begin = CoordinatorWriter.__init__
 
-        def begin_small(journal: CoordinatorJournal, *arguments: Any) -> None:
+        def begin_small(journal: CoordinatorWriter, *arguments: Any) -> None:
             *others, snapshot_bytes = arguments
             begin(journal, *others, min(snapshot_bytes, self.snapshot_bytes))
 
         with (
             patch.object(state_machine, "LAST_EPOCH", self.last_epoch),
             patch.object(records, "LAST_EPOCH", self.last_epoch),
-            patch.object(CoordinatorJournal, "__init__", begin_small),
+            patch.object(CoordinatorWriter, "__init__", begin_small),
             patch.multiple(copier, _FREE_SECONDS=3.0, _MOVED_AFTER_MS=2000),
             patch.object(node, "WAL_SEGMENT_BYTES", self.snapshot_bytes),
             patch.object(copy_plan, "_SPARSE", 2),

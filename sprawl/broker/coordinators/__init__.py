@@ -6,7 +6,7 @@ kind of coordinator implements.
 
 To add a coordinator:
 
-1. Implement `CoordinatorShard`, which holds the state of one partition and receives a `CoordinatorJournal`. It decides
+1. Implement `CoordinatorShard`, which holds the state of one partition and receives a `CoordinatorWriter`. It decides
    on a request, awaits `commit(records, apply)`, and then responds.
 2. Build one `CoordinatorTopic` per broker, with the topic's settings and a factory for shards. Start it once the
    partitions are open, and pass metadata images to `image_changed`.

@@ -17,8 +17,8 @@ from itertools import count
 from typing import Final, Generic
 
 from sprawl.base.runtime.tasks import restarting
-from sprawl.broker.coordinators.journal import CoordinatorJournal, client_error
 from sprawl.broker.coordinators.shard import MakeShard, ShardT
+from sprawl.broker.coordinators.writer import CoordinatorWriter, client_error
 from sprawl.broker.internal_topics.keyed_log import KeyedLog
 from sprawl.broker.partitions.leader_proof import LeaderProof
 from sprawl_protocol.errors import ApiError, ErrorCode
@@ -263,15 +263,15 @@ class LedPartition(Generic[ShardT]):
 
     async def run(self, *, is_reload: bool) -> None:
         """Loads the partition, then serves it until cancelled. `is_reload`: an earlier run in this epoch has failed."""
-        journal = CoordinatorJournal(
+        writer = CoordinatorWriter(
             self._log, self._settings.topic, self.partition, self.epoch, self._settings.snapshot_bytes
         )
         shard: ShardT | None = None
         try:
-            shard, size = await self._load(journal, is_reload=is_reload)
+            shard, size = await self._load(writer, is_reload=is_reload)
             await shard.loaded()
             self.shard = shard
-            await journal.run(shard.snapshot, size)
+            await writer.run(shard.snapshot, size)
         finally:
             self.shard = None
             error = ApiError(
@@ -279,12 +279,12 @@ class LedPartition(Generic[ShardT]):
             )
             if shard is not None:
                 shard.end(error)
-            journal.close(error)
+            writer.close(error)
 
-    async def _load(self, journal: CoordinatorJournal, *, is_reload: bool) -> tuple[ShardT, int]:
+    async def _load(self, writer: CoordinatorWriter, *, is_reload: bool) -> tuple[ShardT, int]:
         """Returns the shard and the size of its records. Retries until the partition can be read."""
         while True:
-            shard, size, unknown, work = self._make_shard(journal), 0, 0, 0
+            shard, size, unknown, work = self._make_shard(writer), 0, 0, 0
             try:
                 if is_reload:
                     await self._log.until_committed(self.partition)  # the failed run's last appends may be in flight

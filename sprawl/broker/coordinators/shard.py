@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import Final, Protocol, TypeVar
 
-from sprawl.broker.coordinators.journal import CoordinatorJournal
+from sprawl.broker.coordinators.writer import CoordinatorWriter
 from sprawl.broker.internal_topics.keyed_log import KeyedRecord, KeyValue
 from sprawl_protocol.errors import ApiError
 
@@ -38,7 +38,7 @@ class CoordinatorShard(Protocol):
 
 
 ShardT = TypeVar("ShardT", bound=CoordinatorShard)
-MakeShard = Callable[[CoordinatorJournal], ShardT]
+MakeShard = Callable[[CoordinatorWriter], ShardT]
 
 
 CHUNK_BYTES: Final = 100_000

@@ -15,9 +15,9 @@ from uuid import UUID
 
 from sprawl.base.runtime import Runtime
 from sprawl.base.runtime.pauses import set_within
-from sprawl.broker.coordinators.journal import CoordinatorJournal
 from sprawl.broker.coordinators.led_partitions import Sweep
 from sprawl.broker.coordinators.topic import CoordinatorNode, CoordinatorTopic
+from sprawl.broker.coordinators.writer import CoordinatorWriter
 from sprawl.broker.groups.coordinator.added_partitions import RecentAdditions
 from sprawl.broker.groups.coordinator.coordinator import GroupCoordinator
 from sprawl.broker.groups.coordinator.coordinator_shard import GroupCoordinatorShard
@@ -49,8 +49,8 @@ class GroupService:
         self._additions = RecentAdditions()
         self._added = asyncio.Event()
 
-        def make_shard(journal: CoordinatorJournal) -> GroupCoordinatorShard:
-            return GroupCoordinatorShard(runtime, settings, journal, node.image, share_states, self._additions)
+        def make_shard(writer: CoordinatorWriter) -> GroupCoordinatorShard:
+            return GroupCoordinatorShard(runtime, settings, writer, node.image, share_states, self._additions)
 
         self.topic: Final = CoordinatorTopic(
             settings.topic, node, group_log, make_shard, [expiry_of_offsets(settings)], self._forget

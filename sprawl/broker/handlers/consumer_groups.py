@@ -71,7 +71,7 @@ class ConsumerGroupHandlers(ApiHandlers):
                 lambda name: may_see_topic(self._authorizer, context, name),
             )
         except ApiError as refusal:
-            self._coordinator.activity.journal.member_refused(context, request.group_id, refusal.code)
+            self._coordinator.activity.counters.member_refused(context, request.group_id, refusal.code)
             return ConsumerGroupHeartbeatResponse(error_code=int(refusal.code), error_message=refusal.message)
         self._coordinator.activity.heartbeat(request.group_id, context.connection_id, answer.member_id, beat)
         return ConsumerGroupHeartbeatResponse(

@@ -122,7 +122,7 @@ class GroupHandlers(ApiHandlers):
                 timeout_ms,
             )
         else:
-            self._coordinator.activity.journal.member_refused(context, request.group_id, answer.error)
+            self._coordinator.activity.counters.member_refused(context, request.group_id, answer.error)
         protocol_name = answer.protocol_name
         if protocol_name is None and version < _NULL_PROTOCOL_SINCE:
             protocol_name = ""
@@ -179,7 +179,7 @@ class GroupHandlers(ApiHandlers):
                 request.group_id, request.member_id, request.group_instance_id, request.generation_id
             )
         except ApiError as refusal:
-            self._coordinator.activity.journal.member_refused(context, request.group_id, refusal.code)
+            self._coordinator.activity.counters.member_refused(context, request.group_id, refusal.code)
             return HeartbeatResponse(error_code=int(refusal.code))
         return HeartbeatResponse()
 

@@ -215,7 +215,7 @@ class OffsetHandlers(ApiHandlers):
                 fitting.append(commit)
             except ApiError as refusal:
                 commit.answer.error_code = int(refusal.code)
-                self._coordinator.activity.journal.commit_refused(context, request.group_id, refusal.code)
+                self._coordinator.activity.counters.commit_refused(context, request.group_id, refusal.code)
         committer = Committer(
             request.member_id,
             request.group_instance_id,
@@ -232,7 +232,7 @@ class OffsetHandlers(ApiHandlers):
             written = self._coordinator.begin_commit(request.group_id, committer, offsets, missing)
         except ApiError as refusal:
             if not context.client_id.startswith(_TOOLS):
-                self._coordinator.activity.journal.commit_refused(context, request.group_id, refusal.code)
+                self._coordinator.activity.counters.commit_refused(context, request.group_id, refusal.code)
             _refuse(fitting, refusal)
             return response
         if moved:

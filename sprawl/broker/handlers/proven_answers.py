@@ -13,7 +13,7 @@ from functools import partial
 from typing import Any
 
 from sprawl.base.wire.dispatch import Handler, Later, Outcome, RequestContext, Settled
-from sprawl.broker.coordinators.journal import client_error
+from sprawl.broker.coordinators.writer import client_error
 from sprawl.broker.handlers.api import Api, refused
 from sprawl.broker.handlers.coordinators import Coordinators
 from sprawl.broker.handlers.served_by import Coordinated

@@ -116,7 +116,7 @@ class StreamsGroupHandlers(ApiHandlers):
             self._coordinator.activity.heartbeat(request.group_id, context.connection_id, beat.member_id, beat)
             failures = await self._create_missing(context, request.group_id, answer.missing_topics)
         except ApiError as refusal:
-            self._coordinator.activity.journal.member_refused(context, request.group_id, refusal.code)
+            self._coordinator.activity.counters.member_refused(context, request.group_id, refusal.code)
             return StreamsGroupHeartbeatResponse(error_code=int(refusal.code), error_message=refusal.message)
         return response_of(context, answer, failures)
 

@@ -113,7 +113,7 @@ class TransactionalOffsetHandlers(ApiHandlers):
         try:
             await self._coordinator.commit_in_transaction(request.group_id, committer, offsets, within, missing)
         except ApiError as refusal:
-            self._coordinator.activity.journal.commit_refused(context, request.group_id, refusal.code)
+            self._coordinator.activity.counters.commit_refused(context, request.group_id, refusal.code)
             if refusal.code is ErrorCode.COORDINATOR_LOAD_IN_PROGRESS and version < _LOADING_SINCE:
                 return ErrorCode.COORDINATOR_NOT_AVAILABLE
             if refusal.code is ErrorCode.STALE_MEMBER_EPOCH and version < _EPOCHS_SINCE:

@@ -21,7 +21,7 @@ from dataclasses import dataclass, field
 from typing import Any, Final, Generic, TypeVar
 
 from sprawl.base.contract.client_facts import ClientFactKind
-from sprawl.base.reporting.client_journal import ClientJournal
+from sprawl.base.reporting.client_counters import ClientCounters
 from sprawl.base.runtime import Clock
 from sprawl.base.wire.dispatch import Handler, Later, Outcome, Postponed, RequestContext, Settled
 from sprawl.broker.partitions.fetch_sessions import FetchSessions
@@ -49,8 +49,8 @@ _MAX_LEFT: Final = 10_000
 
 
 class RequestThrottle:
-    def __init__(self, quotas: ClientQuotas, sessions: FetchSessions, clock: Clock, journal: ClientJournal) -> None:
-        self._journal = journal
+    def __init__(self, quotas: ClientQuotas, sessions: FetchSessions, clock: Clock, counters: ClientCounters) -> None:
+        self._counters = counters
         self._quotas = quotas
         self._sessions = sessions
         self._now = clock.monotonic
@@ -126,7 +126,7 @@ class RequestThrottle:
             return response
         self._mute(context, request, wait)
         if isinstance(request, FetchRequest | ShareFetchRequest):
-            self._journal.record_request(ClientFactKind.THROTTLED, context)
+            self._counters.record_request(ClientFactKind.THROTTLED, context)
         if response is not None and hasattr(response, "throttle_time_ms"):
             response.throttle_time_ms = math.ceil(wait * 1000)
         return response

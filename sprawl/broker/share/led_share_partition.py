@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Final
 
 from sprawl.base.contract.client_facts import LONGEST_NAME, ClientFact, ClientFactKind
 from sprawl.base.contract.deliveries import WaitingRecord
-from sprawl.base.reporting.client_journal import ClientJournal
+from sprawl.base.reporting.client_counters import ClientCounters
 from sprawl.base.runtime import Clock
 from sprawl.base.runtime.turns import InThread, without_thread
 from sprawl.broker.partitions.partition import Partition
@@ -61,7 +61,7 @@ class LedSharePartition:
         settings: Callable[[], ShareSettings],
         clock: Clock,
         drop: Callable[[LedSharePartition], None],
-        journal: ClientJournal,
+        counters: ClientCounters,
     ) -> None:
         """`drop` is called if another leader or an administrator has changed the state: it must be loaded again."""
         self.key: Final = key
@@ -72,7 +72,7 @@ class LedSharePartition:
         self._settings = settings
         self._clock = clock
         self._drop = drop
-        self._journal = journal
+        self._counters = counters
         self._records: SharePartition | QueuedSharePartition | None = None
         self._state_epoch = 0
         self._stored: tuple[RecordStateBatch, ...] = ()
@@ -365,7 +365,7 @@ class LedSharePartition:
         given_up = ClientFactKind.DEAD_LETTERED if write.dead_letters else ClientFactKind.DROPPED
         for kind, count in ((ClientFactKind.RELEASED, write.released), (given_up, write.given_up)):
             if count:
-                self._journal.observe(
+                self._counters.observe(
                     ClientFact(kind, None, self.key.group_id[:LONGEST_NAME], self.partition.topic), count
                 )
 

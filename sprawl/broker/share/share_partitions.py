@@ -7,7 +7,7 @@ from math import inf
 from typing import TYPE_CHECKING, Final
 from uuid import UUID
 
-from sprawl.base.reporting.client_journal import ClientJournal
+from sprawl.base.reporting.client_counters import ClientCounters
 from sprawl.base.runtime import Clock
 from sprawl.broker.routing.router import Router
 from sprawl.broker.share.dead_letter_queue import SendLetters
@@ -39,9 +39,9 @@ class SharePartitions:
         image: Callable[[], MetadataImage],
         clock: Clock,
         max_sessions: int,
-        journal: ClientJournal,
+        counters: ClientCounters,
     ) -> None:
-        self._journal = journal
+        self._counters = counters
         self.sessions: Final = ShareSessions(max_sessions)
         self._router = router
         self._states = states
@@ -92,7 +92,7 @@ class SharePartitions:
             lambda: self.settings(key.group_id),
             self._clock,
             self._drop,
-            self._journal,
+            self._counters,
         )
         return share
 

@@ -15,10 +15,10 @@ from typing import Final, TypeVar
 from uuid import UUID
 
 from sprawl.base.runtime import Clock
-from sprawl.broker.coordinators.journal import CoordinatorJournal
 from sprawl.broker.coordinators.led_partitions import LedPartitions
 from sprawl.broker.coordinators.shard import in_chunks
 from sprawl.broker.coordinators.topic import CoordinatorNode, CoordinatorTopic
+from sprawl.broker.coordinators.writer import CoordinatorWriter
 from sprawl.broker.internal_topics.keyed_log import KeyedLog, KeyedRecord, KeyValue
 from sprawl.broker.share.partition_state import (
     UNKNOWN_OFFSET,
@@ -96,8 +96,8 @@ class ShareStateCoordinator:
 
 class ShareStateService:
     def __init__(self, clock: Clock, settings: ShareStateSettings, node: CoordinatorNode, log: KeyedLog) -> None:
-        def make_shard(journal: CoordinatorJournal) -> ShareStateShard:
-            return ShareStateShard(journal, clock.agreed_ms)
+        def make_shard(writer: CoordinatorWriter) -> ShareStateShard:
+            return ShareStateShard(writer, clock.agreed_ms)
 
         self._image = node.image
         self.topic: Final = CoordinatorTopic(settings.topic, node, log, make_shard, forget=self._forget)
@@ -117,8 +117,8 @@ class ShareStateShard:
     writes to the same share partition meanwhile.
     """
 
-    def __init__(self, journal: CoordinatorJournal, now_ms: Callable[[], int]) -> None:
-        self._journal = journal
+    def __init__(self, writer: CoordinatorWriter, now_ms: Callable[[], int]) -> None:
+        self._writer = writer
         self._now_ms = now_ms
         self._states = ShareStates()
         self._changing: Counter[SharePartitionKey] = Counter()
@@ -132,7 +132,7 @@ class ShareStateShard:
         try:
             found = decode(record.key, record.value)
         except ProtocolError as error:
-            log.error("%s: skipped a damaged record (key %r): %s", self._journal.name, record.key, error)
+            log.error("%s: skipped a damaged record (key %r): %s", self._writer.name, record.key, error)
             return False
         if found is not None:
             self._states.apply(found)
@@ -175,7 +175,7 @@ class ShareStateShard:
             await self._in_turn(key, lambda: self._states.write(key, state_epoch, update))
             return
         record = self._states.write(key, state_epoch, update)
-        await self._journal.commit([encode(record)], partial(self._states.apply, record))
+        await self._writer.commit([encode(record)], partial(self._states.apply, record))
 
     async def delete(self, key: SharePartitionKey) -> None:
         """Raises `ApiError`. A share partition without state needs no deletion."""
@@ -206,7 +206,7 @@ class ShareStateShard:
             for record in records:
                 self._states.apply(record)
 
-        await self._journal.commit_built(build, apply)
+        await self._writer.commit_built(build, apply)
 
 
 class ShareStateKey(StoredRecord, versions="0", flexible="none"):

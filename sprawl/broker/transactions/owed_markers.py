@@ -20,7 +20,7 @@ from typing import Final
 from uuid import UUID
 
 from sprawl.base.runtime.turns import in_turns
-from sprawl.broker.coordinators.journal import CoordinatorJournal
+from sprawl.broker.coordinators.writer import CoordinatorWriter
 from sprawl.broker.internal_topics.keyed_log import KeyValue
 from sprawl.broker.transactions.markers import MarkerSender, PendingMarkers
 from sprawl.broker.transactions.metadata import TransactionMetadata, TransactionPartition
@@ -36,8 +36,8 @@ _Debt = tuple[str, UUID]
 class OwedMarkers:
     """The owed markers of one `__transaction_state` partition."""
 
-    def __init__(self, journal: CoordinatorJournal, sender: MarkerSender, retry_seconds: float) -> None:
-        self._journal = journal
+    def __init__(self, writer: CoordinatorWriter, sender: MarkerSender, retry_seconds: float) -> None:
+        self._writer = writer
         self._sender = sender
         self._retry_seconds = retry_seconds
         self._decisions: dict[_Debt, TransactionMetadata] = {}
@@ -100,7 +100,7 @@ class OwedMarkers:
             del self._decisions[debt], self._markers[debt]
 
         forget = partial(self._write, debt, None, settled)
-        self._markers[debt] = PendingMarkers.of(debt[0], self._decisions[debt], self._journal.epoch, forget)
+        self._markers[debt] = PendingMarkers.of(debt[0], self._decisions[debt], self._writer.epoch, forget)
         self._sender.send(self._markers[debt])
 
     def _write(self, debt: _Debt, decision: TransactionMetadata | None, written: Callable[[], None]) -> None:
@@ -115,7 +115,7 @@ class OwedMarkers:
                 asyncio.get_running_loop().call_later(self._retry_seconds, self._write, debt, decision, written)
 
         if not self._ended:
-            self._journal.write_encoded(partial(_encoded, debt, decision), done)
+            self._writer.write_encoded(partial(_encoded, debt, decision), done)
 
 
 def _encoded(debt: _Debt, decision: TransactionMetadata | None) -> KeyValue:

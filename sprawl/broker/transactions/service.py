@@ -11,9 +11,9 @@ from collections.abc import Awaitable, Callable
 from typing import Final
 
 from sprawl.base.runtime import Clock
-from sprawl.broker.coordinators.journal import CoordinatorJournal
 from sprawl.broker.coordinators.led_partitions import Sweep
 from sprawl.broker.coordinators.topic import CoordinatorNode, CoordinatorTopic
+from sprawl.broker.coordinators.writer import CoordinatorWriter
 from sprawl.broker.internal_topics.keyed_log import KeyedLog
 from sprawl.broker.transactions.coordinator import TransactionCoordinator, TransactionSettings
 from sprawl.broker.transactions.markers import AskLeader, MarkerSender
@@ -35,9 +35,9 @@ class TransactionService:
         """`ask_leader` sends markers to the leaders of partitions."""
         self._sender = MarkerSender(node.image, ask_leader, settings.marker_retry_ms)
 
-        def make_shard(journal: CoordinatorJournal) -> TransactionShard:
+        def make_shard(writer: CoordinatorWriter) -> TransactionShard:
             return TransactionShard(
-                journal,
+                writer,
                 clock.agreed_ms,
                 take_producer_id,
                 self._sender,

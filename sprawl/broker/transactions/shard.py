@@ -19,8 +19,8 @@ from functools import partial
 from typing import Final
 
 from sprawl.base.runtime.turns import in_turns
-from sprawl.broker.coordinators.journal import CoordinatorJournal, settle
 from sprawl.broker.coordinators.shard import in_chunks
+from sprawl.broker.coordinators.writer import CoordinatorWriter, settle
 from sprawl.broker.internal_topics.keyed_log import KeyedRecord, KeyValue
 from sprawl.broker.transactions.markers import MarkerSender, PendingMarkers
 from sprawl.broker.transactions.metadata import (
@@ -51,7 +51,7 @@ _WRITTEN_AT_ONCE: Final = 100
 class TransactionShard:
     def __init__(
         self,
-        journal: CoordinatorJournal,
+        writer: CoordinatorWriter,
         now_ms: Callable[[], int],
         take_producer_id: TakeProducerId,
         sender: MarkerSender,
@@ -60,7 +60,7 @@ class TransactionShard:
     ) -> None:
         """Producer ids below `first_valid_id` are from before a recovery, which may have lost their later epochs."""
         self._first_valid_id = first_valid_id
-        self._journal = journal
+        self._writer = writer
         self._now_ms = now_ms
         self._take_producer_id = take_producer_id
         self._sender = sender
@@ -74,7 +74,7 @@ class TransactionShard:
         """Set for transactions whose successors wait for their completion."""
         self._retries: dict[str, asyncio.TimerHandle] = {}
         """Transactions with all markers whose completion could not be written."""
-        self._owed = OwedMarkers(journal, sender, retry_seconds)
+        self._owed = OwedMarkers(writer, sender, retry_seconds)
         self._ended = False
 
     # Lifecycle
@@ -85,7 +85,7 @@ class TransactionShard:
         try:
             decoded = decode(record.key, record.value)
         except ProtocolError as error:
-            log.error("%s: skipped a damaged record (key %r): %s", self._journal.name, record.key, error)
+            log.error("%s: skipped a damaged record (key %r): %s", self._writer.name, record.key, error)
             return False
         if decoded is None:
             return False
@@ -135,7 +135,7 @@ class TransactionShard:
         self, transactional_id: str, timeout_ms: int, claimed: ProducerIdentity | None
     ) -> ProducerIdentity:
         """Returns the identity for the next transaction. Raises `ApiError`."""
-        self._journal.check_room()
+        self._writer.check_room()
         fresh_id = await self._fresh_id(self._machines.get(transactional_id))
         machine = self._machines.setdefault(transactional_id, TransactionStateMachine())
         metadata = machine.init_producer_id(timeout_ms, claimed, fresh_id, self._now_ms())
@@ -157,7 +157,7 @@ class TransactionShard:
         may_wait: bool,
     ) -> None:
         """Raises `ApiError` if the partitions do not belong to the transaction afterwards."""
-        self._journal.check_room()
+        self._writer.check_room()
         if may_wait:
             await self._until_complete(transactional_id)
         machine = self._known(transactional_id)
@@ -176,7 +176,7 @@ class TransactionShard:
         self, transactional_id: str, identity: ProducerIdentity, protocol: TransactionProtocol, *, commit: bool
     ) -> ProducerIdentity:
         """Returns the identity for the next transaction, once the decision is committed. Raises `ApiError`."""
-        self._journal.check_room()
+        self._writer.check_room()
         fresh_id = await self._fresh_id(self._known(transactional_id))
         machine = self._known(transactional_id)
         metadata = machine.end(identity, commit=commit, protocol=protocol, fresh_id=fresh_id, now_ms=self._now_ms())
@@ -264,7 +264,7 @@ class TransactionShard:
                 del self._machines[transactional_id]
             settle(written, error)
 
-        self._journal.write_encoded(partial(encode, TransactionRecord(transactional_id, metadata)), done)
+        self._writer.write_encoded(partial(encode, TransactionRecord(transactional_id, metadata)), done)
         return written
 
     def _follow_up(self, transactional_id: str, metadata: TransactionMetadata | None) -> None:
@@ -285,7 +285,7 @@ class TransactionShard:
         not_owed = frozenset(partition for partition in targets if not self._owed.covers(transactional_id, partition))
         decision = replace(metadata, partitions=not_owed)
         complete = partial(self._complete, transactional_id)
-        markers = PendingMarkers.of(transactional_id, decision, self._journal.epoch, complete)
+        markers = PendingMarkers.of(transactional_id, decision, self._writer.epoch, complete)
         markers.owe = partial(self._owed.owe, markers, decision)
         self._markers[transactional_id] = markers
         self._sender.send(markers)

@@ -36,7 +36,7 @@ log = logging.getLogger("sprawl.quorum.settings")
 
 LEADERSHIP_SETTINGS: Final = frozenset({"min.insync.replicas", "unclean.leader.election.enable"})
 """The settings that `leadership_rules` depend on. They have the same names on brokers and on topics."""
-JOURNALS: Final = frozenset({"__consumer_offsets", "__transaction_state", "__share_group_state", TIER_TOPIC})
+COORDINATOR_TOPICS: Final = frozenset({"__consumer_offsets", "__transaction_state", "__share_group_state", TIER_TOPIC})
 _DEFAULTS: Final = TopicConfig()
 
 
@@ -146,7 +146,7 @@ def obeyed(topic: str, config: TopicConfig) -> TopicConfig:
     lies before it. Every other internal topic holds history, and retention deletes it. Retention never deletes
     schemas, although a client may have created their topic with the default settings.
     """
-    if topic in JOURNALS:
+    if topic in COORDINATOR_TOPICS:
         largest = max(config.max_message_bytes, _DEFAULTS.max_message_bytes)
         return replace(config, max_message_bytes=largest, **_FIXED_ATTRIBUTES)
     if topic == SCHEMAS_TOPIC:
@@ -167,7 +167,7 @@ def while_unconfirmed(config: TopicConfig, own: OwnTopicSettings, broker: Broker
 
 def obeys(topic: str, name: str) -> bool:
     """Returns True if the topic's logs obey a setting. A setting that they ignore is still stored and described."""
-    return name not in _RETENTION if topic == SCHEMAS_TOPIC else topic not in JOURNALS or name not in _FIXED
+    return name not in _RETENTION if topic == SCHEMAS_TOPIC else topic not in COORDINATOR_TOPICS or name not in _FIXED
 
 
 def check_client_may_write(topic: str) -> None:

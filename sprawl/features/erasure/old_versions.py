@@ -17,7 +17,7 @@ from sprawl.base.objects.contract import OldVersion
 from sprawl.base.objects.errors import AccessDenied, Archived, NotFound, Unsupported
 from sprawl.base.objects.store import ObjectStore
 from sprawl.base.objects.streaming import list_old_versions, stream_version
-from sprawl.broker.diskless.objects import ROOT as JOURNALS
+from sprawl.broker.diskless.objects import ROOT as COORDINATOR_TOPICS
 from sprawl.broker.diskless.objects import BadJournalObject, JournalHeader, number_in
 from sprawl.broker.tiers.bucket.bucket import TierBucket
 from sprawl.broker.tiers.catalog.segments import LOG, partition_prefix
@@ -114,4 +114,4 @@ async def search_journal_versions(findings: KeyFindings, store: ObjectStore, top
                 return True
         return False
 
-    await search_versions(findings, store, JOURNALS, lambda name: number_in(name) is not None, has_value)
+    await search_versions(findings, store, COORDINATOR_TOPICS, lambda name: number_in(name) is not None, has_value)

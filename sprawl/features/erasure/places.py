@@ -17,7 +17,7 @@ from sprawl.base.contract.stored_keys import StoragePlace
 from sprawl.base.objects.store import ObjectStore
 from sprawl.base.objects.streaming import list_all, stream
 from sprawl.base.runtime import Buffer, FileSystem, Runtime
-from sprawl.broker.diskless.objects import ROOT as JOURNALS
+from sprawl.broker.diskless.objects import ROOT as COORDINATOR_TOPICS
 from sprawl.broker.diskless.objects import JournalHeader, number_in
 from sprawl.broker.tiers.bucket.trash import trashed_names
 from sprawl.broker.tiers.catalog.segments import LOG, partition_prefix
@@ -101,7 +101,7 @@ async def search_bucket(
 
 
 async def search_journals(findings: KeyFindings, store: ObjectStore, topic_id: UUID) -> None:
-    names = [listed.key async for listed in list_all(store, JOURNALS) if number_in(listed.key) is not None]
+    names = [listed.key async for listed in list_all(store, COORDINATOR_TOPICS) if number_in(listed.key) is not None]
 
     async def listing() -> list[str]:
         return names  # later objects have only later records

@@ -2,6 +2,6 @@
 
 It reads the metadata image, the load outlook and the disks. It has the controller move leaders and replicas. Each move
 becomes an event with its reason, the expected load and later the actual load. `survey` converts the cluster to numbers,
-`policy` decides, and `move_journal` remembers earlier moves. `service` runs the loop, and `orders` handles the requests
+`policy` decides, and `move_history` remembers earlier moves. `service` runs the loop, and `orders` handles the requests
 of operators.
 """

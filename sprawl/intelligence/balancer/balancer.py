@@ -15,7 +15,7 @@ import numpy as np
 
 from sprawl.cluster.metadata.image import TopicIdPartition
 from sprawl.intelligence.balancer.cluster import NOBODY
-from sprawl.intelligence.balancer.move_journal import BalancerMove, MoveForecast, MoveJournal
+from sprawl.intelligence.balancer.move_history import BalancerMove, MoveForecast, MoveHistory
 from sprawl.intelligence.balancer.moves import BalancePlan, Goal, HoldReason, MoveKind, PlannedMove
 from sprawl.intelligence.balancer.policy import BalancingPolicy, PolicySettings
 from sprawl.intelligence.balancer.remedies import remedy_for
@@ -47,9 +47,9 @@ class Proposal:
 
 
 class Balancer:
-    def __init__(self, step_seconds: float, journal: MoveJournal, settings: PolicySettings | None = None) -> None:
+    def __init__(self, step_seconds: float, move_history: MoveHistory, settings: PolicySettings | None = None) -> None:
         """`step_seconds` is the time between two regular evaluations."""
-        self.journal = journal
+        self.move_history = move_history
         self._balancer = BalancingPolicy(HORIZON_MINUTES, max(1, round(step_seconds)), settings or PolicySettings())
         self._partitions: tuple[TopicIdPartition, ...] = ()
 
@@ -92,22 +92,22 @@ class Balancer:
                 undoes=each.id,
                 came=None,
             )
-            for each in self.journal.last()
+            for each in self.move_history.last()
         ]
 
     def outcomes(self, now_ms: int, survey: ClusterSurvey) -> Iterator[tuple[BalancerMove, tuple[float, float]]]:
         """Yields the moves whose forecast is due, each with the actual load of its nodes."""
-        for each in self.journal.due(now_ms):
+        for each in self.move_history.due(now_ms):
             used = survey.used(each.goal)
             if each.source in used and each.target in used:
                 came = used[each.source], used[each.target]
-                self.journal.came(each.id, came)
+                self.move_history.came(each.id, came)
                 yield each, came
 
     def _recent(self, now_ms: int, survey: ClusterSurvey) -> Iterator[tuple[float, PlannedMove]]:
         number = {name: at for at, name in enumerate(survey.names)}
         nodes = {id_: at for at, id_ in enumerate(survey.nodes)}
-        for each in self.journal:
+        for each in self.move_history:
             at = number.get((each.topic, each.partition))
             if at is not None and now_ms - each.time_ms < _REMEMBERED_MS and {each.source, each.target} <= nodes.keys():
                 yield each.time_ms / 1000, PlannedMove(each.what, at, nodes[each.source], nodes[each.target], each.goal)
@@ -116,15 +116,15 @@ class Balancer:
         """Bars all partitions of the topic on that node, because their moves would do the same harm."""
         barred = {
             (move.topic, move.source)
-            for move in self.journal
-            if move.plan in self.journal.harmful and now_ms - move.time_ms < _BARRED_MS
+            for move in self.move_history
+            if move.plan in self.move_history.harmful and now_ms - move.time_ms < _BARRED_MS
         }
         leaders = (survey.nodes[at] for at in survey.cluster.leader.tolist())
         return np.array([(topic, node) in barred for (topic, _), node in zip(survey.names, leaders, strict=True)], bool)
 
     def _id(self, survey: ClusterSurvey, moves: list[PlannedMove]) -> str:
         """Returns an id that changes after every move, so that no two moves share one."""
-        last = next((each.id for each in reversed(list(self.journal))), "")
+        last = next((each.id for each in reversed(list(self.move_history))), "")
         said = [(*survey.names[each.partition], each.what.value, survey.nodes[each.target]) for each in moves]
         return f"{crc32(repr((last, said)).encode()):08x}"
 

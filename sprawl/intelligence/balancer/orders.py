@@ -20,7 +20,7 @@ from sprawl.base.contract.calls import NoQuery
 from sprawl.base.security.access import CLUSTER, Authorizer, Operation, Requester, check_access
 
 if TYPE_CHECKING:
-    from sprawl.intelligence.balancer.move_journal import BalancerMove
+    from sprawl.intelligence.balancer.move_history import BalancerMove
     from sprawl.intelligence.balancer.service import BalancerService, Evaluation, PlanResult
     from sprawl.intelligence.scaling.service import ScalingService
 

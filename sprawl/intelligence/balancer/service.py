@@ -37,7 +37,7 @@ from sprawl_protocol.errors import ApiError, ErrorCode
 
 if TYPE_CHECKING:  # imported later, because other nodes need neither these modules nor NumPy
     from sprawl.intelligence.balancer.balancer import Balancer, Proposal
-    from sprawl.intelligence.balancer.move_journal import BalancerMove
+    from sprawl.intelligence.balancer.move_history import BalancerMove
     from sprawl.intelligence.balancer.projection import Outlook
     from sprawl.intelligence.balancer.survey import ClusterSurvey, NodeFacts
 
@@ -151,7 +151,7 @@ class BalancerService:
         """Returns True if a replica of the plan that is being checked is not complete yet."""
         if self._balancer is None or self._watch.checked_plan is None:
             return False
-        moves = self._balancer.journal.last()
+        moves = self._balancer.move_history.last()
         topics = self._quorum.image.topics
         return any(
             Move.of(partition).under_way
@@ -161,7 +161,7 @@ class BalancerService:
         )
 
     async def _judge(self, verdict: PlanVerdict) -> None:
-        from sprawl.intelligence.balancer.move_journal import CHECKED
+        from sprawl.intelligence.balancer.move_history import CHECKED
 
         balancer = await self._of_this_term()
         reverts = verdict.has_harmed and self.mode is BalancerMode.AUTO and not self.paused
@@ -176,7 +176,7 @@ class BalancerService:
             after_ms=round(verdict.after.latency_ms, 1),
         )
         if verdict.has_harmed:
-            balancer.journal.harmful.add(verdict.plan)
+            balancer.move_history.harmful.add(verdict.plan)
         if reverts:
             await self._make(balancer.back(self._runtime.clock.wall_ms(), f"taken back: {verdict.text}"))
 
@@ -230,7 +230,7 @@ class BalancerService:
     async def history(self) -> list[BalancerMove]:
         """Returns all known moves, oldest first. Raises `ApiError`, `ClientError`."""
         async with self._busy:
-            return list((await self._of_this_term()).journal)
+            return list((await self._of_this_term()).move_history)
 
     # -- evaluation and moves -------------------------------------------------------------------------------------
 
@@ -239,10 +239,10 @@ class BalancerService:
         if self._balancer is None:
             await import_in_thread(self._runtime.in_thread, "sprawl.intelligence.balancer.balancer")
             from sprawl.intelligence.balancer.balancer import Balancer  # with NumPy, which takes 250 ms
-            from sprawl.intelligence.balancer.move_journal import MoveJournal
+            from sprawl.intelligence.balancer.move_history import MoveHistory
 
-            journal = MoveJournal(await self._events.past(_PAST))
-            self._balancer = Balancer(self._settings.static.sprawl_balancer_interval_ms / 1000, journal)
+            move_history = MoveHistory(await self._events.past(_PAST))
+            self._balancer = Balancer(self._settings.static.sprawl_balancer_interval_ms / 1000, move_history)
         return self._balancer
 
     async def _evaluate(self, *, step: bool) -> Evaluation:
@@ -274,7 +274,7 @@ class BalancerService:
 
     async def _make(self, moves: Iterable[BalancerMove]) -> PlanResult:
         """Carries out moves and withdraws the present plan, because the cluster has changed."""
-        from sprawl.intelligence.balancer.move_journal import make_move
+        from sprawl.intelligence.balancer.move_history import make_move
 
         balancer, done = await self._of_this_term(), PlanResult()
         for move in moves:
@@ -285,7 +285,7 @@ class BalancerService:
                 log.warning("%s: move refused, rest of the plan dropped: %s", move.subject, refusal)
                 done.refused = str(refusal)
                 break
-            balancer.journal.add(made)
+            balancer.move_history.add(made)
             done.made.append(made)
         if done.made:
             self._watch.moved(
@@ -296,7 +296,7 @@ class BalancerService:
         return done
 
     def _record_outcomes(self, poll: Evaluation) -> None:
-        from sprawl.intelligence.balancer.move_journal import OUTCOME, outcome_in_words
+        from sprawl.intelligence.balancer.move_history import OUTCOME, outcome_in_words
 
         assert self._balancer is not None, "the evaluation has created it"
         for made, used in self._balancer.outcomes(poll.time_ms, poll.survey):

@@ -13,7 +13,7 @@ from sprawl.base.config.groups import MAX_DELAY
 from sprawl.base.contract.client_facts import CLIENT_FACTS, ClientFactsQuery, ClientName, NodeClientFacts
 from sprawl.base.contract.diagnosis import Level
 from sprawl.base.contract.verdicts import GroupMemberChange, Verdict
-from sprawl.base.reporting.client_journal import ClientJournal
+from sprawl.base.reporting.client_counters import ClientCounters
 from sprawl.base.reporting.metrics import Registry
 from sprawl.base.runtime import Clock
 from sprawl.base.runtime.turns import in_turns
@@ -53,7 +53,7 @@ class GroupHealth:
         events: EventLog,
         *,
         calls: NodeCalls,
-        journal: ClientJournal,
+        counters: ClientCounters,
         age_of: Callable[[str, int, int], float],
         max_delay_ms: int,
     ) -> None:
@@ -74,7 +74,7 @@ class GroupHealth:
         self._last_facts: dict[str, GroupFacts] = {}
         self.verdicts: Sequence[Verdict] = ()
         self.wanted_keys: Set[tuple[str, int]] = frozenset()
-        coordinator.activity.watch(clock.monotonic, journal)
+        coordinator.activity.watch(clock.monotonic, counters)
         registry.table(
             "sprawl_consumergroup_consumers_wanted",
             "Members that the group needs for its arrivals and its backlog, once a member has been busy.",
@@ -226,7 +226,7 @@ class GroupHealth:
             limit_seconds=None if limit_ms < 0 else limit_ms / 1000,
             has_own_limit=MAX_DELAY in own.values,
             committers=committers,
-            journal=self._clients.journal(name, clients),
+            counters=self._clients.counters(name, clients),
             positions=self._clients.positions(self._fetched_topics.get(name, ()), clients),
             age_of=self._age_of,
             expiries=dict(self._coordinator.shard_of(name).expiries(name)) if is_behind else {},

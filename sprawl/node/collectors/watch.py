@@ -157,7 +157,7 @@ class Watch:
             clock,
             services.metadata.events,
             calls=services.metadata.calls,
-            journal=services.metadata.client_journal,
+            counters=services.metadata.client_counters,
             age_of=self.lag.age_of,
             max_delay_ms=services.config.sprawl_group_max_delay_ms,
         )

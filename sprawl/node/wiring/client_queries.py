@@ -42,7 +42,7 @@ class ClientQueries:
         )
         load = self._history.load
         return NodeClientFacts(
-            self._metadata.client_journal.facts(),
+            self._metadata.client_counters.facts(),
             [position async for position in in_turns(islice(positions, _MAX_POSITIONS))],
             load is not None and is_overloaded(load),
         )

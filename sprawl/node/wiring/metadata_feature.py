@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any, Protocol
 from sprawl.base.config.broker import BrokerConfig
 from sprawl.base.contract.client_facts import ClientFactKind
 from sprawl.base.contract.nodes import HANDOVER, RESERVE_NODE_IDS, HandedPartitions, WantedNodeIds
-from sprawl.base.reporting.client_journal import ClientJournal
+from sprawl.base.reporting.client_counters import ClientCounters
 from sprawl.base.security.access import AllowAll, Authorizer, Operation, Requester, Resource, ResourceType
 from sprawl.base.security.authorizer import AclAuthorizer, is_super_user
 from sprawl.base.wire.dispatch import RequestContext
@@ -80,7 +80,7 @@ class MetadataFeature(NodeFeature):
         )
         self.audit = Audit(self.events, runtime.clock)
         quorum.witness(self.events.witness)
-        self.client_journal = ClientJournal(node.runtime.clock.monotonic)
+        self.client_counters = ClientCounters(node.runtime.clock.monotonic)
         self.authorizer = self._authorizer()
         self.old_rights = OldRights(partial(is_super_user, config.super_principals))
 
@@ -138,9 +138,9 @@ class MetadataFeature(NodeFeature):
         self.audit.denied(requester, operation, resource)
         if isinstance(requester, RequestContext) and operation in (Operation.READ, Operation.DESCRIBE):
             if resource.type is ResourceType.TOPIC:
-                self.client_journal.record_request(ClientFactKind.DENIED, requester, topic=resource.name)
+                self.client_counters.record_request(ClientFactKind.DENIED, requester, topic=resource.name)
             elif resource.type is ResourceType.GROUP:
-                self.client_journal.record_request(ClientFactKind.DENIED, requester, group=resource.name)
+                self.client_counters.record_request(ClientFactKind.DENIED, requester, group=resource.name)
 
     def tasks(self) -> Mapping[str, Coroutine[Any, Any, None]]:
         return {"events": self.events.run()}

@@ -65,7 +65,7 @@ class QuotasFeature(NodeFeature):
         """Lets requests pass without measurement as long as the cluster has no quotas."""
         node = self._node
         throttle = RequestThrottle(
-            self.client_quotas, self._records.fetch_sessions, node.runtime.clock, self._metadata.client_journal
+            self.client_quotas, self._records.fetch_sessions, node.runtime.clock, self._metadata.client_counters
         )
 
         def changed(before: MetadataImage | None, after: MetadataImage) -> None:

@@ -70,7 +70,7 @@ class SharesFeature(NodeFeature):
             node.image,
             clock,
             config.group_share_max_share_sessions,
-            metadata.client_journal,
+            metadata.client_counters,
         )
         metadata.endpoints.isolation.on_doubt(self.partitions.doubt_began)
         self.fetch = ShareFetchHandlers(

@@ -239,8 +239,8 @@ class Coordinating:
         self.led = unguarded.led_partitions(
             settings.topic,
             self.log,
-            lambda journal: GroupCoordinatorShard(
-                cast(Runtime, self.runtime), settings, journal, lambda: self.image, states or self.share_states
+            lambda writer: GroupCoordinatorShard(
+                cast(Runtime, self.runtime), settings, writer, lambda: self.image, states or self.share_states
             ),
             lambda: 1,
             [expiry_of_offsets(settings)],

@@ -232,7 +232,7 @@ def test_snapshots_rebalances_and_restarts_lose_no_pending_offset() -> None:
 MISTAKES = (
     Mutant(
         "pending-offsets-trimmed-by-a-snapshot",
-        "sprawl.broker.coordinators.journal:CoordinatorJournal._begin_snapshot",
+        "sprawl.broker.coordinators.writer:CoordinatorWriter._begin_snapshot",
         "min(open_since, self._log.end_offset(self.partition))",
         "self._log.end_offset(self.partition)",
     ),

@@ -12,7 +12,7 @@ from uuid import UUID
 
 import pytest
 
-from sprawl.base.reporting.client_journal import ClientJournal
+from sprawl.base.reporting.client_counters import ClientCounters
 from sprawl.base.security.access import ANONYMOUS, AllowAll
 from sprawl.base.wire.dispatch import RequestContext
 from sprawl.base.wire.memory import AnswerMemory
@@ -93,7 +93,7 @@ class Shared:
             lambda: self.image,
             clock,
             10,
-            ClientJournal(float),
+            ClientCounters(float),
         )
         self.old_rights = OldRights(lambda _: False)
         self.handlers = ShareFetchHandlers(

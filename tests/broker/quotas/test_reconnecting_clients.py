@@ -7,7 +7,7 @@ from typing import Any, cast
 
 import pytest
 
-from sprawl.base.reporting.client_journal import ClientJournal
+from sprawl.base.reporting.client_counters import ClientCounters
 from sprawl.base.security.access import Principal
 from sprawl.base.wire.dispatch import Postponed, RequestContext
 from sprawl.broker.partitions.fetch_sessions import FetchSessions
@@ -26,7 +26,7 @@ class Clients:
         quotas = ClientQuotas(Windows(), Windows())
         quotas.update({frozenset({("client-id", "app")}): {QuotaKey.PRODUCED_BYTES: 100.0}})
         self.throttle = RequestThrottle(
-            quotas, FetchSessions(1, 60.0, random.Random(1)), cast(Any, self), ClientJournal(float)
+            quotas, FetchSessions(1, 60.0, random.Random(1)), cast(Any, self), ClientCounters(float)
         )
 
     def monotonic(self) -> float:

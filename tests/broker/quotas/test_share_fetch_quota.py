@@ -6,7 +6,7 @@ import random
 from typing import Any, cast
 
 from sprawl.base.contract.client_facts import ClientFactKind
-from sprawl.base.reporting.client_journal import ClientJournal
+from sprawl.base.reporting.client_counters import ClientCounters
 from sprawl.base.security.access import Principal
 from sprawl.base.wire.dispatch import RequestContext
 from sprawl.broker.partitions.fetch_sessions import FetchSessions
@@ -28,8 +28,8 @@ class Clock:
 def test_a_member_over_its_quota_keeps_its_records_and_gets_no_others() -> None:
     clock, quotas = Clock(), ClientQuotas(Windows(), Windows())
     quotas.update({frozenset({("user", "alice")}): {QuotaKey.FETCHED_BYTES: 100.0}})
-    journal = ClientJournal(clock.monotonic)
-    throttle = RequestThrottle(quotas, FetchSessions(1, 60.0, random.Random(1)), cast(Any, clock), journal)
+    counters = ClientCounters(clock.monotonic)
+    throttle = RequestThrottle(quotas, FetchSessions(1, 60.0, random.Random(1)), cast(Any, clock), counters)
     context = RequestContext(2, "app", "", Principal("User", "alice"), "PLAINTEXT", 1)
 
     def fetch() -> ShareFetchResponse:
@@ -50,6 +50,6 @@ def test_a_member_over_its_quota_keeps_its_records_and_gets_no_others() -> None:
     over = fetch()
     assert (size(over), over.throttle_time_ms > 0, context.mute_seconds > 0) == (1000, True, True)
     assert size(fetch()) == 0
-    assert [(entry.fact.kind, entry.count) for entry in journal.facts()] == [(ClientFactKind.THROTTLED, 2)]
+    assert [(entry.fact.kind, entry.count) for entry in counters.facts()] == [(ClientFactKind.THROTTLED, 2)]
     clock.now = 30.0
     assert size(fetch()) == 1000

@@ -46,7 +46,7 @@ class ShareStates:
         """Returns the seconds until an answer arrives."""
         clock = FakeClock()
         self.led = unguarded.led_partitions(
-            chosen.topic, self.log, lambda journal: ShareStateShard(journal, clock.wall_ms), lambda: 1
+            chosen.topic, self.log, lambda writer: ShareStateShard(writer, clock.wall_ms), lambda: 1
         )
         self.coordinator = ShareStateCoordinator(self.led, lambda: self.image, chosen.write_timeout_ms)
         self._routes = ShareStateHandlers(self.coordinator, AllowAll()).routes()

@@ -109,7 +109,7 @@ class TransactionCoordinating:
         self.led = unguarded.led_partitions(
             settings.topic,
             self.log,
-            lambda journal: TransactionShard(journal, self.clock.wall_ms, self._take_id, self.sender, 0.05, 0),
+            lambda writer: TransactionShard(writer, self.clock.wall_ms, self._take_id, self.sender, 0.05, 0),
             lambda: 1,
             sweeps_of(settings),
             clock_in_doubt=lambda: self.clock_in_doubt,

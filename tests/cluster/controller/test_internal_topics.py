@@ -6,7 +6,7 @@ import pytest
 
 from sprawl.base.config.topics import TopicConfig
 from sprawl.cluster.metadata.image import EVENTS_TOPIC, INTERNAL_TOPICS, LOAD_TOPIC
-from sprawl.cluster.metadata.settings import JOURNALS, obeyed, obeys
+from sprawl.cluster.metadata.settings import COORDINATOR_TOPICS, obeyed, obeys
 
 HARMFUL = {
     "retention.ms": "1",
@@ -20,7 +20,7 @@ HARMFUL = {
 }
 
 
-@pytest.mark.parametrize("topic", sorted(JOURNALS))
+@pytest.mark.parametrize("topic", sorted(COORDINATOR_TOPICS))
 @pytest.mark.parametrize("policy", ["delete", "compact", "compact,delete", ""])
 def test_nothing_but_its_writer_deletes_from_a_journal(topic: str, policy: str) -> None:
     config = obeyed(topic, TopicConfig.of({"cleanup.policy": policy, "segment.bytes": "1048576", **HARMFUL}))
@@ -39,4 +39,4 @@ def test_other_topics_obey_all_their_settings() -> None:
     config = TopicConfig.of({"cleanup.policy": "compact", **HARMFUL})
     assert obeyed("orders", config) is config
     assert all(obeys("orders", name) for name in HARMFUL)
-    assert {topic for topic in INTERNAL_TOPICS if not obeys(topic, "retention.ms")} == JOURNALS
+    assert {topic for topic in INTERNAL_TOPICS if not obeys(topic, "retention.ms")} == COORDINATOR_TOPICS

@@ -34,7 +34,7 @@ async def test_denials_and_refused_commits_are_noted(tmp_path: Path) -> None:
             await api.world.commit("billing", "orders", 3)
         await deny(api, "topic", "orders", "read")
         await fetch(api, 2)
-        facts = [entry.fact for entry in api.world.built[0].metadata.client_journal.facts()]
+        facts = [entry.fact for entry in api.world.built[0].metadata.client_counters.facts()]
         assert [(fact.kind, fact.group, fact.topic) for fact in facts] == [
             (ClientFactKind.COMMIT_REFUSED, "billing", ""),
             (ClientFactKind.DENIED, "", "orders"),

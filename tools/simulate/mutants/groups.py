@@ -49,12 +49,12 @@ MUTANTS: Final = (
     ),
     Mutant(
         "offset-commit-before-replication",
-        "sprawl.broker.coordinators.journal:CoordinatorJournal._write_next",
+        "sprawl.broker.coordinators.writer:CoordinatorWriter._write_next",
         "await append.commit.wait()",
         "pass",
         also=Mutant(
             "",
-            "sprawl.broker.coordinators.journal:CoordinatorJournal._append_at_once",
+            "sprawl.broker.coordinators.writer:CoordinatorWriter._append_at_once",
             "if commit.settled and",
             "if True or",
         ),

@@ -120,7 +120,7 @@ MUTANTS: Final = (
     ),
     Mutant(
         "offsets-of-open-transactions-trimmed",
-        "sprawl.broker.coordinators.journal:CoordinatorJournal._begin_snapshot",
+        "sprawl.broker.coordinators.writer:CoordinatorWriter._begin_snapshot",
         "min(open_since, self._log.end_offset(self.partition))",
         "self._log.end_offset(self.partition)",
         kinds=OF_COORDINATORS,

@@ -14,7 +14,7 @@ from functools import partial
 from typing import Any, Final, TypeVar
 
 from sprawl.base.runtime import Runtime
-from sprawl.broker.coordinators.journal import CoordinatorJournal
+from sprawl.broker.coordinators.writer import CoordinatorWriter
 from sprawl.broker.groups.classic.classic import ClassicGroup
 from sprawl.broker.groups.consumer.group import ConsumerGroup
 from sprawl.broker.groups.consumer.members import JOINING, ConsumerHeartbeat, HeartbeatAnswer
@@ -53,14 +53,14 @@ class ConsumerGroupShell(HeartbeatGroups[ConsumerGroup]):
         self,
         runtime: Runtime,
         shard: Shard,
-        journal: CoordinatorJournal,
+        writer: CoordinatorWriter,
         image: Callable[[], MetadataImage],
         give_way: Callable[[str], None],
         succeed: Callable[[str, ClassicSuccessor], None],
         migration: GroupMigration,
     ) -> None:
         """`succeed` begins a classic group that takes the place of a consumer group."""
-        super().__init__(runtime, shard, journal, image, give_way)
+        super().__init__(runtime, shard, writer, image, give_way)
         self._succeed = succeed
         self._migration = migration
         self._matching = GroupTasks("matching topics")

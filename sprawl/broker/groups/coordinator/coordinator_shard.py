@@ -20,7 +20,7 @@ from uuid import UUID
 from sprawl.base.contract.fields import with_fields
 from sprawl.base.runtime import Runtime
 from sprawl.base.runtime.turns import in_turns
-from sprawl.broker.coordinators.journal import CoordinatorJournal
+from sprawl.broker.coordinators.writer import CoordinatorWriter
 from sprawl.broker.groups.classic.classic import ClassicGroup
 from sprawl.broker.groups.consumer.group import ConsumerGroup
 from sprawl.broker.groups.coordinator.added_partitions import RecentAdditions, StartPositions
@@ -115,14 +115,14 @@ class GroupCoordinatorShard:
         self,
         runtime: Runtime,
         settings: GroupSettings,
-        journal: CoordinatorJournal,
+        writer: CoordinatorWriter,
         image: Callable[[], MetadataImage],
         share_states: ShareCoordinators,
         additions: RecentAdditions | None = None,
     ) -> None:
         self._runtime = runtime
         self._settings = settings
-        self._journal = journal
+        self._writer = writer
         self._image = image
         self._shard = Shard(settings)
         self._starts = StartPositions(self._shard, additions or RecentAdditions())
@@ -139,14 +139,14 @@ class GroupCoordinatorShard:
         )
         migration = GroupMigration(settings.migration_policy, settings.consumers.max_size, settings.limits.max_size)
         self.consumers: Final = ConsumerGroupShell(
-            runtime, self._shard, journal, image, self.give_way, self.succeed, migration
+            runtime, self._shard, writer, image, self.give_way, self.succeed, migration
         )
         """Serves the groups of the consumer protocol (KIP-848)."""
         self.shares: Final = ShareGroupShell(
-            runtime, self._shard, journal, image, self.give_way, share_states, self.pauses.is_created_in_pause
+            runtime, self._shard, writer, image, self.give_way, share_states, self.pauses.is_created_in_pause
         )
         """Serves the share groups (KIP-932)."""
-        self.streams: Final = StreamsGroupShell(runtime, self._shard, journal, image, self.give_way)
+        self.streams: Final = StreamsGroupShell(runtime, self._shard, writer, image, self.give_way)
         """Serves the streams groups (KIP-1071)."""
         self._ended = False
         self._tickets: dict[Ticket, tuple[ClassicGroup, asyncio.Future[Answer]]] = {}
@@ -203,7 +203,7 @@ class GroupCoordinatorShard:
         self._timers.stop()
         for group in dict.fromkeys(group for group, _ in self._tickets.values()):
             self._carry_out(group, group.end(error.code, error.message, self._now()))
-        self._journal.close(error)
+        self._writer.close(error)
         self.consumers.end()
         self.shares.end()
         self.streams.end()
@@ -282,7 +282,7 @@ class GroupCoordinatorShard:
         self, group_id: str, committer: Committer, offsets: Offsets, transaction: OffsetTransaction, missing: ErrorCode
     ) -> None:
         """Adds offsets to a producer's transaction: all or none. Raises `ApiError`."""
-        await self._journal.verify(transaction.transactional_id, transaction.producer, transaction.support)
+        await self._writer.verify(transaction.transactional_id, transaction.producer, transaction.support)
         records: list[GroupsRecord] = []
 
         def build() -> list[KeyValue]:
@@ -305,8 +305,8 @@ class GroupCoordinatorShard:
         if self.consumers.is_changing(group_id) or self.streams.is_changing(group_id) or group_id in self._shard.pauses:
             # A change may fence this member, and give its partitions to one that then reads the offsets. In a pause,
             # the offsets may be about to move.
-            return self._journal.put_built(build, apply, producer)
-        return self._journal.put(build(), apply, producer)
+            return self._writer.put_built(build, apply, producer)
+        return self._writer.put(build(), apply, producer)
 
     def _check_commit(
         self, group_id: str, committer: Committer, offsets: Offsets, missing: ErrorCode, *, transactional: bool
@@ -357,7 +357,7 @@ class GroupCoordinatorShard:
                 self._shard.end_transaction(end.producer.producer_id, commit=end.commit)
             written.settle(None if error is None else leader_error(error))
 
-        self._journal.end_transaction(end, done)
+        self._writer.end_transaction(end, done)
         return written
 
     def pending_offsets(self, group_id: str) -> Set[TopicNamePartition]:
@@ -380,7 +380,7 @@ class GroupCoordinatorShard:
         if isinstance(group, ConsumerGroup | StreamsGroup) and reader is not None:
             group.check_fetch(reader.member_id, reader.epoch)
         if stable:
-            await self.in_time(self._journal.commit((), partial(self._apply, ())))
+            await self.in_time(self._writer.commit((), partial(self._apply, ())))
         await self._bring_in_line(group_id)
         if reader is None:
             return self._shard.offsets(group_id)
@@ -404,7 +404,7 @@ class GroupCoordinatorShard:
         remaining = iter(ends.items())
         while batch := dict(islice(remaining, STARTS_PER_WRITE)):
             records: list[GroupsRecord] = []
-            self._journal.put_built(partial(build, batch, records), partial(self._apply, records))
+            self._writer.put_built(partial(build, batch, records), partial(self._apply, records))
 
     async def start_added_partitions(self) -> None:
         """Writes the positions of all groups in partitions that were added lately. Raises `ApiError`."""
@@ -480,7 +480,7 @@ class GroupCoordinatorShard:
             records.extend(record for record in histories if record.group_id in self._shard.groups)
             return [encode(record) for record in records]
 
-        self._journal.put_built(build, partial(self._apply, records))
+        self._writer.put_built(build, partial(self._apply, records))
 
     # Administration
 
@@ -573,7 +573,7 @@ class GroupCoordinatorShard:
                 future.set_result(answer)
         for write in decisions.writes:
             record = GroupRecord(group.group_id, write.group)
-            self._journal.write_encoded(partial(encode, record), partial(self._group_written, group, write.id))
+            self._writer.write_encoded(partial(encode, record), partial(self._group_written, group, write.id))
         self._arm(group)
         self._shard.forget_if_blank(group.group_id)
 
@@ -598,7 +598,7 @@ class GroupCoordinatorShard:
 
         Other requests have their turns between two steps.
         """
-        await self.in_time(self._journal.commit((), partial(self._apply, ())))  # earlier commits may create groups
+        await self.in_time(self._writer.commit((), partial(self._apply, ())))  # earlier commits may create groups
         waiting = deque(self._shard.group_ids())
 
         def step() -> Iterator[GroupsRecord]:
@@ -623,7 +623,7 @@ class GroupCoordinatorShard:
             records.extend(find())
             return [encode(record) for record in records]
 
-        await self.in_time(self._journal.commit_built(build, partial(self._apply, records)))
+        await self.in_time(self._writer.commit_built(build, partial(self._apply, records)))
 
     def _apply(self, records: Sequence[GroupsRecord], producer: TransactionalProducer | None = None) -> None:
         now, producer_id = self._now(), NO_PRODUCER_ID if producer is None else producer.producer_id

@@ -16,7 +16,7 @@ from math import inf
 from typing import Any, ClassVar, Final, Generic, TypeVar
 
 from sprawl.base.runtime import Runtime
-from sprawl.broker.coordinators.journal import CoordinatorJournal
+from sprawl.broker.coordinators.writer import CoordinatorWriter
 from sprawl.broker.groups.consumer.group import ConsumerGroup
 from sprawl.broker.groups.consumer.members import JOINING
 from sprawl.broker.groups.coordinator.group_tasks import GroupTasks, GroupTimers
@@ -62,7 +62,7 @@ class HeartbeatGroups(Generic[H]):
         self,
         runtime: Runtime,
         shard: Shard,
-        journal: CoordinatorJournal,
+        writer: CoordinatorWriter,
         image: Callable[[], MetadataImage],
         give_way: Callable[[str], None],
     ) -> None:
@@ -71,7 +71,7 @@ class HeartbeatGroups(Generic[H]):
         self._image = image
         self._shard = shard
         self._give_way = give_way
-        self._journal = journal
+        self._writer = writer
         self._waiting: dict[str, _Round[H]] = {}
         self._unwritten: Counter[str] = Counter()
         """Number of rounds of each group that are not written yet."""
@@ -118,14 +118,14 @@ class HeartbeatGroups(Generic[H]):
 
     async def _submit(self, group_id: str, decide: Callable[[H], R]) -> R:
         """Decides with the group's next round. Raises `ApiError`."""
-        self._journal.check_room()
+        self._writer.check_room()
         answer: asyncio.Future[R] = asyncio.get_running_loop().create_future()
         request = _Request(decide, answer)
         waiting = self._waiting.get(group_id)
         if waiting is None:
             waiting = self._waiting[group_id] = _Round([request])
             self._unwritten[group_id] += 1
-            self._journal.write_built(partial(self._build, group_id), partial(self._written, group_id, waiting))
+            self._writer.write_built(partial(self._build, group_id), partial(self._written, group_id, waiting))
         else:
             waiting.requests.append(request)
         return await answer

@@ -16,7 +16,7 @@ from typing import Final, Protocol
 from uuid import UUID
 
 from sprawl.base.runtime import Runtime
-from sprawl.broker.coordinators.journal import CoordinatorJournal
+from sprawl.broker.coordinators.writer import CoordinatorWriter
 from sprawl.broker.groups.consumer.members import JOINING
 from sprawl.broker.groups.coordinator.group_tasks import GroupTasks
 from sprawl.broker.groups.coordinator.heartbeat_groups import HeartbeatGroups
@@ -50,13 +50,13 @@ class ShareGroupShell(HeartbeatGroups[ShareGroup]):
         self,
         runtime: Runtime,
         shard: Shard,
-        journal: CoordinatorJournal,
+        writer: CoordinatorWriter,
         image: Callable[[], MetadataImage],
         give_way: Callable[[str], None],
         states: ShareCoordinators,
         is_created_in_pause: Callable[[str, UUID], bool],
     ) -> None:
-        super().__init__(runtime, shard, journal, image, give_way)
+        super().__init__(runtime, shard, writer, image, give_way)
         self._states = states
         self._is_created_in_pause = is_created_in_pause
         self._initializing = GroupTasks("states of its share partitions")

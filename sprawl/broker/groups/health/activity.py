@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Final
 
 from sprawl.base.contract.client_facts import ClientName
-from sprawl.base.reporting.client_journal import ClientJournal
+from sprawl.base.reporting.client_counters import ClientCounters
 from sprawl.broker.groups.classic.classic import ClassicGroup
 from sprawl.broker.groups.consumer.group import ConsumerGroup
 from sprawl.broker.groups.consumer.members import JOINING, ConsumerHeartbeat
@@ -33,11 +33,11 @@ class GroupActivity:
         self._events: deque[tuple[str, GroupEvent]] = deque(maxlen=0)
         self._now: Callable[[], float] = float
         self._committers: dict[tuple[str, str, str], None] = {}
-        self.journal = ClientJournal(self._now)
+        self.counters = ClientCounters(self._now)
         """Takes the refusals of members and commits."""
 
-    def watch(self, now: Callable[[], float], journal: ClientJournal) -> None:
-        self.journal = journal
+    def watch(self, now: Callable[[], float], counters: ClientCounters) -> None:
+        self.counters = counters
         self._events = deque(maxlen=_MAX_EVENTS)
         self._now = now
 

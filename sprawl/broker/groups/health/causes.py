@@ -94,7 +94,7 @@ class TopicCase:
         self.rates = progress.rates() if self.behind and self.is_moving else None
         self._records = sum(part.lag.records for part in self.partitions)
         self.age = (self.behind[0].lag.seconds or 0.0) if self.behind else 0.0
-        self._known = KnownCauses(group, topic, facts, self._still_seconds()) if facts.journal else None
+        self._known = KnownCauses(group, topic, facts, self._still_seconds()) if facts.counters else None
         self._refusals: list[VerdictCause] = []
         # After a move, a refusal of the whole group concerns only its present topics.
         if self._known and self.behind and (not symptom.history.has_moved or self._known.is_topic_denied):

@@ -22,7 +22,7 @@ class ClientIndex:
     def add_position(self, position: FetchPosition) -> None:
         _keep_telling(self._positions[position.client, position.topic], position)
 
-    def journal(self, group: str, clients: Collection[ClientName]) -> list[CountedFact]:
+    def counters(self, group: str, clients: Collection[ClientName]) -> list[CountedFact]:
         """Leaves out strangers that were denied the group. A consumer that is denied cannot tell its new host."""
         if not self._facts:
             return []

@@ -142,7 +142,7 @@ class GroupFacts:
     has_own_limit: bool = False
     committers: Sequence[ClientName] = ()
     """Consumers that have committed since the last look without being members."""
-    journal: Sequence[CountedFact] = ()
+    counters: Sequence[CountedFact] = ()
     """Facts about the group and its clients, from all nodes."""
     positions: Mapping[tuple[str, int], FetchPosition] = field(default_factory=dict)
     """Fetch positions by topic and partition, if the judge has asked for them."""

@@ -156,7 +156,7 @@ class GroupJudge:
 
     def _fails(self, topic: str, facts: GroupFacts, committed_at: float) -> bool:
         """Returns True if the consumers lack commits because they fail. Tools that never commit close cleanly."""
-        if facts.journal and any(KnownCauses(self._group, topic, facts, SETTLING_SECONDS).refusals()):
+        if facts.counters and any(KnownCauses(self._group, topic, facts, SETTLING_SECONDS).refusals()):
             return True
         latest = self.stays.latest
         if latest is None or facts.now - latest.ended > RESTART_SECONDS:

@@ -25,12 +25,12 @@ class KnownCauses:
         """A refusal counts if the group has not moved since, because many clients give up at the first one."""
         self._group = group
         self._topic = topic
-        self._journal = [entry for entry in facts.journal if entry.fact.topic in ("", topic)]
+        self._counters = [entry for entry in facts.counters if entry.fact.topic in ("", topic)]
         self._since_progress = still_seconds + _RECENT_SECONDS / 4
 
     def _total(self, kind: ClientFactKind, seconds: float, minimum: int = 1) -> CountedFact | None:
         """Returns the latest fact of a kind, with the count of all nodes and clients."""
-        entries = [entry for entry in self._journal if entry.fact.kind is kind and entry.last_seconds_ago <= seconds]
+        entries = [entry for entry in self._counters if entry.fact.kind is kind and entry.last_seconds_ago <= seconds]
         count = sum(entry.count for entry in entries)
         if count < minimum:
             return None
@@ -41,7 +41,7 @@ class KnownCauses:
 
     @property
     def is_topic_denied(self) -> bool:
-        return any(entry.fact.kind is ClientFactKind.DENIED and entry.fact.topic for entry in self._journal)
+        return any(entry.fact.kind is ClientFactKind.DENIED and entry.fact.topic for entry in self._counters)
 
     def refusals(self) -> Iterator[VerdictCause]:
         """Yields causes that stop a consumer."""

@@ -10,7 +10,7 @@ from uuid import UUID
 import pytest
 
 from sprawl.base.runtime import Runtime
-from sprawl.broker.coordinators.journal import CoordinatorJournal
+from sprawl.broker.coordinators.writer import CoordinatorWriter
 from sprawl.broker.groups.consumer.members import ConsumerHeartbeat
 from sprawl.broker.groups.coordinator.coordinator_shard import Committer, GroupCoordinatorShard
 from sprawl.broker.groups.offsets import CommittedOffset, TopicNamePartition
@@ -119,8 +119,8 @@ async def test_texts_are_refused_that_the_next_coordinator_could_not_read() -> N
 @on_virtual_time
 async def test_other_tasks_run_while_thousands_of_groups_are_created() -> None:
     it = Coordinating()
-    journal = CoordinatorJournal(it.log, "t", 0, it.log.epoch, 1 << 20)
-    shard = GroupCoordinatorShard(cast(Runtime, it.runtime), QUICK, journal, lambda: it.image, it.share_states)
+    writer = CoordinatorWriter(it.log, "t", 0, it.log.epoch, 1 << 20)
+    shard = GroupCoordinatorShard(cast(Runtime, it.runtime), QUICK, writer, lambda: it.image, it.share_states)
     for number in range(1_000):
         shard.replay(KeyedRecord(*encode(OffsetRecord(f"g{number}", "t", 0, CommittedOffset(1, -1, "", 0)))))
     loading = asyncio.ensure_future(shard.loaded())

@@ -81,7 +81,7 @@ class Application:
         self._kind = kind
         self._numbers = count(1)
         self.limit: float | None = 15 * MINUTE
-        self.journal: list[CountedFact] = []
+        self.counters: list[CountedFact] = []
         self.fetch_offset: Callable[[ModelLog], float] | None = None
         """Returns the fetch position of members; None: no node knows it."""
         self.subscription = "orders"
@@ -177,7 +177,7 @@ class Application:
             {"orders": self.unanswered} if self.unanswered else {},
             self.events,
             limit_seconds=self.limit,
-            journal=self.journal,
+            counters=self.counters,
             positions={
                 ("orders", index): FetchPosition(CLIENT, "orders", index, int(self.fetch_offset(log)))
                 for index, log in enumerate(self.logs)

@@ -8,7 +8,7 @@ from sprawl.base.contract.client_facts import ClientFact, ClientFactKind, Client
 from sprawl.base.contract.diagnosis import DoctorCheck, Level
 from sprawl.base.contract.unread import KeySample, UnreadFacts
 from sprawl.base.contract.verdicts import MemberChangeKind, VerdictKind
-from sprawl.base.reporting.client_journal import MAX_CLIENTS, MAX_FACTS, ClientJournal
+from sprawl.base.reporting.client_counters import MAX_CLIENTS, MAX_FACTS, ClientCounters
 from sprawl.broker.groups.health.client_index import ClientIndex
 from sprawl.broker.groups.health.facts import GroupFacts, PartitionLag
 from sprawl.broker.groups.health.judge import GroupJudge
@@ -84,7 +84,7 @@ def test_only_a_denial_of_the_former_topic_casts_doubt_on_a_move(entry: CountedF
     app.subscription = "orders.v2"
     app.join(0)
     app.run(HOUR)
-    app.journal = [entry]
+    app.counters = [entry]
     assert app.run(MINUTE).level is level
 
 
@@ -145,7 +145,7 @@ def test_only_a_second_recovery_raises_the_limit_and_never_an_own_one(has_own_li
 
 def test_outages_with_a_fault_do_not_raise_the_limit() -> None:
     app = service()
-    app.journal = [fact(ClientFactKind.DENIED)]
+    app.counters = [fact(ClientFactKind.DENIED)]
     for _ in range(2):
         pause(app, HOUR)
     assert app.verdict.limit_seconds == app.limit
@@ -213,14 +213,14 @@ def test_a_group_without_commits_is_judged_by_its_fetches() -> None:
 )
 def test_a_fact_replaces_the_blame_on_consumers(entry: CountedFact, kind: VerdictKind) -> None:
     app = service(speed=0.5)
-    app.journal = [entry]
+    app.counters = [entry]
     assert (app.run(10).level, causes(app)) == (Level.ADVICE, [kind])
 
 
 @pytest.mark.parametrize(("count", "level"), [(1, Level.ADVICE), (50, Level.WARNING)])
 def test_a_share_group_that_drops_records_is_not_well(count: int, level: Level) -> None:
     app = service(is_share=True)
-    app.journal = [fact(ClientFactKind.DROPPED, count)]
+    app.counters = [fact(ClientFactKind.DROPPED, count)]
     assert (app.run(10).level, causes(app)) == (level, [VerdictKind.RECORDS_DROPPED])
 
 
@@ -253,12 +253,12 @@ def test_two_troubles_are_both_shown() -> None:
 
 
 def test_the_journal_is_bounded_and_one_client_displaces_no_other() -> None:
-    journal = ClientJournal(float)
+    counters = ClientCounters(float)
     for number in range(2 * MAX_CLIENTS):
-        journal.observe(ClientFact(ClientFactKind.THROTTLED, ClientName(str(number), "host")))
+        counters.observe(ClientFact(ClientFactKind.THROTTLED, ClientName(str(number), "host")))
     for number in range(1000):
-        journal.observe(ClientFact(ClientFactKind.DENIED, CLIENT, topic=str(number)))
-    assert len(journal.facts()) == MAX_CLIENTS - 1 + MAX_FACTS
+        counters.observe(ClientFact(ClientFactKind.DENIED, CLIENT, topic=str(number)))
+    assert len(counters.facts()) == MAX_CLIENTS - 1 + MAX_FACTS
 
 
 def test_strangers_and_dead_sessions_do_not_count() -> None:
@@ -267,4 +267,4 @@ def test_strangers_and_dead_sessions_do_not_count() -> None:
         index.add_position(FetchPosition(client, "orders", 0, offset, idle))
     index.add_fact(CountedFact(ClientFact(ClientFactKind.DENIED, stranger, "billing"), 1, 0, 0))
     assert index.positions(["orders"], [CLIENT])["orders", 0].offset == 3
-    assert index.journal("billing", [CLIENT]) == []
+    assert index.counters("billing", [CLIENT]) == []

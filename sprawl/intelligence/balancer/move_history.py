@@ -124,7 +124,7 @@ def outcome_in_words(made: BalancerMove, used: tuple[float, float]) -> str:
     )
 
 
-class MoveJournal:
+class MoveHistory:
     def __init__(self, events: Iterable[Mapping[str, Any]] = ()) -> None:
         """`events` are the balancer's events, in the order of the log."""
         self._made: dict[str, BalancerMove] = {}

@@ -41,7 +41,7 @@ _QUEUE_BYTES: Final = 16 * 1024 * 1024
 
 
 @dataclass(frozen=True, slots=True)
-class _JournalEntry:
+class _QueuedWrite:
     records: Sequence[KeyValue]
     done: Done
     size: int = 0
@@ -58,15 +58,15 @@ class _JournalEntry:
 
 
 @dataclass(slots=True)
-class _JournalAppend:
+class _PendingAppend:
     """Entries that are appended together, and the result."""
 
-    entries: list[_JournalEntry]
+    entries: list[_QueuedWrite]
     commit: Commit | None = None
     error: ApiError | None = None
 
 
-class CoordinatorJournal:
+class CoordinatorWriter:
     """Queues entries. Either the task in `run` works, or at most one entry is under way without it."""
 
     def __init__(self, log: KeyedLog, topic: str, partition: int, epoch: int, snapshot_bytes: int) -> None:
@@ -77,12 +77,12 @@ class CoordinatorJournal:
         self.name: Final = f"{topic}-{partition}"
         self._log = log
         self._snapshot_bytes = snapshot_bytes
-        self._queue: deque[_JournalEntry] = deque()
+        self._queue: deque[_QueuedWrite] = deque()
         self._queued_bytes = 0
         self._wake = asyncio.Event()
         self._is_idle = False
         """True while the task waits for work."""
-        self._at_once: _JournalEntry | None = None
+        self._at_once: _QueuedWrite | None = None
         """The entry that was appended without the task, until it is committed."""
         self._bug: Exception | None = None
         """Raised by the append or the callback of such an entry. The task fails with it."""
@@ -109,7 +109,7 @@ class CoordinatorJournal:
         """Commits like `commit`, but returns a future. The future is settled after `apply`."""
         self.check_room()
         written = Commit(-1)
-        entry = _JournalEntry(records, _settling(written.settle, apply), _size(records), producer=producer)
+        entry = _QueuedWrite(records, _settling(written.settle, apply), _size(records), producer=producer)
         self._put(entry, may_finish=True)
         return written
 
@@ -122,7 +122,7 @@ class CoordinatorJournal:
         """Commits like `commit_built`, but returns a future."""
         self.check_room()
         written = Commit(-1)
-        self._put(_JournalEntry((), _settling(written.settle, apply), build=build, producer=producer))
+        self._put(_QueuedWrite((), _settling(written.settle, apply), build=build, producer=producer))
         return written
 
     async def verify(self, transactional_id: str, producer: TransactionalProducer, support: TransactionSupport) -> None:
@@ -145,7 +145,7 @@ class CoordinatorJournal:
 
     def write(self, records: Sequence[KeyValue], done: Done) -> None:
         """Calls `done` once the records are committed, or with the error for the client."""
-        self._put(_JournalEntry(records, done, _size(records)))
+        self._put(_QueuedWrite(records, done, _size(records)))
 
     def write_encoded(self, encode: Callable[[], KeyValue], done: Done) -> None:
         """As `write`, for a decision that `done` must confirm or revert. An `UnencodableError` goes to `done`, too."""
@@ -160,13 +160,13 @@ class CoordinatorJournal:
     def write_built(self, build: Build, done: Done) -> None:
         """As `write`, but builds the records after all earlier entries are applied. An `ApiError` raised by `build`
         goes to `done`."""
-        self._put(_JournalEntry((), done, build=build))
+        self._put(_QueuedWrite((), done, build=build))
 
     def end_transaction(self, end: TransactionEnd, done: Done) -> None:
         """Writes a transaction marker, and calls `done` as `write` does."""
-        self._put(_JournalEntry((), done, end=end))
+        self._put(_QueuedWrite((), done, end=end))
 
-    def _put(self, entry: _JournalEntry, *, may_finish: bool = False) -> None:
+    def _put(self, entry: _QueuedWrite, *, may_finish: bool = False) -> None:
         """`may_finish`: the caller expects that the entry may be done when this returns."""
         if self._closed is not None:
             entry.done(self._closed)
@@ -184,7 +184,7 @@ class CoordinatorJournal:
             self._is_idle = False
             self._wake.set()
 
-    def _append_at_once(self, entry: _JournalEntry, may_finish: bool) -> bool:
+    def _append_at_once(self, entry: _QueuedWrite, may_finish: bool) -> bool:
         """Returns False if the append fails. The task then handles the entry."""
         try:
             commit = self._log.put(self.partition, entry.records, self.epoch, write=may_finish)
@@ -204,7 +204,7 @@ class CoordinatorJournal:
         entry, self._at_once = self._at_once, None
         if entry is None:
             return  # the journal was closed
-        error = self._observe(_JournalAppend([entry], commit, commit.error))
+        error = self._observe(_PendingAppend([entry], commit, commit.error))
         try:
             entry.done(error)
         except Exception as bug:  # noqa: BLE001 - the log calls this, and must not suffer from it
@@ -266,14 +266,14 @@ class CoordinatorJournal:
             # After a cancellation or a bug, `close` follows and fails those that were not told their result.
             self._queue.extendleft(reversed(entries))
 
-    def _append(self, entries: Iterable[_JournalEntry]) -> list[_JournalAppend]:
+    def _append(self, entries: Iterable[_QueuedWrite]) -> list[_PendingAppend]:
         """Appends plain entries together, and transactional ones alone, because the log may refuse each of them."""
-        appends: list[_JournalAppend] = []
+        appends: list[_PendingAppend] = []
         for entry in entries:
             if entry.is_plain and appends and appends[-1].entries[0].is_plain:
                 appends[-1].entries.append(entry)
             else:
-                appends.append(_JournalAppend([entry]))
+                appends.append(_PendingAppend([entry]))
         for append in appends:
             try:
                 append.commit = self._put_in_log(append.entries)
@@ -281,14 +281,14 @@ class CoordinatorJournal:
                 append.error = refusal
         return appends
 
-    def _put_in_log(self, entries: list[_JournalEntry]) -> Commit | None:
+    def _put_in_log(self, entries: list[_QueuedWrite]) -> Commit | None:
         first = entries[0]
         if first.end is not None:
             return self._log.put_marker(self.partition, first.end, self.epoch)
         records = [record for entry in entries for record in entry.records]
         return self._log.put(self.partition, records, self.epoch, first.producer) if records else None
 
-    def _observe(self, append: _JournalAppend) -> ApiError | None:
+    def _observe(self, append: _PendingAppend) -> ApiError | None:
         """Returns the error for clients."""
         if append.error is None:
             self._grown += sum(entry.size for entry in append.entries)
@@ -297,9 +297,9 @@ class CoordinatorJournal:
         log.log(level, "%s: write of %d entries failed: %s", self.name, len(append.entries), append.error.message)
         return client_error(append.error)
 
-    def _take_batch(self) -> deque[_JournalEntry]:
+    def _take_batch(self) -> deque[_QueuedWrite]:
         """Takes the next entries that have their records. An entry that still builds its records is taken alone."""
-        taken: deque[_JournalEntry] = deque()
+        taken: deque[_QueuedWrite] = deque()
         size = 0
         while self._queue and (not taken or size + self._queue[0].size + _ENTRY_COST <= _BATCH_BYTES):
             if self._queue[0].build is not None:
@@ -310,7 +310,7 @@ class CoordinatorJournal:
             taken.append(entry)
         return taken
 
-    def _take_built(self, entry: _JournalEntry) -> deque[_JournalEntry]:
+    def _take_built(self, entry: _QueuedWrite) -> deque[_QueuedWrite]:
         assert entry.build is not None, "the entry has no build function"
         try:
             records = list(entry.build())
@@ -321,7 +321,7 @@ class CoordinatorJournal:
             # The coordinator loads its state again. UNKNOWN_SERVER_ERROR keeps clients from repeating the request.
             entry.done(ApiError(ErrorCode.UNKNOWN_SERVER_ERROR, f"the coordinator failed at this request: {bug!r}"))
             raise
-        return deque([_JournalEntry(records, entry.done, _size(records), producer=entry.producer)])
+        return deque([_QueuedWrite(records, entry.done, _size(records), producer=entry.producer)])
 
     # Snapshots
 

@@ -30,7 +30,7 @@ class _FactSeries:
     count: int = 0
 
 
-class ClientJournal:
+class ClientCounters:
     def __init__(self, now: Callable[[], float]) -> None:
         self._now = now
         self._clients: dict[ClientName | str, dict[ClientFact, _FactSeries]] = {}

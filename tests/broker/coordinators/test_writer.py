@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Iterator, Sequence
 
-from sprawl.broker.coordinators.journal import CoordinatorJournal
+from sprawl.broker.coordinators.writer import CoordinatorWriter
 from sprawl.broker.internal_topics.keyed_log import KeyValue
 from sprawl_protocol.errors import ApiError, ErrorCode
 from tests.broker.groups.fakes import EPOCH, FakeLog, on_virtual_time, settle
@@ -13,17 +13,17 @@ from tests.broker.groups.fakes import EPOCH, FakeLog, on_virtual_time, settle
 NOT_LEADER = ApiError(ErrorCode.NOT_LEADER_OR_FOLLOWER, "moved")
 
 
-def journal_of(log: FakeLog, snapshot_bytes: int = 10**9) -> CoordinatorJournal:
-    return CoordinatorJournal(log, "topic", 0, EPOCH, snapshot_bytes)
+def journal_of(log: FakeLog, snapshot_bytes: int = 10**9) -> CoordinatorWriter:
+    return CoordinatorWriter(log, "topic", 0, EPOCH, snapshot_bytes)
 
 
-def serving(journal: CoordinatorJournal, live: dict[bytes, bytes] | None = None) -> asyncio.Task[None]:
+def serving(writer: CoordinatorWriter, live: dict[bytes, bytes] | None = None) -> asyncio.Task[None]:
     def snapshot() -> Iterator[Sequence[KeyValue]]:
         for key in list(live or {}):
             if live and key in live:
                 yield [(key, live[key])]
 
-    return asyncio.create_task(journal.run(snapshot))
+    return asyncio.create_task(writer.run(snapshot))
 
 
 class Outcomes:
@@ -40,10 +40,10 @@ class Outcomes:
 @on_virtual_time
 async def test_pending_journal_entries_share_one_append_and_complete_in_order() -> None:
     log, outcomes = FakeLog(), Outcomes()
-    journal = journal_of(log)
+    writer = journal_of(log)
     for name in ("first", "second", "third"):
-        journal.write([(name.encode(), b"")], outcomes.of(name))  # type: ignore[arg-type]
-    task = serving(journal)
+        writer.write([(name.encode(), b"")], outcomes.of(name))  # type: ignore[arg-type]
+    task = serving(writer)
     await settle()
     assert log.appends == [3]
     assert outcomes.seen == ["first", "second", "third"]
@@ -54,11 +54,11 @@ async def test_pending_journal_entries_share_one_append_and_complete_in_order() 
 async def test_journal_reports_failed_append_and_continues() -> None:
     log, outcomes = FakeLog(), Outcomes()
     log.refuses = [NOT_LEADER]
-    journal = journal_of(log)
-    task = serving(journal)
-    journal.write([(b"k", b"v")], outcomes.of("first"))  # type: ignore[arg-type]
+    writer = journal_of(log)
+    task = serving(writer)
+    writer.write([(b"k", b"v")], outcomes.of("first"))  # type: ignore[arg-type]
     await settle()
-    journal.write([(b"k", b"v")], outcomes.of("second"))  # type: ignore[arg-type]
+    writer.write([(b"k", b"v")], outcomes.of("second"))  # type: ignore[arg-type]
     await settle()
     assert outcomes.seen == ["first: NOT_COORDINATOR", "second"]
     task.cancel()
@@ -67,10 +67,10 @@ async def test_journal_reports_failed_append_and_continues() -> None:
 @on_virtual_time
 async def test_a_large_backlog_is_split() -> None:
     log, outcomes = FakeLog(), Outcomes()
-    journal = journal_of(log)
+    writer = journal_of(log)
     for number in range(4):
-        journal.write([(b"k", bytes(100_000))], outcomes.of(str(number)))  # type: ignore[arg-type]
-    task = serving(journal)
+        writer.write([(b"k", bytes(100_000))], outcomes.of(str(number)))  # type: ignore[arg-type]
+    task = serving(writer)
     await settle()
     assert log.appends == [2, 2]
     task.cancel()
@@ -79,11 +79,11 @@ async def test_a_large_backlog_is_split() -> None:
 @on_virtual_time
 async def test_records_that_depend_on_the_state_are_made_when_all_before_them_is_done() -> None:
     log, outcomes = FakeLog(), Outcomes()
-    journal = journal_of(log)
-    journal.write([(b"k", b"v")], outcomes.of("first"))  # type: ignore[arg-type]
-    journal.write_built(lambda: [(b"seen", ",".join(outcomes.seen).encode())], outcomes.of("built"))  # type: ignore[arg-type]
-    journal.write([(b"k", b"v")], outcomes.of("last"))  # type: ignore[arg-type]
-    task = serving(journal)
+    writer = journal_of(log)
+    writer.write([(b"k", b"v")], outcomes.of("first"))  # type: ignore[arg-type]
+    writer.write_built(lambda: [(b"seen", ",".join(outcomes.seen).encode())], outcomes.of("built"))  # type: ignore[arg-type]
+    writer.write([(b"k", b"v")], outcomes.of("last"))  # type: ignore[arg-type]
+    task = serving(writer)
     await settle()
     assert (b"seen", b"first") in [(key, value) for _, key, value in log.partitions[0]]
     assert outcomes.seen == ["first", "built", "last"]
@@ -93,14 +93,14 @@ async def test_records_that_depend_on_the_state_are_made_when_all_before_them_is
 @on_virtual_time
 async def test_journal_entry_that_fails_to_build_does_not_fail_next_one() -> None:
     log, outcomes = FakeLog(), Outcomes()
-    journal = journal_of(log)
+    writer = journal_of(log)
 
     def build() -> Sequence[KeyValue]:
         raise ApiError(ErrorCode.NON_EMPTY_GROUP, "members")
 
-    journal.write_built(build, outcomes.of("built"))  # type: ignore[arg-type]
-    journal.write([(b"k", b"v")], outcomes.of("next"))  # type: ignore[arg-type]
-    task = serving(journal)
+    writer.write_built(build, outcomes.of("built"))  # type: ignore[arg-type]
+    writer.write([(b"k", b"v")], outcomes.of("next"))  # type: ignore[arg-type]
+    task = serving(writer)
     await settle()
     assert outcomes.seen == ["built: NON_EMPTY_GROUP", "next"]
     task.cancel()
@@ -109,9 +109,9 @@ async def test_journal_entry_that_fails_to_build_does_not_fail_next_one() -> Non
 @on_virtual_time
 async def test_a_bug_in_a_decision_refuses_the_request_and_ends_the_journal() -> None:
     outcomes = Outcomes()
-    journal = journal_of(FakeLog())
-    task = serving(journal)
-    journal.write_built(lambda: [(b"k", str(1 // 0).encode())], outcomes.of("broken"))  # type: ignore[arg-type]
+    writer = journal_of(FakeLog())
+    task = serving(writer)
+    writer.write_built(lambda: [(b"k", str(1 // 0).encode())], outcomes.of("broken"))  # type: ignore[arg-type]
     await settle()
     assert outcomes.seen == ["broken: UNKNOWN_SERVER_ERROR"]
     assert isinstance(task.exception(), ZeroDivisionError)
@@ -121,15 +121,15 @@ async def test_a_bug_in_a_decision_refuses_the_request_and_ends_the_journal() ->
 async def test_closing_journal_fails_pending_and_later_entries() -> None:
     log, outcomes = FakeLog(), Outcomes()
     log.gate = asyncio.Event()
-    journal = journal_of(log)
-    task = serving(journal)
-    journal.write([(b"k", b"v")], outcomes.of("in flight"))  # type: ignore[arg-type]
+    writer = journal_of(log)
+    task = serving(writer)
+    writer.write([(b"k", b"v")], outcomes.of("in flight"))  # type: ignore[arg-type]
     await settle()
-    journal.write([(b"k", b"v")], outcomes.of("queued"))  # type: ignore[arg-type]
+    writer.write([(b"k", b"v")], outcomes.of("queued"))  # type: ignore[arg-type]
     task.cancel()
     await settle()
-    journal.close(NOT_LEADER)
-    journal.write([(b"k", b"v")], outcomes.of("late"))  # type: ignore[arg-type]
+    writer.close(NOT_LEADER)
+    writer.write([(b"k", b"v")], outcomes.of("late"))  # type: ignore[arg-type]
     assert [each.split(":")[0] for each in outcomes.seen] == ["in flight", "queued", "late"]
     assert all(each.endswith("NOT_LEADER_OR_FOLLOWER") for each in outcomes.seen)
 
@@ -137,11 +137,11 @@ async def test_closing_journal_fails_pending_and_later_entries() -> None:
 @on_virtual_time
 async def test_a_decision_is_applied_even_if_its_request_was_cancelled() -> None:
     log, applied = FakeLog(), list[str]()
-    journal = journal_of(log)
-    task = serving(journal)
-    await journal.commit([(b"k", b"v")], lambda: applied.append("first"))
+    writer = journal_of(log)
+    task = serving(writer)
+    await writer.commit([(b"k", b"v")], lambda: applied.append("first"))
     assert applied == ["first"]
-    cancelled = asyncio.create_task(journal.commit([(b"k", b"v")], lambda: applied.append("second")))
+    cancelled = asyncio.create_task(writer.commit([(b"k", b"v")], lambda: applied.append("second")))
     await asyncio.sleep(0)
     cancelled.cancel()
     await settle()
@@ -151,11 +151,11 @@ async def test_a_decision_is_applied_even_if_its_request_was_cancelled() -> None
 
 @on_virtual_time
 async def test_journal_refuses_entries_if_its_queue_is_full() -> None:
-    journal = journal_of(FakeLog())
-    journal.check_room()
-    journal.write([(b"k", bytes(17 * 1024 * 1024))], lambda _: None)
+    writer = journal_of(FakeLog())
+    writer.check_room()
+    writer.write([(b"k", bytes(17 * 1024 * 1024))], lambda _: None)
     try:
-        journal.check_room()
+        writer.check_room()
     except ApiError as refusal:
         assert refusal.code is ErrorCode.COORDINATOR_NOT_AVAILABLE
     else:
@@ -166,8 +166,8 @@ async def test_journal_refuses_entries_if_its_queue_is_full() -> None:
 async def test_journal_writes_snapshot_and_trims_grown_log() -> None:
     log = FakeLog()
     live: dict[bytes, bytes] = {}
-    journal = journal_of(log, snapshot_bytes=2_000)
-    task = serving(journal, live)
+    writer = journal_of(log, snapshot_bytes=2_000)
+    task = serving(writer, live)
     for number in range(300):
         key, value = f"key-{number % 3}".encode(), f"value {number}".encode()
 
@@ -175,7 +175,7 @@ async def test_journal_writes_snapshot_and_trims_grown_log() -> None:
             assert error is None
             live[key] = value
 
-        journal.write([(key, value)], apply)
+        writer.write([(key, value)], apply)
         await settle()
     replayed = {key: value for _, key, value in log.partitions[0]}
     assert replayed == live == {b"key-0": b"value 297", b"key-1": b"value 298", b"key-2": b"value 299"}
@@ -189,8 +189,8 @@ async def test_journal_snapshot_does_not_overwrite_concurrent_changes() -> None:
     """Each chunk holds the state of its moment: an older one written later would put offsets back."""
     log = FakeLog()
     live = {b"a": b"old", b"b": b"old", b"c": b"old"}
-    journal = journal_of(log, snapshot_bytes=0)
-    task = serving(journal, live)
+    writer = journal_of(log, snapshot_bytes=0)
+    task = serving(writer, live)
     values = iter(range(1000))
     for _ in range(30):
         for key in (b"a", b"b", b"c"):
@@ -199,7 +199,7 @@ async def test_journal_snapshot_does_not_overwrite_concurrent_changes() -> None:
             def apply(error: ApiError | None, key: bytes = key, value: bytes = value) -> None:
                 live[key] = value
 
-            journal.write([(key, value)], apply)
+            writer.write([(key, value)], apply)
             await asyncio.sleep(0)
     await settle()
     assert {key: value for _, key, value in log.partitions[0]} == live
@@ -210,13 +210,13 @@ async def test_journal_snapshot_does_not_overwrite_concurrent_changes() -> None:
 @on_virtual_time
 async def test_a_snapshot_that_fails_costs_nothing_but_itself() -> None:
     log, outcomes = FakeLog(), Outcomes()
-    journal = journal_of(log, snapshot_bytes=0)
-    task = serving(journal, {b"live": b"state"})
+    writer = journal_of(log, snapshot_bytes=0)
+    task = serving(writer, {b"live": b"state"})
     log.refuses = []
-    journal.write([(b"k", b"v")], lambda _: log.refuses.append(NOT_LEADER))
+    writer.write([(b"k", b"v")], lambda _: log.refuses.append(NOT_LEADER))
     await settle()
     assert log.trims == []
-    journal.write([(b"k", b"v")], outcomes.of("next"))  # type: ignore[arg-type]
+    writer.write([(b"k", b"v")], outcomes.of("next"))  # type: ignore[arg-type]
     await settle()
     assert outcomes.seen == ["next"]
     assert log.trims, "the next one succeeds"
@@ -227,10 +227,10 @@ async def test_a_snapshot_that_fails_costs_nothing_but_itself() -> None:
 async def test_a_large_live_state_is_not_written_again_for_every_little_growth() -> None:
     log = FakeLog()
     live = {str(number).encode(): bytes(100) for number in range(100)}
-    journal = journal_of(log, snapshot_bytes=100)
-    task = serving(journal, live)
+    writer = journal_of(log, snapshot_bytes=100)
+    task = serving(writer, live)
     for _ in range(150):
-        journal.write([(b"1", bytes(100))], lambda _: None)
+        writer.write([(b"1", bytes(100))], lambda _: None)
         await settle()
     assert 1 <= len(log.trims) <= 3, "10,000 bytes live, 15,000 written"
     task.cancel()
@@ -239,12 +239,12 @@ async def test_a_large_live_state_is_not_written_again_for_every_little_growth()
 @on_virtual_time
 async def test_first_journal_entry_is_appended_at_once_and_later_entries_in_one_batch() -> None:
     log, outcomes = FakeLog(), Outcomes()
-    journal = journal_of(log)
-    task = serving(journal)
+    writer = journal_of(log)
+    task = serving(writer)
     await settle()
     log.gate = asyncio.Event()
     for name in ("first", "second", "third"):
-        journal.write([(name.encode(), b"")], outcomes.of(name))  # type: ignore[arg-type]
+        writer.write([(name.encode(), b"")], outcomes.of(name))  # type: ignore[arg-type]
     await settle()
     assert outcomes.seen == []
     log.gate.set()
@@ -257,15 +257,15 @@ async def test_first_journal_entry_is_appended_at_once_and_later_entries_in_one_
 @on_virtual_time
 async def test_journal_entry_written_by_callback_follows_pending_entries() -> None:
     log, outcomes = FakeLog(), Outcomes()
-    journal = journal_of(log)
-    task = serving(journal)
+    writer = journal_of(log)
+    task = serving(writer)
     await settle()
 
     def done(error: ApiError | None) -> None:
-        journal.write([(b"third", b"")], outcomes.of("third"))  # type: ignore[arg-type]
+        writer.write([(b"third", b"")], outcomes.of("third"))  # type: ignore[arg-type]
 
-    journal.write([(b"first", b"")], done)
-    journal.write([(b"second", b"")], outcomes.of("second"))  # type: ignore[arg-type]
+    writer.write([(b"first", b"")], done)
+    writer.write([(b"second", b"")], outcomes.of("second"))  # type: ignore[arg-type]
     await settle()
     assert [key for _, key, _ in log.partitions[0]] == [b"first", b"second", b"third"]
     assert outcomes.seen == ["second", "third"]
@@ -274,9 +274,9 @@ async def test_journal_entry_written_by_callback_follows_pending_entries() -> No
 
 @on_virtual_time
 async def test_a_bug_behind_a_lone_entry_ends_the_journal_and_not_the_log() -> None:
-    journal = journal_of(FakeLog())
-    task = serving(journal)
+    writer = journal_of(FakeLog())
+    task = serving(writer)
     await settle()
-    journal.write([(b"k", b"v")], lambda _: 1 // 0)  # type: ignore[arg-type, return-value]
+    writer.write([(b"k", b"v")], lambda _: 1 // 0)  # type: ignore[arg-type, return-value]
     await settle()
     assert isinstance(task.exception(), ZeroDivisionError)
