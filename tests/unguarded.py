@@ -33,8 +33,8 @@ async def _may_grow(topic, count):
     return None
 
 
-replica = partial(Replica, surely_leading=lambda: True)
-partition_manager = partial(PartitionManager, surely_leading=lambda: True)
+replica = partial(Replica, holds_lease=lambda: True)
+partition_manager = partial(PartitionManager, holds_lease=lambda: True)
 led_partitions = partial(LedPartitions, clock_in_doubt=lambda: False)
 coordinator_node = partial(CoordinatorNode, clock_in_doubt=lambda: False)
 produce_handlers = partial(ProduceHandlers, guard=None, settings_of=_nothing, check_schemas=_nothing)

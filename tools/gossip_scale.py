@@ -35,7 +35,7 @@ USUAL_LOSS: Final = 0.05
 CALM: Final = 10.0
 """Seconds over which the traffic of a calm cluster is counted; before that, so many for digests to get going."""
 CRASH_PAUSE: Final = 2.0
-PATIENCE: Final = 60.0
+WAIT_LIMIT_SECONDS: Final = 60.0
 """Time after the last crash in which all nodes must learn of it."""
 TROUBLED: Final = 20.0
 STALLING: Final = 20
@@ -112,7 +112,7 @@ def detection(nodes: int, crashes: int, seed: int, tell: Tell) -> Detection:
         crashed[node_id] = world.now
         run(world, CRASH_PAUSE, tell)
     survivors = set(world.up)
-    ends = world.now + PATIENCE
+    ends = world.now + WAIT_LIMIT_SECONDS
     while world.now < ends:
         deaths = [one for one in world.seen if one.what is MemberChange.DIED and one.by in survivors]
         if len({(one.by, one.node_id) for one in deaths}) >= len(survivors) * crashes:

@@ -18,7 +18,7 @@ from sprawl.cluster.gossip.packets import FIXED_BYTES, GossipMessage, GossipSnap
 from sprawl.cluster.gossip.swim import Swim
 
 LATENCY = 0.0005
-PATIENCE = 5.0
+WAIT_LIMIT_SECONDS = 5.0
 """Time limit of a push-pull."""
 SYN_RETRY = 1.0
 RETRY = 0.2
@@ -200,7 +200,7 @@ class GossipWorld:
             return
         late = max(here.stalled_until, there.stalled_until)
         if late > self.now:
-            if late < self.now + PATIENCE:
+            if late < self.now + WAIT_LIMIT_SECONDS:
                 self.at(late, lambda: self._synced(node_id, target, knock=knock))
         elif knock:
             here.synced_bytes += KNOCK_BYTES
@@ -236,7 +236,7 @@ class GossipWorld:
         delay = 3 * self._delay()
         if self.loss:
             for wait in (SYN_RETRY, SYN_RETRY, *[RETRY] * 6):
-                while delay < PATIENCE and self.rng.random() < self.loss:
+                while delay < WAIT_LIMIT_SECONDS and self.rng.random() < self.loss:
                     delay += wait
         return delay
 

@@ -32,7 +32,7 @@ from tools.harness.waiting import until
 _BIN: Final = Path(sys.executable).parent
 _PARTITIONS: Final = 9
 _LIMIT: Final = 20.0
-_PATIENCE: Final = 300
+_WAIT_LIMIT_SECONDS: Final = 300
 _RECORD_PAUSE: Final = 0.005
 _IMPATIENT: Final = {"socket.timeout.ms": 3000, "request.timeout.ms": 2500, "topic.metadata.refresh.interval.ms": 1000}
 """Lets a producer measure the cluster. By default, librdkafka waits 60 s for the answer of a silent leader."""
@@ -47,7 +47,7 @@ def start_machine(directory: Path, name: str, nodes: int, options: list[str]) ->
 def admin(machines: list[SprawlServer], *words: str) -> str:
     """Returns the output of `sprawl-admin`. Repeats the command until it succeeds."""
     command = [str(_BIN / "sprawl-admin"), *words, "-o", "json", "-b", _bootstrap(machines)]
-    deadline = time.monotonic() + _PATIENCE
+    deadline = time.monotonic() + _WAIT_LIMIT_SECONDS
     while (done := subprocess.run(command, capture_output=True, text=True, check=False)).returncode:
         if time.monotonic() > deadline:
             raise SystemExit(f"{' '.join(words)}: exit code {done.returncode}: {done.stdout}{done.stderr}")
@@ -63,7 +63,7 @@ def until_active(machines: list[SprawlServer], nodes: int) -> None:
     def are_active() -> bool:
         return len(json.loads(admin(machines, "cluster", "describe"))["brokers"]) >= nodes
 
-    until(f"{nodes} active nodes", are_active, _PATIENCE, pause=1)
+    until(f"{nodes} active nodes", are_active, _WAIT_LIMIT_SECONDS, pause=1)
 
 
 def lose_power(struck: list[SprawlServer], others: list[SprawlServer], topic: str) -> float:
@@ -87,7 +87,7 @@ def _write_to_all(producer: Producer) -> int:
     errors: list[object] = []
     for partition in range(_PARTITIONS):
         producer.produce("orders", b"x", partition=partition, on_delivery=lambda error, _: errors.append(error))
-    producer.flush(_PATIENCE)
+    producer.flush(_WAIT_LIMIT_SECONDS)
     return errors.count(None)
 
 
@@ -114,7 +114,7 @@ def producing(machines: list[SprawlServer], failures: list[object], waits: list[
     finally:
         over.set()
         thread.join()
-    failures += ["not delivered"] * producer.flush(_PATIENCE)
+    failures += ["not delivered"] * producer.flush(_WAIT_LIMIT_SECONDS)
 
 
 def _set_up(directory: Path, ending: ExitStack, *, racks: bool) -> dict[str, list[SprawlServer]]:
@@ -167,7 +167,9 @@ def main(
                 until_may_stop(name)
                 for machine in stopping:
                     machine.begin_stop()
-                failures += [f"exit code {code}" for machine in stopping if (code := machine.ended(_PATIENCE)) != 0]
+                failures += [
+                    f"exit code {code}" for machine in stopping if (code := machine.ended(_WAIT_LIMIT_SECONDS)) != 0
+                ]
                 for machine in stopping:
                     machine.start(wait=False)
             until_may_stop("c")

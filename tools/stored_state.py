@@ -92,7 +92,7 @@ _ACCEPTED: Final = 3
 COMMITTED: Final = [*(f"committed {number}" for number in range(_RECORDS)), "after the open transaction"]
 """Returned by `read_committed` once the open transaction is aborted."""
 _MEMBER: Final = "AAAAAAAAAAAAAAAAAAAAAQ"
-_PASSING: Final = frozenset({"client_host", "error_message", "throttle_time_ms", "authorized_operations"})
+_RETRIABLE: Final = frozenset({"client_host", "error_message", "throttle_time_ms", "authorized_operations"})
 """Fields that differ from run to run, or tell nothing about what is stored."""
 _UNSET: Final[tuple[Any, ...]] = (None, "", -1, 0, [], {})
 _ANY: Final = 1
@@ -263,7 +263,7 @@ async def _read(session: Session) -> dict[str, Any]:
 def _plain(value: Any) -> Any:
     """Returns a message as JSON has it, without fields that are not set."""
     if isinstance(value, Struct):
-        names = [field.name for field in value.FIELDS if field.name not in _PASSING]
+        names = [field.name for field in value.FIELDS if field.name not in _RETRIABLE]
         fields = {name: _plain(getattr(value, name)) for name in names}
         return {name: content for name, content in fields.items() if content not in _UNSET}
     if isinstance(value, list):

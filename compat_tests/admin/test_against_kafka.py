@@ -18,7 +18,7 @@ from tools.bench.kafka_dist import KafkaServer
 
 pytestmark = pytest.mark.needs("java")
 
-PATIENCE: Final = "60"
+WAIT_LIMIT_SECONDS: Final = "60"
 
 
 @pytest.fixture
@@ -27,7 +27,7 @@ def bootstrap(kafka: KafkaServer) -> str:
 
 
 def ask(bootstrap: str, *words: str, expected: int = 0, given: str = "") -> Any:
-    words = (*words, "--bootstrap-server", bootstrap, "--timeout", PATIENCE)
+    words = (*words, "--bootstrap-server", bootstrap, "--timeout", WAIT_LIMIT_SECONDS)
     done = CliRunner().invoke(cli.app, words, input=given)
     assert done.exit_code == expected, done.output
     return json.loads(done.stdout) if done.stdout[:1] in ("[", "{") else done.stdout

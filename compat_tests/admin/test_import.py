@@ -16,7 +16,7 @@ from tools.bench.kafka_dist import KafkaServer
 
 pytestmark = pytest.mark.needs("java")
 
-PATIENCE = 90.0
+WAIT_LIMIT_SECONDS = 90.0
 COMPACTED = {
     "cleanup.policy": "compact",
     "segment.ms": "200",
@@ -75,7 +75,7 @@ def _stop_cleaning(bootstrap: str) -> None:
 
 def compacted(bootstrap: str) -> None:
     """Returns once Kafka's cleaner has left gaps."""
-    deadline = time.monotonic() + PATIENCE
+    deadline = time.monotonic() + WAIT_LIMIT_SECONDS
     count = 0
     while time.monotonic() < deadline:
         producer = Producer({"bootstrap.servers": bootstrap, "compression.type": "zstd"})

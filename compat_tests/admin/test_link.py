@@ -9,7 +9,7 @@ from click.testing import CliRunner
 from confluent_kafka import Consumer, KafkaError, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
 
-from compat_tests.admin.test_import import PATIENCE, read, transactions
+from compat_tests.admin.test_import import WAIT_LIMIT_SECONDS, read, transactions
 from compat_tests.brokers import is_kafka
 from compat_tests.conftest import StartBroker
 from sprawl.admin import cli
@@ -37,7 +37,7 @@ def consume(bootstrap: str, topic: str, count: int, group: str = "movers") -> li
     consumer.subscribe([topic])
     found: list[int] = []
     while len(found) < count:
-        found += [int(each.value() or b"") for each in consumer.consume(count - len(found), PATIENCE)]
+        found += [int(each.value() or b"") for each in consumer.consume(count - len(found), WAIT_LIMIT_SECONDS)]
     consumer.commit(asynchronous=False)
     consumer.close()
     return found
@@ -59,13 +59,18 @@ def test_a_new_broker_follows_apache_kafka(kafka: KafkaServer, start_broker: Sta
 
     bootstrap = start_broker({"sprawl.follow": kafka.bootstrap}).bootstrap
     parts = [("mirrored", 0), ("mirrored", 1), ("transacted", 0), ("trimmed", 0)]
-    until("the mirror", lambda: topics_of(bootstrap).keys() >= {topic for topic, _ in parts}, PATIENCE, pause=0.2)
+    until(
+        "the mirror",
+        lambda: topics_of(bootstrap).keys() >= {topic for topic, _ in parts},
+        WAIT_LIMIT_SECONDS,
+        pause=0.2,
+    )
     for part in parts:
         expected = read(kafka.bootstrap, *part)
         until(
             "equal records",
             lambda part=part, expected=expected: read(bootstrap, *part) == expected,
-            PATIENCE,
+            WAIT_LIMIT_SECONDS,
             pause=0.2,
         )
 
@@ -101,9 +106,9 @@ def test_producers_move_and_consumers_later(kafka: KafkaServer, start_broker: St
         return CliRunner().invoke(cli.app, words).exit_code
 
     found = consume(kafka.bootstrap, "moving", 300, "late")
-    until("the mirror", lambda: "moving" in topics_of(bootstrap), PATIENCE, pause=0.2)
+    until("the mirror", lambda: "moving" in topics_of(bootstrap), WAIT_LIMIT_SECONDS, pause=0.2)
     assert promote("--yes"), "its newest records are less than a minute old"
-    until("the promotion", lambda: promote("--quiet", "0", "--yes") == 0, PATIENCE, pause=0.2)
+    until("the promotion", lambda: promote("--quiet", "0", "--yes") == 0, WAIT_LIMIT_SECONDS, pause=0.2)
 
     produce(bootstrap, range(1000, 2000))
     found += consume(kafka.bootstrap, "moving", 300, "late")
@@ -129,11 +134,11 @@ def test_consumers_at_the_former_source_go_on(kafka: KafkaServer, start_broker: 
     def link(*words: str) -> int:
         return CliRunner().invoke(cli.app, ["link", *words, "-b", bootstrap]).exit_code
 
-    until("the mirror", lambda: "both" in topics_of(bootstrap), PATIENCE, pause=0.2)
+    until("the mirror", lambda: "both" in topics_of(bootstrap), WAIT_LIMIT_SECONDS, pause=0.2)
     until(
         "the promotion",
         lambda: link("promote", "source", "--topics", "both", "--quiet", "0", "--yes") == 0,
-        PATIENCE,
+        WAIT_LIMIT_SECONDS,
         pause=0.2,
     )
     produce(bootstrap, range(1000, 2000))
@@ -146,7 +151,7 @@ def test_consumers_at_the_former_source_go_on(kafka: KafkaServer, start_broker: 
         until(
             "equal records",
             lambda part=part: read(kafka.bootstrap, "both", part) == read(bootstrap, "both", part),
-            PATIENCE,
+            WAIT_LIMIT_SECONDS,
             pause=0.2,
         )
 

@@ -9,7 +9,7 @@ import pytest
 from confluent_kafka import Consumer, Producer, ShareConsumer, TopicPartition
 from confluent_kafka.admin import AdminClient, AlterConfigOpType, ConfigEntry, ConfigResource, NewTopic, ResourceType
 
-from compat_tests.admin.test_import import PATIENCE
+from compat_tests.admin.test_import import WAIT_LIMIT_SECONDS
 from compat_tests.admin.test_link_redpanda import admin
 from compat_tests.brokers import is_kafka
 from compat_tests.conftest import StartBroker
@@ -39,7 +39,7 @@ def follow(kafka: KafkaServer, start_broker: StartBroker, *topics: str) -> str:
 
 def verify(here: str) -> None:
     """Waits until no finding matters. A verification also exchanges the positions of groups."""
-    deadline = time.monotonic() + PATIENCE
+    deadline = time.monotonic() + WAIT_LIMIT_SECONDS
     while (result := admin(here, "link verify old --quick", None)).exit_code:
         assert time.monotonic() < deadline, result.output
         time.sleep(0.2)
@@ -53,7 +53,7 @@ def test_a_share_group_gets_its_waiting_jobs_on_either_side(kafka: KafkaServer, 
             until(
                 "the last job",
                 lambda: done.extend(int(job.value()) for job in worker.poll(0.5)) or last in done,
-                PATIENCE,
+                WAIT_LIMIT_SECONDS,
                 pause=0.2,
             )
             worker.commit_sync()
@@ -75,7 +75,7 @@ def test_a_share_group_gets_its_waiting_jobs_on_either_side(kafka: KafkaServer, 
     until(
         "the last job",
         lambda: '"lag": 0' in admin(kafka.bootstrap, "share describe jobs-workers").output,
-        PATIENCE,
+        WAIT_LIMIT_SECONDS,
         pause=0.2,
     )
     produce(here, "jobs", range(600, 650))
@@ -98,7 +98,7 @@ def test_an_exactly_once_application_skips_no_input_when_it_goes_back(
         consumer.subscribe(["once"])
         numbers: list[int] = []
         while last not in numbers:
-            numbers.append(int(consumer.poll(PATIENCE).value()))
+            numbers.append(int(consumer.poll(WAIT_LIMIT_SECONDS).value()))
         producer = Producer({"bootstrap.servers": bootstrap, "transactional.id": "once-app"})
         producer.init_transactions(60)
         producer.begin_transaction()
@@ -119,11 +119,16 @@ def test_an_exactly_once_application_skips_no_input_when_it_goes_back(
     until(
         "the promotion",
         lambda: admin(here, "link promote old --all --quiet 0 --yes", None).exit_code == 0,
-        PATIENCE,
+        WAIT_LIMIT_SECONDS,
         pause=0.2,
     )
     produce(here, "once", range(100, 200))
     assert copy_up_to(here, 199) == list(range(100, 200))
     for _ in range(2):  # an offset would go back at the second exchange
-        until("the findings", lambda: {"group-in-transactions", "way-back-behind"} <= kinds(), PATIENCE, pause=0.2)
+        until(
+            "the findings",
+            lambda: {"group-in-transactions", "way-back-behind"} <= kinds(),
+            WAIT_LIMIT_SECONDS,
+            pause=0.2,
+        )
     assert copy_up_to(kafka.bootstrap, 199) == list(range(100, 200)), "Kafka does not have their output"

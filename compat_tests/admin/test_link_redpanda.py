@@ -9,7 +9,7 @@ import pytest
 from click.testing import CliRunner
 
 from compat_tests.admin.redpanda_relay import WITH_TOPIC_IDS, WITHOUT_TOPIC_IDS, redpanda_relay
-from compat_tests.admin.test_link import PATIENCE
+from compat_tests.admin.test_link import WAIT_LIMIT_SECONDS
 from compat_tests.brokers import is_kafka
 from compat_tests.conftest import StartBroker
 from sprawl.admin import cli
@@ -40,7 +40,9 @@ def test_a_move_from_redpanda_is_verified_before_each_step(start_broker: StartBr
 
         relay.versions = WITH_TOPIC_IDS
         admin(here, f"link create old --from {source} --set writes=forward --yes")
-        until("equal records", lambda: admin(here, "link verify old", None).exit_code == 0, PATIENCE, pause=0.2)
+        until(
+            "equal records", lambda: admin(here, "link verify old", None).exit_code == 0, WAIT_LIMIT_SECONDS, pause=0.2
+        )
         verified = json.loads(admin(here, "link verify old").stdout)
         assert (verified["topics"], verified["groups"], verified["equal_records"]) == (1, 1, 3)
         quick = admin(here, "link verify old --quick -o table").output
@@ -55,14 +57,14 @@ def test_a_move_from_redpanda_is_verified_before_each_step(start_broker: StartBr
         until(
             "the promotion",
             lambda: admin(here, "link promote old --all --quiet 0 --yes", None).exit_code == 0,
-            PATIENCE,
+            WAIT_LIMIT_SECONDS,
             pause=0.2,
         )
         admin(here, "topic produce orders --value promoted")
         until(
             "equal records",
             lambda: json.loads(admin(here, "link verify old", None).stdout)["equal_records"] == 5,
-            PATIENCE,
+            WAIT_LIMIT_SECONDS,
             pause=0.2,
         )
 

@@ -8,7 +8,7 @@ from confluent_kafka import KafkaError, Message, Producer
 from confluent_kafka.admin import AdminClient, AlterConfigOpType, ConfigEntry, ConfigResource, NewTopic
 
 from compat_tests.admin.test_import import read
-from compat_tests.admin.test_link import PATIENCE, topics_of
+from compat_tests.admin.test_link import WAIT_LIMIT_SECONDS, topics_of
 from compat_tests.brokers import is_kafka
 from compat_tests.conftest import StartBroker
 from sprawl.admin import cli
@@ -23,7 +23,7 @@ def test_producers_write_through_a_link(kafka: KafkaServer, start_broker: StartB
     (made,) = admin.create_topics([NewTopic("forwarded", 2, 1)]).values()
     made.result(60)
     bootstrap = start_broker({"sprawl.follow": kafka.bootstrap}).bootstrap
-    until("the mirror", lambda: "forwarded" in topics_of(bootstrap), PATIENCE, pause=0.2)
+    until("the mirror", lambda: "forwarded" in topics_of(bootstrap), WAIT_LIMIT_SECONDS, pause=0.2)
     words = ["link", "alter", "source", "--set", "writes=forward", "--set", "topics.include=forwarded", "-b", bootstrap]
     altered = CliRunner().invoke(cli.app, words)
     assert altered.exit_code == 0, altered.output
@@ -49,7 +49,7 @@ def test_producers_write_through_a_link(kafka: KafkaServer, start_broker: StartB
         until(
             "equal records",
             lambda part=part: read(bootstrap, "forwarded", part) == read(kafka.bootstrap, "forwarded", part),
-            PATIENCE,
+            WAIT_LIMIT_SECONDS,
             pause=0.2,
         )
 
@@ -80,19 +80,19 @@ def test_kafka_stores_no_batch_of_the_way_back_behind_a_refused_one(
         until(
             "the new limit",
             lambda: admin.describe_configs([topic])[topic].result(60)["max.message.bytes"].value == str(size),
-            PATIENCE,
+            WAIT_LIMIT_SECONDS,
             pause=0.2,
         )
 
     def records_at(address: str) -> list[tuple[int, bytes]]:
         return [(record[0], record[3]) for record in read(address, "returned", 0)[1]]
 
-    until("the mirror", lambda: "returned" in topics_of(bootstrap), PATIENCE, pause=0.2)
+    until("the mirror", lambda: "returned" in topics_of(bootstrap), WAIT_LIMIT_SECONDS, pause=0.2)
     assert link("alter", "source", "--set", "writes=forward", "--set", "topics.include=returned")
     until(
         "the promotion",
         lambda: link("promote", "source", "--topics", "returned", "--quiet", "0", "--yes"),
-        PATIENCE,
+        WAIT_LIMIT_SECONDS,
         pause=0.2,
     )
     limit_batches(1000)
@@ -106,7 +106,7 @@ def test_kafka_stores_no_batch_of_the_way_back_behind_a_refused_one(
     def describe() -> str:
         return CliRunner().invoke(cli.app, ["link", "describe", "source", "-o", "json", "-b", bootstrap]).output
 
-    until("the findings", lambda: "MESSAGE_TOO_LARGE" in describe(), PATIENCE, pause=0.2)
+    until("the findings", lambda: "MESSAGE_TOO_LARGE" in describe(), WAIT_LIMIT_SECONDS, pause=0.2)
     assert records_at(kafka.bootstrap) == records_at(bootstrap)[:2]
     limit_batches(100_000)
-    until("equal records", lambda: records_at(kafka.bootstrap) == records_at(bootstrap), PATIENCE, pause=0.2)
+    until("equal records", lambda: records_at(kafka.bootstrap) == records_at(bootstrap), WAIT_LIMIT_SECONDS, pause=0.2)

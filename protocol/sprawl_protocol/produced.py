@@ -89,7 +89,7 @@ def read_produced(buf: Buffer) -> BatchHeader:
     try:
         header = read_header(buf)
     except ProtocolError:
-        _refuse_header(buf)
+        _reject_header(buf)
     if header.size != len(buf):
         raise ApiError(
             ErrorCode.INVALID_RECORD,
@@ -107,7 +107,7 @@ def read_produced(buf: Buffer) -> BatchHeader:
             f"a batch of {header.record_count} records whose last offset delta is {header.last_offset_delta}",
         )
     if header.attributes & ~(CODEC_MASK | TRANSACTIONAL) or header.codec_number >= len(_CODEC_BY_NUMBER):
-        _refuse_attributes(header)
+        _reject_attributes(header)
     if header.record_count * MIN_RECORD_BYTES > header.size - HEADER_SIZE and not header.codec_number:
         raise ApiError(
             ErrorCode.INVALID_RECORD, f"{header.record_count} records in {len(buf) - HEADER_SIZE} bytes cannot be"
@@ -127,7 +127,7 @@ def read_produced(buf: Buffer) -> BatchHeader:
     return header
 
 
-def _refuse_header(buf: Buffer) -> NoReturn:
+def _reject_header(buf: Buffer) -> NoReturn:
     """Raises the error for a header that is none. Checks in Kafka's order, because the order decides on the code."""
     size = len(buf)
     if size <= MAGIC_AT:
@@ -150,7 +150,7 @@ def _refuse_header(buf: Buffer) -> NoReturn:
     raise ApiError(ErrorCode.INVALID_RECORD, "a batch with a negative last offset delta")
 
 
-def _refuse_attributes(header: BatchHeader) -> NoReturn:
+def _reject_attributes(header: BatchHeader) -> NoReturn:
     attributes = header.attributes
     if attributes & CONTROL:
         raise ApiError(ErrorCode.INVALID_RECORD, "a client may not write control records")
@@ -242,15 +242,15 @@ def _check_contents(
     is_untimely = (newest - now_ms > ahead or now_ms - oldest > behind) and not rules.log_append_time
     if is_untimely or (len(found.keyless) and rules.compacts):
         limit.spend(header.record_count * _NAMING_NS)
-        _refuse_records(read_contents(content, header.record_count), base, rules, now_ms, is_untimely)
+        _reject_records(read_contents(content, header.record_count), base, rules, now_ms, is_untimely)
     return newest if newest > NO_TIMESTAMP else NO_TIMESTAMP
 
 
-def _refuse_records(found: Contents, base: int, rules: TopicRules, now_ms: int, is_untimely: bool) -> None:
+def _reject_records(found: Contents, base: int, rules: TopicRules, now_ms: int, is_untimely: bool) -> None:
     """Raises `RecordsRefused`, unless the only untimely records are those without a time."""
     keyless = found.keyless[: MAX_NAMED_RECORDS + 1] if rules.compacts else ()
     if is_untimely:
-        _refuse_times(found, base, rules, now_ms, set(map(int, keyless)))
+        _reject_times(found, base, rules, now_ms, set(map(int, keyless)))
     if len(keyless):
         raise RecordsRefused(
             ErrorCode.INVALID_RECORD,
@@ -261,7 +261,7 @@ def _refuse_records(found: Contents, base: int, rules: TopicRules, now_ms: int, 
         )
 
 
-def _refuse_times(found: Contents, base: int, rules: TopicRules, now_ms: int, keyless: set[int]) -> None:
+def _reject_times(found: Contents, base: int, rules: TopicRules, now_ms: int, keyless: set[int]) -> None:
     """KIP-937. Records without a time are not held to the topic's limits; then nothing may be wrong."""
     ahead, behind = rules.message_timestamp_after_max_ms, rules.message_timestamp_before_max_ms
     wrong: dict[int, int] = {}

@@ -76,7 +76,7 @@ async def restore(
     store: ObjectStore, runtime: Runtime, request: RestoreRequest, progress: Progress | None = None
 ) -> RestoreReport:
     """Plans the restore, and may carry it out. Raises `ClusterRefusedError`, `BadBackup`, `StoreError`, `OSError`."""
-    _refuse_if_used(runtime, request.data_dir)
+    _reject_if_used(runtime, request.data_dir)
     etag = await marker_etag(store)
     owner = await owner_of(store)
     if request.execute and not request.force and (broker := await find_writer(store, runtime, owner)):
@@ -164,7 +164,7 @@ def _damaged(what: Sequence[str], troubles: Sequence[Trouble], store: StoreDescr
     )
 
 
-def _refuse_if_used(runtime: Runtime, directory: str) -> None:
+def _reject_if_used(runtime: Runtime, directory: str) -> None:
     if not runtime.files.exists(directory):
         return
     there = [name for name in runtime.files.list(directory) if name not in _HARMLESS]

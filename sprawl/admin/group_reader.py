@@ -80,7 +80,7 @@ class GroupReader:
     async def records(self) -> AsyncGenerator[tuple[Partition, Record], None]:
         """Yields records without end. Raises `ClusterRefusedError`."""
         while True:
-            place = await self._session.patiently(self._join)
+            place = await self._session.with_retries(self._join)
             reader = Reader(self._session, await self._positions(place), committed=self._committed)
             beating = asyncio.ensure_future(self._beat(place, reader))
             try:

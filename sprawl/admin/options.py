@@ -194,7 +194,7 @@ def shown_again(
 
     async def again(session: Session) -> None:
         while True:
-            found = await session.patiently(lambda: work(session))
+            found = await session.with_retries(lambda: work(session))
             if sys.stdout.isatty():
                 click.echo(_CLEARED, nl=False, color=True)
             print_it(found)

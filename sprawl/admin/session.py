@@ -21,7 +21,7 @@ from sprawl.admin.http_api import A, OlderNodeError, address_at, request
 from sprawl.admin.operations.cluster.port_probe import is_port_closed
 from sprawl.admin.operations.errors import DENIED, FOR_A_MOMENT, NOT_FOUND, USAGE, ClusterRefusedError, must_succeed
 from sprawl.admin.operations.listings import registered_brokers
-from sprawl.admin.operations.retries import patiently, refusal_of
+from sprawl.admin.operations.retries import refusal_of, with_retries
 from sprawl.admin.target import Target as Target
 from sprawl.admin.target import bootstrap_address
 from sprawl.base.config import listeners
@@ -150,8 +150,8 @@ class Session:
         self._addresses = {broker.node_id: (broker.host, broker.port) for broker in answer.brokers}
         return sorted(self._addresses)
 
-    async def patiently(self, work: Callable[[], Awaitable[T]], *, only_reads: bool = False) -> T:
-        return await patiently(work, self._timeout, only_reads=only_reads)
+    async def with_retries(self, work: Callable[[], Awaitable[T]], *, only_reads: bool = False) -> T:
+        return await with_retries(work, self._timeout, only_reads=only_reads)
 
     async def silent(self, brokers: Sequence[int]) -> list[int]:
         async def answers(broker: int) -> bool:
@@ -178,7 +178,7 @@ class Session:
             probe = await self.ask(DescribeGroupsRequest(groups=[group]), DescribeGroupsResponse, broker)
             return probe.groups[0].error_code
 
-        return await self.patiently(lambda: self._coordinator(_GROUP, group, f"group {group}", loads))
+        return await self.with_retries(lambda: self._coordinator(_GROUP, group, f"group {group}", loads))
 
     async def coordinator_of_transaction(self, name: str) -> int:
         """Raises `ClusterRefusedError`."""
@@ -189,7 +189,7 @@ class Session:
             probe = await self.ask(question, DescribeTransactionsResponse, broker)
             return probe.transaction_states[0].error_code
 
-        return await self.patiently(lambda: self._coordinator(_TRANSACTION, name, f"transaction {name}", loads))
+        return await self.with_retries(lambda: self._coordinator(_TRANSACTION, name, f"transaction {name}", loads))
 
     async def _coordinator(self, kind: int, key: str, what: str, loads: Callable[[int], Awaitable[int]]) -> int:
         """Returns the coordinator once it has loaded its state. There is none while its topic is being created."""
@@ -454,7 +454,7 @@ def run_or_raise(target: Target, work: Callable[[Session], Awaitable[T]], *, onc
     async def whole() -> T:
         session = await connected(target)
         try:
-            return await (work(session) if once else session.patiently(lambda: work(session)))
+            return await (work(session) if once else session.with_retries(lambda: work(session)))
         finally:
             await session.close()
 

@@ -38,7 +38,7 @@ async def input_lines(wanted: Callable[[], int] = lambda: _READ) -> AsyncGenerat
         async for piece in pieces:
             if len(beginning) < _LONGEST_MARK:
                 beginning += piece[:_LONGEST_MARK]
-                _refuse_compressed(beginning)
+                _reject_compressed(beginning)
             first, *others = stream.feed(piece).split(b"\n")
             begun.append(first)
             if others:
@@ -48,7 +48,7 @@ async def input_lines(wanted: Callable[[], int] = lambda: _READ) -> AsyncGenerat
         yield [rest.removesuffix(b"\r")]
 
 
-def _refuse_compressed(beginning: bytes) -> None:
+def _reject_compressed(beginning: bytes) -> None:
     for mark, program in _COMPRESSED.items():
         if beginning.startswith(mark):
             raise EncodingError(f"is compressed: pass it through `{program}` first")

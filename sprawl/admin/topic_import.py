@@ -18,7 +18,7 @@ from sprawl.admin.operations.cluster_queries import ClusterQueries
 from sprawl.admin.operations.errors import CONFLICT, NOT_FOUND, ClusterRefusedError, must_succeed
 from sprawl.admin.operations.groups.groups import committed
 from sprawl.admin.operations.groups.seeking import seek
-from sprawl.admin.operations.offsets import EARLIEST, LATEST, Partition, PatientQueries, leaders_of, offsets_at
+from sprawl.admin.operations.offsets import EARLIEST, LATEST, Partition, RetryingQueries, leaders_of, offsets_at
 from sprawl.admin.operations.topics.topics import create_topic, trim
 from sprawl.admin.session import Session
 from sprawl.base.client.topic_client import Leader, TopicClient, fetch_of
@@ -46,7 +46,7 @@ _FOR_A_MOMENT: Final = frozenset(
 )
 LEFT_OUT: Final = "left out"
 """State of partitions whose topic has records of its own."""
-Told = Callable[[int], None]
+ShimOutput = Callable[[int], None]
 
 
 @dataclass(frozen=True, slots=True)
@@ -75,7 +75,7 @@ class Source:
         return self.kafka.partition
 
 
-def examined(partitions: tuple[KafkaPartition, ...], request: ImportRequest, read: Told) -> list[Source]:
+def examined(partitions: tuple[KafkaPartition, ...], request: ImportRequest, read: ShimOutput) -> list[Source]:
     """Reads and checks every byte. Raises `ClusterRefusedError`."""
     try:
         sources = [Source(each, examine(each, read)) for each in partitions]
@@ -93,7 +93,7 @@ def examined(partitions: tuple[KafkaPartition, ...], request: ImportRequest, rea
 
 
 async def imported(
-    session: Session, sources: list[Source], request: ImportRequest, sent: Told, *, execute: bool
+    session: Session, sources: list[Source], request: ImportRequest, sent: ShimOutput, *, execute: bool
 ) -> list[ImportedPartition]:
     """Imports the partitions, or only checks them. Returns a row for each. Raises `ClusterRefusedError`."""
     by_topic: dict[str, list[Source]] = {}
@@ -183,9 +183,9 @@ async def _batch_at(session: Session, part: tuple[str, int], offset: int) -> Bat
 class _Import:
     """Import of one partition."""
 
-    def __init__(self, session: Session, topic: str, source: Source, sent: Told) -> None:
+    def __init__(self, session: Session, topic: str, source: Source, sent: ShimOutput) -> None:
         self._session = session
-        self._client = TopicClient(PatientQueries(session), topic)
+        self._client = TopicClient(RetryingQueries(session), topic)
         self._source = source
         self._sent = sent
 
@@ -237,7 +237,7 @@ class _Import:
         must_succeed(f"{part[0]}-{part[1]}", found)
 
 
-def chunks(found: Iterator[bytearray], at: int, passed: Told) -> Iterator[bytes]:
+def chunks(found: Iterator[bytearray], at: int, passed: ShimOutput) -> Iterator[bytes]:
     """Whole batches, a request's worth each, from offset `at` on."""
     chunk, count = bytearray(), 0
     for batch in found:

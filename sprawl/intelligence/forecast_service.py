@@ -21,7 +21,7 @@ from sprawl.base.wire.client import ClientError
 from sprawl.broker.internal_topics.common_topic import CommonTopic
 from sprawl.intelligence.forecast import messages
 from sprawl.intelligence.forecast.grid import Grid
-from sprawl.intelligence.forecast.messages import Begin, Expectation, Foresee, Learn, Take
+from sprawl.intelligence.forecast.messages import Begin, Expectation, Learn, Predict, Take
 from sprawl.intelligence.load.diary import LocalReports
 from sprawl_protocol.batches import headers
 from sprawl_protocol.errors import ApiError, ErrorCode
@@ -68,7 +68,7 @@ class Forecasting:
         """Reason why the process has ended, until the next one answers."""
         self._followed = ""
         self._offset: int | None = None
-        self._foresee_at = self._learn_at = 0
+        self._predict_at = self._learn_at = 0
         """Wall-clock times."""
 
     @property
@@ -101,7 +101,7 @@ class Forecasting:
         try:
             maximum = max(64, (self._memory_bytes - _BASE_BYTES) // _PARTITION_BYTES)
             self._log_problem(messages.lesson(await self._ask(worker, Begin(maximum, await self._trees()))))
-            self._offset, self._foresee_at, self._learn_at = None, 0, 0
+            self._offset, self._predict_at, self._learn_at = None, 0, 0
             async for data in self._local_reports.read(0):
                 await self._take(worker, data)
             while wanted():
@@ -122,7 +122,7 @@ class Forecasting:
 
         Raises `ApiError`, `ClientError`, `OSError`, `TimeoutError`.
         """
-        busy = self._runtime.clock.wall_ms() >= min(self._foresee_at, self._learn_at)
+        busy = self._runtime.clock.wall_ms() >= min(self._predict_at, self._learn_at)
         if self.local_batches:
             await self._take(worker, self.local_batches.popleft())
             return True
@@ -140,14 +140,14 @@ class Forecasting:
     async def _take(self, worker: Worker, batches: bytes) -> None:
         clock = self._runtime.clock
         if await self._ask(worker, Take(clock.wall_ms(), batches)) == messages.OUTDATED:
-            self._foresee_at = self._learn_at = clock.wall_ms() + _HAND_OVER_MS
+            self._predict_at = self._learn_at = clock.wall_ms() + _HAND_OVER_MS
 
     async def _forecast_once(self, worker: Worker) -> None:
         """Requests a forecast or a learning step, once all reports are passed on. Raises `OSError`, `TimeoutError`."""
         now = self._runtime.clock.wall_ms()
-        if now >= self._foresee_at:
-            expectation = messages.expectation(await self._ask(worker, Foresee(now - _REPORTS_LATE_MS)))
-            self._foresee_at = (now - _REPORTS_LATE_MS) // _STEP_MS * _STEP_MS + _STEP_MS + _REPORTS_LATE_MS
+        if now >= self._predict_at:
+            expectation = messages.expectation(await self._ask(worker, Predict(now - _REPORTS_LATE_MS)))
+            self._predict_at = (now - _REPORTS_LATE_MS) // _STEP_MS * _STEP_MS + _STEP_MS + _REPORTS_LATE_MS
             self._failure = ""
             if expectation is not None:
                 self._expected = expectation
@@ -158,7 +158,7 @@ class Forecasting:
             if lesson.trees:
                 text = lesson.trees.encode()
                 await self._runtime.in_thread(lambda: self._runtime.files.write_atomic(self._trees_file, text))
-                self._foresee_at = now
+                self._predict_at = now
             if not lesson.more:
                 self._learn_at = now + (_LEARN_EVERY_MS if lesson.trees else _TRY_AGAIN_MS)
 

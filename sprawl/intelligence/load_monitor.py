@@ -18,8 +18,8 @@ from typing import TYPE_CHECKING, Final
 
 from sprawl.base.client.topic_client import EARLIEST
 from sprawl.base.runtime import Runtime
+from sprawl.base.runtime.cooperative import finish_cooperatively
 from sprawl.base.runtime.late_imports import import_in_thread
-from sprawl.base.runtime.turns import finish_in_turns
 from sprawl.base.wire.client import ClientError
 from sprawl.broker.internal_topics.common_topic import CommonTopic, TopicDependencies
 from sprawl.broker.partitions.partition import Partition
@@ -145,7 +145,7 @@ class LoadMonitor:
         await sleep(self._until_poll())
         watched = (each for each in self._partitions() if each.topic != LOAD_TOPIC)
         now, now_ms, cpu_seconds = self._clock.monotonic(), self._clock.wall_ms(), self._cpu_seconds()
-        latest = await finish_in_turns(self._reporter.sampling(now, now_ms, watched, cpu_seconds, lags))
+        latest = await finish_cooperatively(self._reporter.sampling(now, now_ms, watched, cpu_seconds, lags))
         if latest is not None:
             self._waiting.append(latest)
         if not self._waiting:

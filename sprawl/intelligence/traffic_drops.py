@@ -20,8 +20,8 @@ from sprawl.base.contract.calls import NoQuery
 from sprawl.base.contract.diagnosis import Level, Subject
 from sprawl.base.contract.traffic_drops import TrafficDrop
 from sprawl.base.reporting.metrics import Registry
+from sprawl.base.runtime.cooperative import cooperatively
 from sprawl.base.runtime.durations import duration_text
-from sprawl.base.runtime.turns import in_turns
 from sprawl.base.security.access import Requester, may_see_topic
 from sprawl.cluster.metadata.image import TopicImage
 from sprawl.intelligence.usual_traffic import TrafficPast, TrafficShortfall, UsualTraffic
@@ -35,7 +35,7 @@ _MINUTE_MS: Final = 60_000
 _STORE_MINUTES: Final = 60
 _MAX_TOPICS: Final = 2000
 """Each takes 8 KB."""
-_TOPICS_PER_TURN: Final = 50
+_TOPICS_PER_ITERATION: Final = 50
 
 
 class TrafficDropWatch:
@@ -56,7 +56,7 @@ class TrafficDropWatch:
 
     async def visible_to(self, requester: Requester, _: NoQuery) -> list[TrafficDrop]:
         authorizer = self._services.metadata.authorizer
-        return [drop async for drop in in_turns(self.current) if may_see_topic(authorizer, requester, drop.topic)]
+        return [drop async for drop in cooperatively(self.current) if may_see_topic(authorizer, requester, drop.topic)]
 
     async def run(self) -> None:
         await self.load()
@@ -73,7 +73,7 @@ class TrafficDropWatch:
         is_voter = services.identity.node_id in services.quorum.voters.ids
         levels = {
             topic.id: Level(level)
-            async for topic in in_turns(image.topics.values() if is_voter else ())
+            async for topic in cooperatively(image.topics.values() if is_voter else ())
             if not topic.is_own
             and (level := services.settings.topic(image, topic.name).sprawl_traffic_drop_level) != "off"
         }
@@ -82,7 +82,7 @@ class TrafficDropWatch:
         chosen = nlargest(_MAX_TOPICS, sizes, key=lambda topic_id: (levels[topic_id] is Level.WARNING, sizes[topic_id]))
         topics = {}
         drops = []
-        async for topic_id in in_turns(chosen, _TOPICS_PER_TURN):
+        async for topic_id in cooperatively(chosen, _TOPICS_PER_ITERATION):
             traffic = topics[topic_id] = self._topics.get(topic_id) or UsualTraffic(TrafficPast())
             if topic_id in ends:
                 traffic.observe(minute, ends[topic_id])
@@ -99,7 +99,7 @@ class TrafficDropWatch:
             (topic.name, partition.index) for topic in topics for partition in topic.partitions
         )
         sums = {}
-        async for topic in in_turns(topics, _TOPICS_PER_TURN):
+        async for topic in cooperatively(topics, _TOPICS_PER_ITERATION):
             known = [ends[key] for partition in topic.partitions if (key := (topic.name, partition.index)) in ends]
             if len(known) == len(topic.partitions) and any(known):
                 sums[topic.id] = sum(known)
@@ -111,12 +111,12 @@ class TrafficDropWatch:
             if files.exists(self._path):
                 data = await self._runtime.in_thread(partial(files.read_bytes, self._path))
                 stored = msgspec.msgpack.decode(data, type=dict[UUID, TrafficPast])
-                self._topics = {topic_id: UsualTraffic(past) async for topic_id, past in in_turns(stored.items())}
+                self._topics = {topic_id: UsualTraffic(past) async for topic_id, past in cooperatively(stored.items())}
         except (OSError, ValueError, msgspec.DecodeError) as problem:
             log.warning("%s: cannot be read, so the usual traffic of topics is learned anew: %s", self._path, problem)
 
     async def _store(self) -> None:
-        pasts = {topic_id: traffic.past() async for topic_id, traffic in in_turns(self._topics.items())}
+        pasts = {topic_id: traffic.past() async for topic_id, traffic in cooperatively(self._topics.items())}
         data = msgspec.msgpack.encode(pasts)
         try:
             await self._runtime.in_thread(partial(self._runtime.files.write_atomic, self._path, data))

@@ -33,9 +33,9 @@ from sprawl.base.contract.nodes import HANDOVER_SECONDS
 from sprawl.base.reporting.fullness import UsedCapacity
 from sprawl.base.reporting.metrics import Registry
 from sprawl.base.runtime import Runtime, SmallState
+from sprawl.base.runtime.cooperative import cooperatively
 from sprawl.base.runtime.deferred_state import DeferredState
 from sprawl.base.runtime.tasks import cancel_all
-from sprawl.base.runtime.turns import in_turns
 from sprawl.base.security.access import Principal
 from sprawl.base.security.cluster_secrets import ClusterSecrets
 from sprawl.base.security.logins import LoginDelays
@@ -67,7 +67,7 @@ from sprawl.node.membership import Membership
 from sprawl.node.peer_addresses import PeerSearch, active_peers, know_peers
 from sprawl.node.recovery_guard import RecoveryGuard, given_up_by
 from sprawl.node.services import UNAUTHENTICATED, Services, bootstrap_routes
-from sprawl.node.wiring.stamps_feature import refuse_running_original, stale_directory
+from sprawl.node.wiring.stamps_feature import reject_running_original, stale_directory
 from sprawl.storage.files.directory_stamps import DirectoryStamps
 from sprawl.storage.log.write_ahead import WAL_SEGMENT_BYTES
 from sprawl.storage.manager import LogManager, StorageSettings
@@ -205,9 +205,9 @@ class BrokerNode:
         return Certificates(self._config, self._runtime)
 
     @property
-    def surely_leading(self) -> bool:
+    def holds_lease(self) -> bool:
         """True if no other node can lead this node's partitions yet."""
-        return self._services is not None and self._services.records.lifecycle.surely_active
+        return self._services is not None and self._services.records.lifecycle.has_session_lease
 
     @property
     def image(self) -> MetadataImage | None:
@@ -294,7 +294,7 @@ class BrokerNode:
         if stamps.witnessed or _has_same_bucket(state, config):  # otherwise a clone shares nothing with its original
             stranger = PeerConnections(runtime, STRANGER, secrets, lambda _: None, self._encryption)
             try:
-                await refuse_running_original(stamps, stranger)
+                await reject_running_original(stamps, stranger)
             finally:
                 await stranger.close()
         return _OpenDirectory(identity, me, state, secrets, stamps, stored)
@@ -655,7 +655,7 @@ class BrokerNode:
         async def load() -> Digest:
             sizes = {
                 (each.topic_id, each.index): each.log.size_bytes
-                async for each in in_turns(services.records.partitions)
+                async for each in cooperatively(services.records.partitions)
                 if each.leading
             }
             digest = meter.measure(

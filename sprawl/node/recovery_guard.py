@@ -109,7 +109,7 @@ class RecoveryGuard:
             raise PeerRefused(f"the recoveries of {peer} cannot be read: {problem}") from problem
         own = self._own()
         if own.is_rival_of(other):
-            raise self._refuse_rival(peer, own, other)
+            raise self._reject_rival(peer, own, other)
         self.check_client(peer)  # first, so that two machines which gave up each other do not both stop
         missed = other.recoveries[len(own.recoveries) :]
         if reason := given_up_by(peer.node_id) if gave_up_this_node else self._why_not_to_join(peer, missed):
@@ -125,7 +125,7 @@ class RecoveryGuard:
         if known is not None and other.past is not None and not other.past.has(known):
             raise PeerRefused(f"{peer} runs from an old copy of its data directory")
 
-    def _refuse_rival(self, peer: PeerIdentity, own: RecoveryHistory, other: RecoveryHistory) -> PeerRefused:
+    def _reject_rival(self, peer: PeerIdentity, own: RecoveryHistory, other: RecoveryHistory) -> PeerRefused:
         cause = (
             f"`sprawl recover-quorum` has run on two machines: {peer} belongs to recovery {other.recoveries[-1].id}, "
             f"and this node to recovery {own.recoveries[-1].id}"

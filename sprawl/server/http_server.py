@@ -20,8 +20,8 @@ from sprawl.base.contract.nodes import CHART_DEFAULTS_PAGE, StopAnswer, StopVerd
 from sprawl.base.reporting.http import HttpPage, HttpRequest, Pages, Probe, StatusServer
 from sprawl.base.reporting.node_load import LoopUse
 from sprawl.base.runtime import Runtime
+from sprawl.base.runtime.cooperative import cooperatively
 from sprawl.base.runtime.late_imports import import_in_thread
-from sprawl.base.runtime.turns import in_turns
 from sprawl.base.security.access import Principal
 from sprawl.base.security.logins import LoginDelays
 from sprawl.base.wire.dispatch import Handler
@@ -36,7 +36,7 @@ from sprawl.node.node import BrokerNode
 from sprawl.node.services import Services
 from sprawl.node.wiring.stops_feature import StopsFeature
 from sprawl.server.api.admission import ConsoleAdmission
-from sprawl.server.api.front import LOOPBACK, HttpFront, HttpService, refuse_misdirected_metrics
+from sprawl.server.api.front import LOOPBACK, HttpFront, HttpService, reject_misdirected_metrics
 from sprawl.server.api.http_logins import HttpLogins
 from sprawl.server.api.proxies import Proxies
 from sprawl.server.api.service import ApiService
@@ -53,7 +53,7 @@ if TYPE_CHECKING:
 
 log = logging.getLogger("sprawl.server.http_server")
 
-_OPERATIONS_A_TURN: Final = 8
+_OPERATIONS_PER_ITERATION: Final = 8
 _CLIENT_SERIES: Final = 10
 """Series of clients' metrics that a node shows, for each series that one metric may have."""
 
@@ -154,10 +154,10 @@ class HttpServer:
             "/leavez": partial(page, StopsFeature.may_leave, StopVerdict.WAIT),
         }
 
-    def refuse_page(self, path: str, headers: Mapping[str, str]) -> HttpPage | None:
+    def reject_page(self, path: str, headers: Mapping[str, str]) -> HttpPage | None:
         where = self._config.http
         is_local = where is not None and where.host in LOOPBACK
-        return refuse_misdirected_metrics(self._names, path, headers) if is_local else None
+        return reject_misdirected_metrics(self._names, path, headers) if is_local else None
 
     def is_long(self, method: str, path: str) -> bool:
         return self.front is not None and self.front.is_long(method, path)
@@ -236,7 +236,7 @@ class HttpServer:
         from sprawl.server.http_operations import all_operations  # 4 MB, and a tenth of the CPU time of a start
 
         made = all_operations(self._logins, self._services, self._routes, self._listeners, self._runtime)
-        return [each async for each in in_turns(made, _OPERATIONS_A_TURN)]
+        return [each async for each in cooperatively(made, _OPERATIONS_PER_ITERATION)]
 
     async def _identify(self, request: HttpRequest) -> Principal:
         return await self._logins.identify(request)

@@ -32,7 +32,7 @@ from sprawl_protocol.messages import EnvelopeResponse
 
 log = logging.getLogger("sprawl.server.joining")
 
-_PATIENCE: Final = 300.0
+_WAIT_LIMIT_SECONDS: Final = 300.0
 """Seconds for which the seeds may be down, because machines that are set up together start in any order."""
 _PAUSE: Final = 1.0
 _REQUEST_TIMEOUT: Final = 15.0
@@ -59,7 +59,7 @@ def join(config: BrokerConfig, nodes: int | None) -> BrokerConfig:
 async def ask_seeds(config: BrokerConfig, runtime: Runtime, secrets: ClusterSecrets, nodes: int) -> tuple[str, int]:
     """Returns the cluster's id and the id of the first node. Raises `ConfigError`."""
     peers = newcomer_connections(config, runtime, secrets)
-    deadline = runtime.clock.monotonic() + _PATIENCE
+    deadline = runtime.clock.monotonic() + _WAIT_LIMIT_SECONDS
     problems: dict[Seed, str] = {}
     try:
         while runtime.clock.monotonic() < deadline:
@@ -75,7 +75,7 @@ async def ask_seeds(config: BrokerConfig, runtime: Runtime, secrets: ClusterSecr
             await sleep(_PAUSE)
     finally:
         await peers.close()
-    raise _not_joined(config, f"no answer for {_PATIENCE:g} s: {'; '.join(problems.values())}")
+    raise _not_joined(config, f"no answer for {_WAIT_LIMIT_SECONDS:g} s: {'; '.join(problems.values())}")
 
 
 def newcomer_connections(config: BrokerConfig, runtime: Runtime, secrets: ClusterSecrets) -> PeerConnections:

@@ -15,7 +15,7 @@ from urllib.parse import unquote
 from sprawl.base.contract.schemas import RestRequest, RestResponse
 from sprawl.base.runtime import Runtime
 from sprawl.base.schemas.errors import RegistryError
-from sprawl.base.schemas.registry import RegistryUrl, ask_first, first_answer, is_passing, subjects_in
+from sprawl.base.schemas.registry import RegistryUrl, ask_first, first_answer, is_retriable, subjects_in
 from sprawl.base.schemas.settings import registry_settings
 from sprawl.base.security.access import Authorizer, Operation, Requester
 from sprawl.broker.registry.audited_changes import RecordAudit, audit_change
@@ -95,7 +95,7 @@ class OutsideRegistry:
             answer = await first_answer(self._addresses, lambda address: address.get(target))
         except RegistryError as problem:
             raise RegistryRefusal(50003, str(problem)) from None
-        if is_passing(answer.status):
+        if is_retriable(answer.status):
             raise RegistryRefusal(50003, f"the other schema registry answers with HTTP status {answer.status}")
         return answer.body.decode(errors="replace") if answer.status == 200 else "[]"
 

@@ -295,7 +295,7 @@ class _NodeProcess:
             pages,
             http_server.front,
             tls,
-            refuse_page=http_server.refuse_page,
+            reject_page=http_server.reject_page,
             is_long=http_server.is_long,
         )
         of_listeners = (self._config.for_listener(endpoint.name) for endpoint in self._config.endpoints)

@@ -26,10 +26,10 @@ from uuid import UUID
 from sprawl.base.config.topics import FOREVER, Durability, TopicConfig
 from sprawl.base.contract.deleted_topics import KeptLog
 from sprawl.base.runtime import FileSystem, KeyValueStore, Runtime
+from sprawl.base.runtime.cooperative import ITEMS_PER_ITERATION
 from sprawl.base.runtime.interface import is_full, is_out_of_files
 from sprawl.base.runtime.pauses import set_within
 from sprawl.base.runtime.tasks import cancel_all, restarting, side_by_side
-from sprawl.base.runtime.turns import TURN
 from sprawl.storage.cleanup.log_retention import LogRetention, RetentionLimits
 from sprawl.storage.files.damage_markers import lost_records, was_damage_found
 from sprawl.storage.files.directories import (
@@ -177,7 +177,7 @@ class LogManager:
         self._files.sync_dir(self.directory)  # earlier releases claimed a directory before it was durable
         await self._write_ahead.start()
         if not await self._hold_reserve() and self._reserve.given_up:
-            self._refuse_records()
+            self._reject_records()
         self._store = IndexStore(self._open_index, self._runtime.in_disk_thread)
         self._background = restarting(self._tick_for_ever, "storage ticks")
 
@@ -502,9 +502,11 @@ class LogManager:
     async def _store_high_watermarks(self) -> None:
         assert self._store is not None, "started"
         logs = self.logs
-        for first in range(0, len(logs), TURN):
+        for first in range(0, len(logs), ITEMS_PER_ITERATION):
             if changes := [
-                change for log in logs[first : first + TURN] for change in log.checkpoints.high_watermark_changes()
+                change
+                for log in logs[first : first + ITEMS_PER_ITERATION]
+                for change in log.checkpoints.high_watermark_changes()
             ]:
                 self._store.write(changes)
             await sleep(0)
@@ -562,7 +564,7 @@ class LogManager:
         assert self._store is not None
         free = self._files.free_bytes(self.directory)
         if any(log.full and not log.closed for log in self._full):
-            self._refuse_records()
+            self._reject_records()
         elif free >= _SCARCE * self._files.total_bytes(self.directory):
             self._scarce.clear()
         else:
@@ -584,7 +586,7 @@ class LogManager:
         for log in full:
             log.flusher.room_again()
 
-    def _refuse_records(self) -> None:
+    def _reject_records(self) -> None:
         self._short_of_room.set()
         self._scarce.set()
 
@@ -603,7 +605,7 @@ class LogManager:
             return False
         minimum = self._settings.disk_reserve_bytes
         log_.error("the disk is full: all logs refuse records until more than %d bytes are free", minimum)
-        self._refuse_records()
+        self._reject_records()
         for log in self.logs:
             log.no_room()
         return True

@@ -29,7 +29,7 @@ class NodeHttp:
         pages = {**console_pages(runtime.files), **status, "/metrics/targets": self._api.scrape_targets}
         pages.update(self._api.stop_pages(lambda: HealthStatus(node.ready, "not ready")))
         self._server = StatusServer(
-            runtime.network, pages, self._api.front, refuse_page=self._api.refuse_page, is_long=self._api.is_long
+            runtime.network, pages, self._api.front, reject_page=self._api.reject_page, is_long=self._api.is_long
         )
 
     async def start(self) -> None:

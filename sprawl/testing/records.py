@@ -49,7 +49,7 @@ def new_records(values: Sequence[object], key: object, headers: RecordHeaders, n
 
 
 async def write_records(
-    control: Control, name: str, records: Sequence[Record], partition: int | None, patience: float
+    control: Control, name: str, records: Sequence[Record], partition: int | None, wait_limit: float
 ) -> None:
     """Writes records with the same key to one partition. Raises `ApiError`, `ClientError`, `ValueError`."""
     topic = TopicClient(control, name)
@@ -60,7 +60,7 @@ async def write_records(
     if partition not in topic.leaders:
         raise ValueError(f"partition {partition} of topic {name!r} does not exist")
     for batch in _in_batches(records):
-        answer = await topic.produce(partition, build_batch(batch), patience=patience)
+        answer = await topic.produce(partition, build_batch(batch), wait_limit=wait_limit)
         check(answer.error_code, answer.error_message or f"{name}-{partition} refused the records")
 
 

@@ -90,7 +90,7 @@ async def test_a_bundle_of_a_node_has_everything_but_its_secrets(tmp_path: Path,
             await api.world.create("orders", partitions=2)
             ready = lambda: HealthStatus(True)  # noqa: E731
             pages = status_pages(live=ready, started=ready, ready=ready, registry=api.world.node.metrics)
-            server = StatusServer(api.world.runtime.network, pages, api.service, refuse_page=serve_to_all)
+            server = StatusServer(api.world.runtime.network, pages, api.service, reject_page=serve_to_all)
             await server.start("127.0.0.1", port.number)
             path = tmp_path / "9-bundle.zip"
             words = ["debug", "bundle", "-o", str(path), "-b", f"127.0.0.1:{api.world.node.addresses[0][2]}"]

@@ -26,7 +26,7 @@ from sprawl.admin.operations.disks import Disk, Held
 from sprawl.admin.operations.doctor import examination
 from sprawl.admin.operations.doctor.backup import check_backup
 from sprawl.admin.operations.doctor.brokers import BROKER_DOWN
-from sprawl.admin.operations.doctor.checks import CHECKS, diagnose, is_well
+from sprawl.admin.operations.doctor.checks import CHECKS, diagnose, is_healthy
 from sprawl.admin.operations.doctor.facts import Facts, VoterLag
 from sprawl.admin.operations.doctor.incidents import incidents_of
 from sprawl.admin.operations.doctor.kinds import ProblemKind
@@ -253,7 +253,7 @@ def test_only_warnings_make_the_strict_doctor_fail() -> None:
         WELL, placed=(placed("one", replicas=(1,)), placed()), settings={"t": {"min.insync.replicas": "1"}}
     )
     assert {each.level for each in found(chosen)} == {Level.ADVICE}
-    assert is_well(diagnose(chosen), {Level.CRITICAL, Level.WARNING})
+    assert is_healthy(diagnose(chosen), {Level.CRITICAL, Level.WARNING})
 
 
 def test_damage_of_an_only_replica_comes_with_the_way_out() -> None:
@@ -306,8 +306,8 @@ def test_the_doctor_waits_until_all_is_well(monkeypatch: pytest.MonkeyPatch) -> 
     def examined(seconds: float) -> list[Finding]:
         return asyncio.run(examination.examine(cast(Session, None), 100, bad, seconds))
 
-    assert not is_well(examined(0), bad), "without --wait it looks once"
-    assert is_well(examined(60), bad)
+    assert not is_healthy(examined(0), bad), "without --wait it looks once"
+    assert is_healthy(examined(60), bad)
     assert not answers
 
 

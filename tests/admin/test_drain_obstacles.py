@@ -55,7 +55,7 @@ async def test_the_reason_is_looked_for_when_no_replica_moves(monkeypatch: pytes
         async def ask(self, *_: Any) -> IncrementalAlterConfigsResponse:
             return IncrementalAlterConfigsResponse(responses=[AlterConfigsResourceResponse()])
 
-        async def patiently(self, work: Callable[[], Awaitable[T]], **_: Any) -> T:
+        async def with_retries(self, work: Callable[[], Awaitable[T]], **_: Any) -> T:
             return await work()
 
     async def layout(*_: Any) -> list[Placed]:

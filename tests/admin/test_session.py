@@ -35,7 +35,7 @@ def tries(problem: Exception, timeout: float = 60.0, **how: Any) -> int:
 
     asked = Session(None, Target((), timeout), None)  # type: ignore[arg-type]
     try:
-        asyncio.run(asked.patiently(work, **how))
+        asyncio.run(asked.with_retries(work, **how))
     except ClusterRefusedError as last:
         assert last is problem
     return done

@@ -24,7 +24,7 @@ _forks.set_forkserver_preload(
 )
 
 
-def call(command: str, patience: float) -> tuple[int | None, str] | None:
+def call(command: str, wait_limit: float) -> tuple[int | None, str] | None:
     """None: not one of them, or a shell has something to do. A code of None: it did not end in time."""
     for_a_shell = _FOR_A_SHELL.search(command.split(" #")[0])  # a comment may have any of it
     words = [] if for_a_shell else shlex.split(command, comments=True)
@@ -34,7 +34,7 @@ def call(command: str, patience: float) -> tuple[int | None, str] | None:
     said = Path("said.txt").absolute()
     process = _forks.Process(target=_be, args=(name, words, dict(os.environ), os.getcwd(), str(said)))
     process.start()
-    process.join(patience)
+    process.join(wait_limit)
     code = process.exitcode
     process.kill()
     return code, said.read_text()

@@ -18,7 +18,7 @@ from tests.docs.servers import Server, ready_sign
 from tests.docs.steps import Kind, Step, steps
 
 TOP = Path(__file__).parents[2]
-PATIENCE = 240.0
+WAIT_LIMIT_SECONDS = 240.0
 """Seconds for one step, on a machine that has other things to do."""
 
 
@@ -69,7 +69,7 @@ class Reader:
         if sign is not None:
             return self._serve(command, sign)
         codes = allowed(command, self._in_turn)
-        called = programs.call(command, PATIENCE)
+        called = programs.call(command, WAIT_LIMIT_SECONDS)
         if called is None:
             return self._run(["bash", "-c", f"set -e -o pipefail\n{command}"], codes)
         code, said = called
@@ -79,12 +79,12 @@ class Reader:
         if "--seeds" not in command and ":9192" not in command:
             self._stop(sign)
         self._servers.append(Server(command, sign))
-        return "" if self._servers[-1].comes_up(PATIENCE) else "it did not come up"
+        return "" if self._servers[-1].comes_up(WAIT_LIMIT_SECONDS) else "it did not come up"
 
     def _stop(self, sign: str) -> None:
         """Stops the servers with this sign."""
         for server in [each for each in reversed(self._servers) if sign in each.sign]:
-            server.stop(PATIENCE)
+            server.stop(WAIT_LIMIT_SECONDS)
             self._servers.remove(server)
 
     def _run(self, command: list[str], codes: set[int]) -> str:
@@ -94,7 +94,7 @@ class Reader:
             stdout=subprocess.PIPE,
             stderr=subprocess.STDOUT,
             text=True,
-            timeout=PATIENCE,
+            timeout=WAIT_LIMIT_SECONDS,
         )
         return "" if done.returncode in codes else f"exit code {done.returncode}\n{done.stdout}"
 

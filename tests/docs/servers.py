@@ -37,14 +37,14 @@ class Server:
         self._reading = threading.Thread(target=self._read, daemon=True)
         self._reading.start()
 
-    def comes_up(self, patience: float) -> bool:
-        return self._settled.wait(patience) and self._left <= 0
+    def comes_up(self, wait_limit: float) -> bool:
+        return self._settled.wait(wait_limit) and self._left <= 0
 
-    def stop(self, patience: float) -> None:
+    def stop(self, wait_limit: float) -> None:
         """Sends the signal of Ctrl-C."""
         if self._process.poll() is None:
             os.killpg(self._process.pid, signal.SIGINT)
-        self._process.wait(patience)
+        self._process.wait(wait_limit)
         self._reading.join()
 
     def _read(self) -> None:

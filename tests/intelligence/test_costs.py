@@ -17,7 +17,7 @@ from sprawl.intelligence.balancer.moves import Goal, HoldReason
 from sprawl.intelligence.balancer.projection import Outlook
 from sprawl.intelligence.forecast.messages import Expectation
 from sprawl.intelligence.load.costs import CostModel, NodeMinute
-from sprawl.intelligence.load.meter import Carried, Span
+from sprawl.intelligence.load.meter import PartitionTraffic, Span
 from sprawl.intelligence.load.picture import ClusterLoad
 from sprawl.intelligence.load.present import Present, with_forecast
 from sprawl.intelligence.load.report import pack, parse
@@ -41,13 +41,13 @@ def three_nodes(partitions: int) -> MetadataImage:
 HOT = three_nodes(6)
 
 
-def traffic(batches: float, size: int, readers: int = 1) -> Carried:
+def traffic(batches: float, size: int, readers: int = 1) -> PartitionTraffic:
     """Returns a minute of one partition with two followers."""
     count = round(60 * batches)
-    return Carried(count * size, count * size * (readers + 2), count, count * (readers + 2))
+    return PartitionTraffic(count * size, count * size * (readers + 2), count, count * (readers + 2))
 
 
-def reported(*minutes: tuple[Sequence[float], Carried], image: MetadataImage = HOT) -> Outlook:
+def reported(*minutes: tuple[Sequence[float], PartitionTraffic], image: MetadataImage = HOT) -> Outlook:
     """Each minute has the fullness of the three nodes, and the traffic of each partition."""
     present = Present()
     for minute, (fullness, carried) in enumerate(minutes, MINUTE):
@@ -89,7 +89,7 @@ MANY_READERS = ([0.33, 0.29, 1.09], traffic(5, 270, readers=36))
 
 
 @pytest.mark.parametrize("minute", [SMALL_BATCHES, LARGE_BATCHES, MANY_READERS, ([0.5, 0.0, 0.03], traffic(0.1, 90))])
-def test_balancer_takes_each_node_as_full_as_it_reports(minute: tuple[list[float], Carried]) -> None:
+def test_balancer_takes_each_node_as_full_as_it_reports(minute: tuple[list[float], PartitionTraffic]) -> None:
     assert list(of(HOT, reported(minute)).used(Goal.CPU).values()) == pytest.approx(minute[0], abs=0.001)
 
 
@@ -142,7 +142,7 @@ def test_small_batches_stay_on_their_full_leader_and_the_producers_are_named() -
 
 @pytest.mark.parametrize(("minute", "came"), [(LARGE_BATCHES, 0.71), (MANY_READERS, 0.44)])
 def test_leaders_move_for_bytes_and_readers_with_a_true_promise(
-    minute: tuple[list[float], Carried], came: float
+    minute: tuple[list[float], PartitionTraffic], came: float
 ) -> None:
     moves = planned(reported(minute)).moves
     assert moves

@@ -19,7 +19,7 @@ from sprawl.broker.internal_topics.common_topic import CommonTopic
 from sprawl.intelligence import forecast_service
 from sprawl.intelligence.forecast import messages
 from sprawl.intelligence.forecast.forecaster import Forecaster
-from sprawl.intelligence.forecast.messages import Begin, Expectation, Foresee, Learn
+from sprawl.intelligence.forecast.messages import Begin, Expectation, Learn, Predict
 from sprawl.intelligence.forecast_service import TREES_FILE, Forecasting
 from sprawl_protocol.errors import ApiError, ErrorCode
 from sprawl_protocol.records import Record, build_batch
@@ -59,7 +59,7 @@ def recorded() -> Callable[[bytes], bytes]:
     def answer(message: bytes) -> bytes:
         question = messages.question(message)
         asked.append(question)
-        if isinstance(question, Foresee) and sum(isinstance(each, Foresee) for each in asked) == 2:
+        if isinstance(question, Predict) and sum(isinstance(each, Predict) for each in asked) == 2:
             raise OSError("the process ended")
         if isinstance(question, Learn):
             return messages.pack(messages.Lesson(more=False, trees="learnt"))

@@ -14,9 +14,9 @@ from sprawl.intelligence.forecast import learning as lessons
 from sprawl.intelligence.forecast import messages, shipped, trees
 from sprawl.intelligence.forecast.forecaster import Forecaster, History
 from sprawl.intelligence.forecast.grid import Grid
-from sprawl.intelligence.forecast.messages import Begin, Expectation, Foresee, Learn, Take
+from sprawl.intelligence.forecast.messages import Begin, Expectation, Learn, Predict, Take
 from sprawl.intelligence.load.hottest import hottest
-from sprawl.intelligence.load.meter import Carried, Span
+from sprawl.intelligence.load.meter import PartitionTraffic, Span
 from sprawl.intelligence.load.present import Present, with_forecast
 from sprawl.intelligence.load.report import pack, parse
 from sprawl_protocol.records import Record, build_batch
@@ -30,7 +30,7 @@ Load = Callable[[int, int], float]
 
 
 def report(node: int, minute: int, loads: dict[int, float], leads: bool = True) -> bytes:
-    carried = {(TOPIC, index): Carried(int(60 * load), 0, 60, 0, leads) for index, load in loads.items()}
+    carried = {(TOPIC, index): PartitionTraffic(int(60 * load), 0, 60, 0, leads) for index, load in loads.items()}
     return pack(node, minute, Span(60, 1.0, carried))
 
 
@@ -49,8 +49,8 @@ def tell(forecaster: Forecaster, minutes: range, partitions: int, load: Load = s
     assert forecaster(messages.pack(Take(minutes.stop * 60_000, batches))) == messages.NOTHING
 
 
-def foresee(forecaster: Forecaster, minute: int) -> Expectation | None:
-    return messages.expectation(forecaster(messages.pack(Foresee(minute * 60_000))))
+def predict(forecaster: Forecaster, minute: int) -> Expectation | None:
+    return messages.expectation(forecaster(messages.pack(Predict(minute * 60_000))))
 
 
 def begun(maximum: int = 100) -> Forecaster:
@@ -62,9 +62,9 @@ def begun(maximum: int = 100) -> Forecaster:
 def test_shipped_model_forecasts_from_the_second_step_on() -> None:
     forecaster = begun()
     tell(forecaster, range(BEGIN - 1, BEGIN + 1), 3)
-    assert foresee(forecaster, BEGIN + 5) is None
+    assert predict(forecaster, BEGIN + 5) is None
     tell(forecaster, range(BEGIN + 5, BEGIN + 10, 5), 3)
-    found = foresee(forecaster, BEGIN + 10)
+    found = predict(forecaster, BEGIN + 10)
     assert found is not None
     assert found.partitions == tuple((TOPIC, index) for index in range(3))
     assert (found.by, found.at_ms) == ("model", (BEGIN + 10) * 60_000)
@@ -80,10 +80,10 @@ def test_history_that_is_handed_over_late_is_used() -> None:
     forecaster, now = begun(), BEGIN + 2 * DAY + DAY // 2 - 10
     newcomer = build_batch([Record(0, 0, None, report(2, now - 1, {1: 1000.0}), [])])
     forecaster(messages.pack(Take(now * 60_000, bytes(newcomer))))
-    assert foresee(forecaster, now) is None
+    assert predict(forecaster, now) is None
     old = [Record(0, 0, None, report(1, minute, {0: daily_job(minute, 0)}), []) for minute in range(BEGIN, now, 5)]
     assert forecaster(messages.pack(Take(now * 60_000, bytes(build_batch(old))))) == messages.OUTDATED
-    found = foresee(forecaster, now)
+    found = predict(forecaster, now)
     assert found is not None
     assert found.partitions == ((TOPIC, 0),)
     np.testing.assert_allclose(found.median[:, 0], [1000, 900_000, 900_000], rtol=0.05)
@@ -95,14 +95,14 @@ def test_node_whose_clock_is_behind_does_not_make_the_forecaster_begin_anew() ->
         behind = bytes(build_batch([Record(0, 0, None, report(2, minute - 40, {1: 1000.0}), [])]))
         assert forecaster(messages.pack(Take(minute * 60_000, behind))) == messages.NOTHING
         if minute % 5 == 0:
-            foresee(forecaster, minute)
+            predict(forecaster, minute)
 
 
 @pytest.mark.long
 def test_time_of_day_stays_right_after_a_node_was_down() -> None:
     forecaster, now = begun(), BEGIN + 2 * DAY + DAY // 2 - 10
     tell(forecaster, range(BEGIN, now - 60, 5), 1, lambda minute, _: 9000.0 if minute % DAY >= DAY // 2 else 1000.0)
-    found = foresee(forecaster, now)
+    found = predict(forecaster, now)
     assert found is not None
     np.testing.assert_allclose(found.median[:, 0], [1000, 9000, 9000], rtol=0.05)
 
@@ -114,7 +114,7 @@ def test_trees_of_a_version_with_other_features_are_replaced() -> None:
     forecaster = Forecaster()
     assert "another version" in messages.lesson(forecaster(messages.pack(Begin(100, stored)))).problem
     tell(forecaster, range(BEGIN, BEGIN + 60, 5), 3)
-    found = foresee(forecaster, BEGIN + 60)
+    found = predict(forecaster, BEGIN + 60)
     assert found is not None
     assert found.errors["model"] < 0.1, "the shipped model still forecasts"
 
@@ -127,7 +127,7 @@ def test_trees_are_learnt_little_by_little_and_taken_up_by_the_next_forecaster(
     monkeypatch.setattr(lessons, "ROWS", 4000)
     forecaster, now = begun(), BEGIN + 3 * DAY
     tell(forecaster, range(BEGIN, now, 5), 12)
-    assert foresee(forecaster, now) is not None
+    assert predict(forecaster, now) is not None
     turns = 0
     while (lesson := messages.lesson(forecaster(messages.pack(Learn())))).more:
         turns += 1
@@ -138,7 +138,7 @@ def test_trees_are_learnt_little_by_little_and_taken_up_by_the_next_forecaster(
     tell(heir, range(BEGIN, now, 5), 12)
     for each in (forecaster, heir):
         tell(each, range(now, now + 5, 5), 12)
-        found = foresee(each, now + 5)
+        found = predict(each, now + 5)
         assert found is not None
         assert found.by == "model"
         expected = [[shape(now + ahead, index) for index in range(12)] for ahead in (5, 15, 30)]
@@ -156,10 +156,10 @@ def test_without_lightgbm_baselines_serve_and_say_why(monkeypatch: pytest.Monkey
     forecaster = Forecaster()
     assert "libgomp" in messages.lesson(forecaster(messages.pack(Begin(100, "=== horizon 0 quantile 0.5\n")))).problem
     tell(forecaster, range(BEGIN, BEGIN + DAY, 5), 5)
-    assert foresee(forecaster, BEGIN + DAY) is not None
+    assert predict(forecaster, BEGIN + DAY) is not None
     lesson = messages.lesson(forecaster(messages.pack(Learn())))
     assert lesson == messages.Lesson(more=False, problem="libgomp.so.1 is missing")
-    found = foresee(forecaster, BEGIN + DAY)
+    found = predict(forecaster, BEGIN + DAY)
     assert found is not None
     assert found.by == "baseline"
 
@@ -172,7 +172,7 @@ def test_forecaster_skips_invalid_load_reports() -> None:
     late = bytes(build_batch([Record(0, 0, None, report(1, 2**31 - 1, {0: 1.0}), [])]))
     forecaster(messages.pack(Take(BEGIN * 60_000, junk + bytes(broken) + late)))
     tell(forecaster, range(BEGIN, BEGIN + 60, 5), 2)
-    found = foresee(forecaster, BEGIN + 60)
+    found = predict(forecaster, BEGIN + 60)
     assert found is not None
     assert len(found.partitions) == 2
 
@@ -197,7 +197,7 @@ def test_load_history_keeps_zero_and_unknown_apart() -> None:
 
 def test_history_begins_with_the_first_whole_minute_of_traffic() -> None:
     history = History(Grid(), 100)
-    history.take(parse(pack(1, BEGIN, Span(60, 1.0, {(TOPIC, 0): Carried()}))), BEGIN + 9)
+    history.take(parse(pack(1, BEGIN, Span(60, 1.0, {(TOPIC, 0): PartitionTraffic()}))), BEGIN + 9)
     for minute, load in enumerate([30.0, 100.0, 100.0], 1):
         history.take(parse(report(1, BEGIN + minute, {0: load})), BEGIN + 9)
     np.testing.assert_allclose(history.at(BEGIN // 5)[0], 100, rtol=1e-3)
@@ -246,7 +246,7 @@ def test_after_a_week_the_oldest_steps_are_forgotten() -> None:
 def test_forecaster_without_history_learns_nothing() -> None:
     """Steps are counted from 1970 on: an empty history must not reach back to there."""
     forecaster = begun()
-    assert foresee(forecaster, BEGIN) is None
+    assert predict(forecaster, BEGIN) is None
     assert messages.lesson(forecaster(messages.pack(Learn()))) == messages.Lesson(more=False)
     assert len(History(Grid(), 10).span) == 0
 
@@ -256,14 +256,17 @@ def test_more_batches_with_the_same_bytes_are_expected_to_need_more_cpu() -> Non
     def minute_report(minute: int) -> bytes:
         """Each day, partition 0 gets its bytes in single records from noon on."""
         batches = 60_000 if minute % DAY >= DAY // 2 else 600
-        carried = {(TOPIC, 0): Carried(6_000_000, 0, batches, 0), (TOPIC, 1): Carried(12_000_000, 0, 600, 0)}
+        carried = {
+            (TOPIC, 0): PartitionTraffic(6_000_000, 0, batches, 0),
+            (TOPIC, 1): PartitionTraffic(12_000_000, 0, 600, 0),
+        }
         return pack(1, minute, Span(60, 6.0, carried))
 
     now = BEGIN + 3 * DAY + DAY // 2 - 10
     records = [Record(0, 0, None, minute_report(minute), []) for minute in range(BEGIN, now, 5)]
     forecaster = begun()
     forecaster(messages.pack(Take(now * 60_000, bytes(build_batch(records)))))
-    expected = foresee(forecaster, now)
+    expected = predict(forecaster, now)
     assert expected is not None
     present = Present()
     present.take(parse(minute_report(now - 1)))

@@ -23,10 +23,10 @@ from sprawl.intelligence.forecast.hotspots import WarningLedger
 from sprawl.intelligence.forecast.messages import Expectation, HotspotFindings
 from sprawl.intelligence.hotspots import hotspot_texts as texts
 from sprawl.intelligence.hotspots.hotspot_ranking import expected_peaks, far_above, ranked
-from sprawl.intelligence.load.meter import Carried, Span
+from sprawl.intelligence.load.meter import PartitionTraffic, Span
 from sprawl.intelligence.load.present import Present, with_forecast
 from sprawl.intelligence.load.report import pack, parse
-from tests.intelligence.test_forecaster import BEGIN, DAY, TOPIC, Load, begun, foresee, report, tell
+from tests.intelligence.test_forecaster import BEGIN, DAY, TOPIC, Load, begun, predict, report, tell
 from tests.intelligence.test_load import image
 
 GRID = Grid()
@@ -45,7 +45,7 @@ def test_daily_peak_is_announced_with_its_time_and_reason_and_then_counted() -> 
     seen: dict[int, HotspotFindings] = {}
     for ahead in range(40, -10, -5):
         tell(forecaster, range(NOON - ahead - 5, NOON - ahead, 5), 5, lunch)
-        expected = foresee(forecaster, NOON - ahead)
+        expected = predict(forecaster, NOON - ahead)
         assert expected is not None and expected.findings is not None
         seen[ahead] = expected.findings
     assert seen[40].hotspots == []
@@ -71,7 +71,7 @@ def test_steady_noise_gets_no_warning() -> None:
     for step in range(60):
         minute = BEGIN + 5 * step
         tell(forecaster, range(minute, minute + 5, 5), 6, lambda at, index: 1e5 * noise[(at - BEGIN) // 5, index])
-        expected = foresee(forecaster, minute + 5)
+        expected = predict(forecaster, minute + 5)
     assert expected is not None and expected.findings is not None
     record = expected.findings.record
     assert (record.foreseen, record.false, record.open) == (0, 0, 0)
@@ -116,7 +116,7 @@ def test_ledger_counts_missed_hotspots_once_and_warnings_that_fail() -> None:
 @pytest.mark.parametrize(("growth", "full"), [(3, pytest.approx(0.57, abs=0.05)), (100, None)])
 def test_peak_of_a_node_follows_its_measured_costs_as_far_as_they_reach(growth: int, full: object) -> None:
     present, now = Present(), (BEGIN + 1) * 60_000
-    present.take(parse(pack(1, BEGIN, Span(60, 12.0, {(TOPIC, 0): Carried(6_000_000, 0, 12_000, 0)}))))
+    present.take(parse(pack(1, BEGIN, Span(60, 12.0, {(TOPIC, 0): PartitionTraffic(6_000_000, 0, 12_000, 0)}))))
     outlook = present.outlook(now, image(1))
     assert outlook is not None
     size, batches = (np.full((3, 1), growth * rate) for rate in (100_000.0, 200.0))
@@ -144,7 +144,7 @@ def ranking(load: Load, steps: int, partitions: int, network_bytes: int = 0) -> 
     """Returns the hotspots of one node after so many steps."""
     forecaster, present, now = begun(), Present(), BEGIN + 5 * steps
     tell(forecaster, range(BEGIN - 5, now, 5), partitions, load)
-    expected, cluster = foresee(forecaster, now), image(*[1] * partitions)
+    expected, cluster = predict(forecaster, now), image(*[1] * partitions)
     present.take(parse(report(1, now - 1, {index: load(now - 5, index) for index in range(partitions)})))
     return ranked(present.outlook(now * 60_000, cluster), expected, cluster, network_bytes)
 

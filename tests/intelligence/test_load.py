@@ -12,10 +12,10 @@ from uuid import UUID
 import numpy as np
 import pytest
 
-from sprawl.base.runtime.turns import finish
+from sprawl.base.runtime.cooperative import finish
 from sprawl.cluster.metadata.image import BrokerImage, MetadataImage, PartitionImage, TopicImage
 from sprawl.intelligence.balancer.moves import Goal
-from sprawl.intelligence.load.meter import Carried, Span, TrafficMeter
+from sprawl.intelligence.load.meter import PartitionTraffic, Span, TrafficMeter
 from sprawl.intelligence.load.present import Present
 from sprawl.intelligence.load.report import LoadReporter, pack, parse
 
@@ -37,17 +37,17 @@ class Partition:
 def test_traffic_before_first_measurement_is_not_reported() -> None:
     meter, partition = TrafficMeter(), Partition(appends=5, bytes_in=5000)
     finish(meter.sampling(100, [partition], 1.0, {}))
-    assert meter.close_minute() == Span(0, None, {(ORDERS, 0): Carried()})
+    assert meter.close_minute() == Span(0, None, {(ORDERS, 0): PartitionTraffic()})
     partition.appends, partition.bytes_in, partition.bytes_out = 7, 6000, 300
     finish(meter.sampling(110, [partition], 3.5, {}))
-    assert meter.close_minute() == Span(10, 2.5, {(ORDERS, 0): Carried(1000, 300, 2, 0)})
+    assert meter.close_minute() == Span(10, 2.5, {(ORDERS, 0): PartitionTraffic(1000, 300, 2, 0)})
 
 
 def test_a_partition_without_traffic_costs_nothing() -> None:
     meter, idle = TrafficMeter(), Partition()
     for now in range(0, 60, 10):
         finish(meter.sampling(now, [idle], None, {}))
-    assert meter.close_minute() == Span(50, None, {(ORDERS, 0): Carried()}), "that it is led is told once"
+    assert meter.close_minute() == Span(50, None, {(ORDERS, 0): PartitionTraffic()}), "that it is led is told once"
     finish(meter.sampling(60, [idle], None, {}))
     assert not meter.close_minute().partitions
 
@@ -57,7 +57,7 @@ def test_a_partition_that_is_led_elsewhere_by_now_is_told_to_the_end() -> None:
     finish(meter.sampling(0, [partition], None, {}))
     partition.bytes_in, partition.appends, partition.leading = 400, 1, False
     finish(meter.sampling(10, [partition], None, {}))
-    assert meter.close_minute().partitions == {(ORDERS, 0): Carried(400, 0, 1, 0, leads=False)}
+    assert meter.close_minute().partitions == {(ORDERS, 0): PartitionTraffic(400, 0, 1, 0, leads=False)}
     partition.reads, partition.bytes_out = 3, 900
     finish(meter.sampling(20, [partition], None, {}))
     assert not meter.close_minute().partitions, "what followers give is not what leading costs"
@@ -67,12 +67,17 @@ def test_a_partition_that_is_gone_is_led_no_more() -> None:
     meter = TrafficMeter()
     finish(meter.sampling(0, [Partition()], None, {}))
     finish(meter.sampling(10, [], None, {}))
-    assert meter.close_minute().partitions == {(ORDERS, 0): Carried(leads=False)}
+    assert meter.close_minute().partitions == {(ORDERS, 0): PartitionTraffic(leads=False)}
 
 
 def test_a_report_tells_a_minute_as_it_was() -> None:
     span = Span(
-        60, 15.0, {(USERS, 3): Carried(60_000, 6_000_000_000, 120, 6), (ORDERS, 70_000): Carried(60, 0, 1, 0, False)}
+        60,
+        15.0,
+        {
+            (USERS, 3): PartitionTraffic(60_000, 6_000_000_000, 120, 6),
+            (ORDERS, 70_000): PartitionTraffic(60, 0, 1, 0, False),
+        },
     )
     found = parse(pack(3, MINUTE, span))
     assert (found.node, found.minute, found.cpu) == (3, MINUTE, 0.25)
@@ -88,7 +93,7 @@ def test_load_report_without_cpu_time_has_unknown_cpu() -> None:
     assert math.isnan(parse(pack(1, MINUTE, Span(60, None, {}))).cpu)
 
 
-GOOD = pack(1, MINUTE, Span(60, 1.0, {(ORDERS, 0): Carried(60, 60, 60, 60)}))
+GOOD = pack(1, MINUTE, Span(60, 1.0, {(ORDERS, 0): PartitionTraffic(60, 60, 60, 60)}))
 BEHIND = pack(1, MINUTE, Span(60, 1.0, {}, {(ORDERS, 0): 5}))
 
 
@@ -162,12 +167,12 @@ def image(*leaders: int) -> MetadataImage:
     return MetadataImage("a", topics={"orders": topic}, topics_by_id={ORDERS: topic}, brokers=brokers)
 
 
-def told(node: int, minute: int, partitions: dict[int, Carried], cpu: float | None = None) -> bytes:
+def told(node: int, minute: int, partitions: dict[int, PartitionTraffic], cpu: float | None = None) -> bytes:
     return pack(node, minute, Span(60, cpu, {(ORDERS, index): each for index, each in partitions.items()}))
 
 
-def busy(rate: float, requests: float = 0) -> Carried:
-    return Carried(int(60 * rate), 0, int(60 * requests), 0)
+def busy(rate: float, requests: float = 0) -> PartitionTraffic:
+    return PartitionTraffic(int(60 * rate), 0, int(60 * requests), 0)
 
 
 def test_the_latest_reports_make_the_picture() -> None:

@@ -281,7 +281,7 @@ def test_refused_connections_give_no_lease(controller_survives: bool) -> None:
         await asyncio.sleep(2)
         for _ in range(100):
             await asyncio.sleep(0.1)
-            assert not node.surely_leading
+            assert not node.holds_lease
 
     with Simulation(8, strict=False) as world:
         cluster = SimulatedCluster(world, 3, SLOW)
@@ -295,7 +295,7 @@ def test_a_node_that_is_cut_off_from_living_voters_does_not_count_on_its_leaders
         await asyncio.sleep(3)
         node = cluster.members[cut_off].node
         assert node is not None
-        assert not node.surely_leading
+        assert not node.holds_lease
         world.links.heal()
 
     with Simulation(9, strict=False) as world:

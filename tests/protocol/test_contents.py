@@ -17,10 +17,10 @@ from sprawl_protocol.work_limit import WorkLimit
 from tests.protocol import crafting
 from tests.protocol.crafting import NOW, around, batch, content
 
-Found = tuple[list[int], int, int, list[int], list[int]]
+BatchesRead = tuple[list[int], int, int, list[int], list[int]]
 
 
-def told(found: Contents) -> Found:
+def told(found: Contents) -> BatchesRead:
     times, keyless, offsets = (list(map(int, column)) for column in (found.times, found.keyless, found.offsets))
     return times, found.oldest, found.newest, keyless, offsets
 
@@ -29,7 +29,7 @@ def in_a_loop(data: Buffer, count: int, *, gaps: bool = False) -> Contents:
     return read_in_a_loop(memoryview(data), count, WorkLimit(), gaps=gaps, with_times=True)
 
 
-def both(data: Buffer, count: int, *, gaps: bool = False) -> Found:
+def both(data: Buffer, count: int, *, gaps: bool = False) -> BatchesRead:
     found = told(in_a_loop(data, count, gaps=gaps))
     columns = read_in_columns(data, count, gaps=gaps)
     if columns is not None:
@@ -38,7 +38,7 @@ def both(data: Buffer, count: int, *, gaps: bool = False) -> Found:
     return found
 
 
-def expected(records: list[Record]) -> Found:
+def expected(records: list[Record]) -> BatchesRead:
     times = [record.timestamp - records[0].timestamp for record in records]
     keyless = [at for at, record in enumerate(records) if record.key is None]
     return times, min(times), max(times), keyless, list(range(len(records)))

@@ -30,7 +30,7 @@ from tools.simulate.clients import PAUSE, TOPIC, ClientLinks
 from tools.simulate.transactions import ask_coordinator
 
 _GROUP_KEY = 0
-_PATIENCE = 40.0
+_WAIT_LIMIT_SECONDS = 40.0
 """A JoinGroup may wait for the rebalance timeout of all members."""
 
 
@@ -121,7 +121,7 @@ class Rolling:
                 if not found.error_code:
                     coordinator = await links.to(found.host)
                     answer = await coordinator.request(
-                        request, version=version, expect=type(request).RESPONSE, timeout=_PATIENCE
+                        request, version=version, expect=type(request).RESPONSE, timeout=_WAIT_LIMIT_SECONDS
                     )
                     if error_of(answer) not in MOVED:
                         return answer

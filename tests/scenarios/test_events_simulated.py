@@ -30,13 +30,13 @@ from tools.simulate.cluster import DIRECTORY, SimulatedCluster
 from tools.simulated_runtime import Simulation
 
 EVENTS = "__sprawl_events"
-Told = list[dict[str, Any]]
+ShimOutput = list[dict[str, Any]]
 Story = Callable[[Operator, SimulatedCluster], Coroutine[None, None, None]]
 
 
-async def told(operator: Operator) -> Told:
+async def told(operator: Operator) -> ShimOutput:
     """Everything that is committed in the topic; nothing if it cannot be read now."""
-    found: Told = []
+    found: ShimOutput = []
     try:
         while True:
             leaders = await operator.links.leaders(EVENTS)
@@ -52,14 +52,14 @@ async def told(operator: Operator) -> Told:
         return []
 
 
-async def until_told(operator: Operator, holds: Callable[[Told], bool]) -> Told:
+async def until_told(operator: Operator, holds: Callable[[ShimOutput], bool]) -> ShimOutput:
     while not holds(found := await told(operator)):
         await asyncio.sleep(0.5)
     assert max(Counter(each["id"] for each in found).values()) == 1, "an event is told once"
     return found
 
 
-def of(found: Told, kind: str, subject: str) -> Told:
+def of(found: ShimOutput, kind: str, subject: str) -> ShimOutput:
     return [each for each in found if (each["kind"], each["subject"]) == (kind, subject)]
 
 
@@ -191,6 +191,6 @@ def test_each_broker_death_is_logged_exactly_once(seed: int) -> None:
     tell(story, seed)
 
 
-def _deaths(found: Told) -> Told:
+def _deaths(found: ShimOutput) -> ShimOutput:
     """A node that is back before it was missed has started anew."""
     return [each for each in found if each["kind"] in ("fenced", "restarted")]

@@ -57,7 +57,7 @@ _ELSEWHERE = {
     ErrorCode.REQUEST_TIMED_OUT,
 }
 _JOIN_AGAIN = {ErrorCode.REBALANCE_IN_PROGRESS, ErrorCode.ILLEGAL_GENERATION, ErrorCode.UNKNOWN_MEMBER_ID}
-_PATIENCE = 0.5
+_WAIT_LIMIT_SECONDS = 0.5
 R = TypeVar("R", bound=Response)
 
 
@@ -77,7 +77,9 @@ class Consumer:
         """Sends a request to the present coordinator."""
         while True:
             try:
-                async with asyncio.timeout(_PATIENCE):  # a node that sleeps takes what it is sent, and says nothing
+                async with asyncio.timeout(
+                    _WAIT_LIMIT_SECONDS
+                ):  # a node that sleeps takes what it is sent, and says nothing
                     client = await self.links.any()
                     found = await client.request(
                         FindCoordinatorRequest(key=GROUP), version=3, expect=FindCoordinatorResponse

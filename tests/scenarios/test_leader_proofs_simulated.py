@@ -200,7 +200,7 @@ def test_without_a_controller_partitions_and_groups_go_on_at_the_pace_of_their_r
         for node in lost:
             busy.cluster.members[node].kill()
         await asyncio.sleep(30)
-        assert not leader.node.surely_leading
+        assert not leader.node.holds_lease
         began = busy.runtime.clock.monotonic()
         await insist(busy, leader, produce(0, 1), 12)
         await insist(busy, leader, commit("g", 7), 8)
@@ -248,7 +248,7 @@ def test_leader_that_does_not_hear_of_its_hand_over_keeps_its_partitions_until_i
             while busy.partitions[index].leader == victim.node_id:
                 await asyncio.sleep(0.01)
         assert replica.insync is not None
-        assert not replica.surely_leads
+        assert not replica.has_leader_lease
         assert await electing == [None]
 
     settings = {"broker.heartbeat.interval.ms": "3000", "auto.leader.rebalance.enable": "false"}

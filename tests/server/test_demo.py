@@ -22,7 +22,7 @@ from sprawl.server.demo import invented_past
 from sprawl.server.demo.nodes import HOST, HTTP_ABOVE, NEWCOMER
 from sprawl.server.demo.running import run_demo, started
 from sprawl.server.demo.story import DemoError
-from tests.intelligence.test_forecaster import BEGIN, begun, foresee
+from tests.intelligence.test_forecaster import BEGIN, begun, predict
 from tools.harness.ports import lease
 from tools.harness.terminal import TmuxTerminal
 from tools.harness.waiting import until
@@ -39,7 +39,7 @@ def test_invented_past_makes_the_forecaster_expect_the_sale_at_its_time() -> Non
     forecaster = begun()
     reports = invented_past.reports_of(1, placed, [("clicks", 3)], now=BEGIN + 2, sale=BEGIN + 5)
     forecaster(messages.pack(messages.Take((BEGIN + 2) * 60_000, reports)))
-    expected = foresee(forecaster, BEGIN + 2)
+    expected = predict(forecaster, BEGIN + 2)
     assert expected is not None and expected.findings is not None
     (warned,) = expected.findings.hotspots
     assert warned.rise is not None

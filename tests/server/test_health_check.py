@@ -51,7 +51,7 @@ async def test_health_checks_and_clients_use_tls_where_the_node_does(tmp_path: P
     tls = Certificates(config, runtime).of_listener("http", config.http_asks_for_certificate)
     states = [HealthStatus(True), HealthStatus(False, "starting")]
     pages = status_pages(live=states.pop, started=states.pop, ready=states.pop, registry=Registry())
-    server = StatusServer(runtime.network, pages, Echo(), tls.context, refuse_page=serve_to_all)
+    server = StatusServer(runtime.network, pages, Echo(), tls.context, reject_page=serve_to_all)
     port = await server.start("127.0.0.1", 0)
     try:
         assert await asyncio.to_thread(ask_ready, "127.0.0.1", port, 10.0) == (False, "starting")

@@ -170,12 +170,12 @@ def test_stalled_controller_is_not_ready(node):
 def test_a_node_that_is_taken_over_during_its_start_takes_nothing_back(node: type[StandIn]) -> None:
     """Two nodes that start for long would take over from each other for ever."""
 
-    def refuse() -> None:
+    def reject() -> None:
         node.successor = "another node has taken over"
         asyncio.get_running_loop().call_later(0.01, os.kill, os.getpid(), signal.SIGTERM)
         raise OSError(node.successor)
 
-    node.on_start = staticmethod(refuse)
+    node.on_start = staticmethod(reject)
     assert run() == 0
     assert len(node.made) == 1
 
@@ -198,10 +198,10 @@ def test_a_node_whose_successor_gave_up_starts_again(node: type[StandIn]) -> Non
 def test_a_node_that_cannot_start_says_why_and_ends_with_1(
     node: type[StandIn], problem: Exception, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    def refuse() -> None:
+    def reject() -> None:
         raise problem
 
-    node.on_start = staticmethod(refuse)
+    node.on_start = staticmethod(reject)
     assert run() == 1
     assert "cannot start" in capsys.readouterr().err
 

@@ -18,7 +18,7 @@ from tools.chaos.journal import read_journals
 from tools.chaos.liveness import waited
 from tools.chaos.seats import Seat
 
-_PATIENCE = 4.0
+_WAIT_LIMIT_SECONDS = 4.0
 _MEMBER = [sys.executable, "-m", "tools.chaos.member", "--bootstrap", "127.0.0.1:1", "--topic", "orders"]
 """There is no node: its library runs all the same."""
 _SEIZE, _INTERRUPT = 0x4206, 0x4207
@@ -41,7 +41,7 @@ class Table:
         self.told: list[str] = []
         self.journals = directory / "journals"
         self.journals.mkdir()
-        self.seat = Seat(_MEMBER, self.journals, itertools.count(1), self._observe, patience=_PATIENCE)
+        self.seat = Seat(_MEMBER, self.journals, itertools.count(1), self._observe, wait_limit=_WAIT_LIMIT_SECONDS)
 
     def _observe(self, what: str, /, **details: object) -> None:
         self.told.append(f"{what}: {details['client']}")
@@ -98,7 +98,7 @@ def test_a_member_whose_library_is_stuck_gets_a_successor(table: Table, monkeypa
 
 def test_a_member_whose_library_runs_keeps_its_seat(table: Table) -> None:
     table.main_thread()
-    first, until = table.seat.member, time.monotonic() + 2 * _PATIENCE
+    first, until = table.seat.member, time.monotonic() + 2 * _WAIT_LIMIT_SECONDS
     waited([lambda: ["early"] * (time.monotonic() < until)], 60, table.seat.check)
     assert table.seat.member is first
     assert not table.told

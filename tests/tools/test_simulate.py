@@ -111,11 +111,11 @@ def test_plan_of_a_recovery_names_the_groups_that_go_back():
 
 @pytest.mark.parametrize("side", ["source", "copy"])
 def test_node_that_stops_as_an_old_copy_fails_its_world(side, monkeypatch):
-    async def refuse(story):
+    async def reject(story):
         getattr(story, side).members[2].endings.append(stale_directory("a wrong stamp"))
         raise TimeoutError
 
-    monkeypatch.setattr(STORIES["link"], "begin", refuse)
+    monkeypatch.setattr(STORIES["link"], "begin", reject)
     assert "2 is no copy" in simulate(WorldPlan("link", 1, workloads=())).problem
 
 

@@ -73,8 +73,8 @@ class PowerLoad:
 
     def _produce(self) -> None:
         rng = random.Random(f"records {self._seed}")
-        patience = {"message.timeout.ms": _PATIENCE_SECONDS * 1000}
-        producer = Producer(self._settings | patience | {"enable.idempotence": True}, on_delivery=self._delivered)
+        wait_limit = {"message.timeout.ms": _PATIENCE_SECONDS * 1000}
+        producer = Producer(self._settings | wait_limit | {"enable.idempotence": True}, on_delivery=self._delivered)
         while not self._halt.wait(0.05):
             for _ in range(_RECORDS_PER_SECOND // 20 if len(producer) < _RECORDS_PER_SECOND else 0):
                 number = len(self._sent)

@@ -67,13 +67,13 @@ class Seat:
         numbers: Iterator[int],
         note: TimelineNote,
         *,
-        patience: float = DEADLOCKED_AFTER,
+        wait_limit: float = DEADLOCKED_AFTER,
     ) -> None:
         self._command = command
         self._journals = journals
         self._numbers = numbers
         self._observe = note
-        self._patience = patience
+        self._wait_limit = wait_limit
         self._former: Counter[str] = Counter()
         """Results of former clients in this place."""
         self._sit()
@@ -84,7 +84,7 @@ class Seat:
 
     def check(self) -> None:
         self.member.check()
-        if self._main_thread.still() > self._patience:
+        if self._main_thread.still() > self._wait_limit:
             self._succeed()
 
     def _succeed(self) -> None:

@@ -742,7 +742,7 @@ ACLS: Final = [
 def served(cluster: PretendedCluster) -> Iterator[str]:
     """Serves the console and this cluster in a thread. Yields the address."""
     loop = asyncio.new_event_loop()
-    server = StatusServer(RealNetwork(), console_pages(RealRuntime().files), cluster, refuse_page=serve_to_all)
+    server = StatusServer(RealNetwork(), console_pages(RealRuntime().files), cluster, reject_page=serve_to_all)
     thread = threading.Thread(target=loop.run_forever, name="pretended cluster", daemon=True)
     thread.start()
     try:

@@ -95,7 +95,7 @@ async def _strike(world: CorruptedWorld, kind: FileKind, damage: FileDamage, rng
         await world.elect_victim()
         wrong, again = await world.read()
         refusal = refusal or again
-    await world.until(lambda: not world.unwell(), patience=10)
+    await world.until(lambda: not world.unwell(), wait_limit=10)
     if kind in IN_BUCKET - BEYOND_REPAIR:
         await world.until(lambda: not _left(world))
     message = world.unwell() or refusal or (_left(world) if kind in IN_BUCKET else _not_led(world))

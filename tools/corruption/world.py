@@ -224,8 +224,8 @@ class CorruptedWorld:
         await asyncio.sleep(5)
         await self.until(lambda: not self.unwell())
 
-    async def until(self, holds: Callable[[], bool], patience: float = 60.0) -> bool:
-        for _ in range(int(patience / _LOOK)):
+    async def until(self, holds: Callable[[], bool], wait_limit: float = 60.0) -> bool:
+        for _ in range(int(wait_limit / _LOOK)):
             if holds():
                 return True
             await asyncio.sleep(_LOOK)
@@ -246,14 +246,14 @@ class CorruptedWorld:
                 pass
             await asyncio.sleep(0.25)
 
-    async def read(self, patience: float = 15.0) -> tuple[str, str]:
+    async def read(self, wait_limit: float = 15.0) -> tuple[str, str]:
         """Reads all acknowledged records from the leaders, and retries refused requests.
 
         Returns wrong data and the reason for missing data. Both are empty if all is well.
         """
         truth = {offset: value for value, offset in self.seen.acknowledged.items()}
         offset, until = 0, self.end
-        refusal, deadline = "", self.simulation.now + patience
+        refusal, deadline = "", self.simulation.now + wait_limit
         while offset < until:
             if self.simulation.now > deadline:
                 return "", refusal or "no answer"

@@ -153,7 +153,7 @@ def _finish(
 
     for checks, seconds in (
         ([observer.not_ready, observer.out_of_sync], _WHOLE_SECONDS),
-        ([workload.unfinished], workload.patience),
+        ([workload.unfinished], workload.wait_limit),
     ):
         _, wrong = waited(checks, seconds, poll)
         if wrong:

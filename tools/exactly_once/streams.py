@@ -31,7 +31,7 @@ _SETTINGS: Final = ("replication.factor=3", "num.stream.threads=1", "statestore.
 
 class StreamsSmoke(ExactlyOnceWorkload):
     kill_seconds: ClassVar[float] = 60.0
-    patience: ClassVar[float] = 420.0
+    wait_limit: ClassVar[float] = 420.0
     protocol: ClassVar[Sequence[str]] = ("consumer.session.timeout.ms=10000", "consumer.heartbeat.interval.ms=2000")
     """Settings of the application that decide how its instances share tasks."""
 

@@ -28,7 +28,7 @@ class WorkloadPlace:
 class ExactlyOnceWorkload(ABC):
     kill_seconds: ClassVar[float] = 15.0
     """Seconds between two kills of applications, at most."""
-    patience: ClassVar[float] = 600.0
+    wait_limit: ClassVar[float] = 600.0
     """Seconds that applications get for the rest of their work after the last fault."""
 
     def __init__(self, place: WorkloadPlace) -> None:

@@ -24,7 +24,7 @@ with contextlib.redirect_stderr(io.StringIO()), atheris.instrument_imports(inclu
     from tools.fuzz.targets import TARGETS  # noqa: F401 - imported for its effect
 
 _SAMPLES: Final = 300
-_PATIENCE: Final = "-timeout=1000000"
+_WAIT_LIMIT_SECONDS: Final = "-timeout=1000000"
 """`verdicts.py` limits the CPU time of an input. A limit of real time would end a run that was halted for a while."""
 
 
@@ -54,7 +54,13 @@ def fuzz(
             os._exit(code)
         report, began = FuzzReport(), process_time()
 
-    options = [f"-seed={seed}", "-verbosity=0", "-rss_limit_mb=4096", _PATIENCE, f"-artifact_prefix={DIRECTORY}/"]
+    options = [
+        f"-seed={seed}",
+        "-verbosity=0",
+        "-rss_limit_mb=4096",
+        _WAIT_LIMIT_SECONDS,
+        f"-artifact_prefix={DIRECTORY}/",
+    ]
     atheris.Setup([sys.argv[0], str(inputs), *options], examine)
     atheris.Fuzz()
     raise AssertionError("libFuzzer returned")

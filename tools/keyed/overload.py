@@ -40,7 +40,7 @@ _QUEUED_RECORDS: Final = 200_000
 _POLL_SECONDS: Final = 0.5
 _THROTTLE_PERIOD: Final = 0.1
 """That of a cgroup's CPU limit."""
-_PATIENCE: Final = 120.0
+_WAIT_LIMIT_SECONDS: Final = 120.0
 _CATCH_UP_SECONDS: Final = 3.0
 _MOST_GROWTH_MB: Final = 200
 """Memory that each node may gain: 64 MB of recent records, the requests of 120 connections, and the forecaster."""
@@ -160,7 +160,7 @@ class OverloadTrial:
         with ProcessPoolExecutor(1, spawning) as flooding, ThreadPoolExecutor(len(polls) + len(_GROUPS) + 1) as threads:
             try:
                 tasks = [threads.submit(member.run, ended) for member in self._members]
-                if not all(member.assigned.wait(_PATIENCE) for member in self._members):
+                if not all(member.assigned.wait(_WAIT_LIMIT_SECONDS) for member in self._members):
                     raise TimeoutError("the groups got no partitions")
                 began = time.monotonic()
                 tasks += [threads.submit(_repeat, poll, flooded) for poll in polls]
@@ -208,7 +208,7 @@ class OverloadTrial:
         self._ends.append((time.monotonic(), end_offsets(self._admin, self._topic, _PARTITIONS)))
 
     def _look_at_leaders(self) -> None:
-        partitions = self._admin.list_topics(self._topic, _PATIENCE).topics[self._topic].partitions
+        partitions = self._admin.list_topics(self._topic, _WAIT_LIMIT_SECONDS).topics[self._topic].partitions
         self._leaderships |= {(index, partition.leader) for index, partition in partitions.items()}
 
     def _look_at_memory(self) -> None:
@@ -235,7 +235,7 @@ class OverloadTrial:
 
 
 def _page(port: int, path: str) -> str:
-    with urllib.request.urlopen(f"http://127.0.0.1:{port}{path}", timeout=_PATIENCE) as response:
+    with urllib.request.urlopen(f"http://127.0.0.1:{port}{path}", timeout=_WAIT_LIMIT_SECONDS) as response:
         return str(response.read().decode())
 
 

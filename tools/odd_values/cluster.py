@@ -111,7 +111,7 @@ class ClusterUnderTest:
             return HealthStatus(node.ready, "not ready")
 
         pages = status_pages(live=health, started=health, ready=health, registry=node.metrics)
-        server = StatusServer(runtime.network, pages, http.front, refuse_page=http.refuse_page)
+        server = StatusServer(runtime.network, pages, http.front, reject_page=http.reject_page)
         self._running[member] = node, http, server
         http.watch_start(lambda: "starting")
         await node.start()

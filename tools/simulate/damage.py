@@ -19,7 +19,7 @@ from tools.simulated_runtime.disk import Inode
 
 _LOOK: Final = 0.5
 _MOST_FLIPS: Final = 3
-_PATIENCE: Final = 30
+_WAIT_LIMIT_SECONDS: Final = 30
 _DAMAGED: Final = "is damaged"
 _UNCOVERED: Final = 17
 """Bytes of a batch that its checksum does not cover: base offset, length, leader epoch, magic."""
@@ -51,9 +51,9 @@ class DiskDamage:
         self._peace: int | None = None
         """Number of the operator's looks since the last fault."""
 
-    async def _turn(self, patience: float) -> bool:
+    async def _turn(self, wait_limit: float) -> bool:
         """Returns True once the cluster can bear the loss of a disk; False if that takes too long."""
-        for _ in range(max(1, int(patience / _LOOK))):
+        for _ in range(max(1, int(wait_limit / _LOOK))):
             if not self._busy and not self._latent() and self._whole():
                 self._busy = True
                 return True
@@ -120,7 +120,7 @@ class DiskDamage:
         if member is None or member.held:
             return
         stuck = not member.up and bool(member.endings) and _DAMAGED in member.endings[-1]
-        if not stuck and not (self._peace is not None and self._peace >= _PATIENCE and self._latent()):
+        if not stuck and not (self._peace is not None and self._peace >= _WAIT_LIMIT_SECONDS and self._latent()):
             return
         if not stuck and self._whole():
             return

@@ -37,7 +37,7 @@ from tools.simulate.transactions import TransactionWriter
 
 T = TypeVar("T")
 R = TypeVar("R", bound=Response)
-_PATIENCE: Final = 120.0
+_WAIT_LIMIT_SECONDS: Final = 120.0
 LOOKS: Final = 16.0
 """Seconds in which a link looks at the source three times."""
 _EVENTS: Final = "__sprawl_events"
@@ -46,7 +46,7 @@ _EVENTS: Final = "__sprawl_events"
 async def eventually(what: str, poll: Callable[[], Awaitable[T]], holds: Callable[[T], object] = lambda _: True) -> T:
     """Repeats `poll` until it succeeds and its result `holds`."""
     loop, found = asyncio.get_running_loop(), None
-    until = loop.time() + _PATIENCE
+    until = loop.time() + _WAIT_LIMIT_SECONDS
     while loop.time() < until:
         with suppress(ClientError, OSError, KeyError):
             if holds(found := await poll()):

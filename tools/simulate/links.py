@@ -54,7 +54,7 @@ _LATEST: Final = -1
 _LAST_OFFSET_DELTA: Final = 23
 _PRODUCER: Final = 43
 _RECORD_COUNT: Final = 57
-_PATIENCE: Final = 180.0
+_WAIT_LIMIT_SECONDS: Final = 180.0
 _GROUP: Final = "billing"
 _FOLLOWER_ID: Final = "Zm9sbG93aW5nLWNsdXN0ZX"
 
@@ -110,7 +110,7 @@ async def order(cluster: SimulatedCluster, name: str, **given: Any) -> Any:
 async def order_until_done(cluster: SimulatedCluster, name: str, **given: Any) -> Any:
     """Repeats a request about the first link until it is carried out for all topics. Returns its answer."""
     clock, rng = cluster.world.driver.runtime.clock, cluster.world.driver.runtime.rng
-    until = clock.monotonic() + _PATIENCE
+    until = clock.monotonic() + _WAIT_LIMIT_SECONDS
     while True:
         try:
             told = await order(cluster, name, link_name=FIRST_LINK, **given)

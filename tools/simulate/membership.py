@@ -28,7 +28,7 @@ from tools.simulate.cluster import PORT, SimulatedCluster, SimulatedMember
 from tools.simulated_runtime import Simulation
 
 _MOST_NODES: Final = 8
-_PATIENCE: Final = 3.0
+_WAIT_LIMIT_SECONDS: Final = 3.0
 _TIMEOUT_MS: Final = 2000
 _HANDOVER_MS: Final = 20_000
 """An election waits for the end of a deaf leader's lease."""
@@ -90,7 +90,7 @@ class _Operator:
     """Speaks to one node. What goes wrong on the way ends what was begun, and no more."""
 
     def __init__(self, world: Simulation, cluster: SimulatedCluster, rng: random.Random) -> None:
-        self._client = KafkaClient(world.driver.runtime, timeout=_PATIENCE)
+        self._client = KafkaClient(world.driver.runtime, timeout=_WAIT_LIMIT_SECONDS)
         self._members: list[SimulatedMember] = list(cluster.members.values())
         self._rng = rng
 

@@ -22,7 +22,7 @@ from tools.simulated_runtime.node import NodeDownError
 _FEWEST: Final = 3
 """Voters before the change."""
 _CAUGHT_UP_WITHIN: Final = 1.0
-_PATIENCE: Final = 1.0
+_WAIT_LIMIT_SECONDS: Final = 1.0
 """Seconds: a leader that no majority fetches from steps down soon after."""
 
 Loss = Callable[[SimulatedMember, random.Random, float], Awaitable[bool]]
@@ -63,7 +63,7 @@ class VoterFaults:
         self, leader: SimulatedMember, quorum: MetadataQuorum, removed: MetadataQuorum, added: MetadataQuorum
     ) -> None:
         """Raises `ApiError` if another change is under way, `TimeoutError` if the record does not get through."""
-        async with asyncio.timeout(_PATIENCE):
+        async with asyncio.timeout(_WAIT_LIMIT_SECONDS):
             address = peer_address(quorum.image.brokers[added.node_id])
             await quorum.change_voters(quorum.voters.with_voter(added.me, address))
             self._cut(leader, self._cluster.members[removed.node_id], blocked=True)

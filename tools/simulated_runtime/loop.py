@@ -30,7 +30,7 @@ log = logging.getLogger(__name__)
 
 _TURN_LEAST: Final = 2e-6
 _TURN_SPREAD: Final = 30e-6
-_TURN: Final = int(Event.TURN)
+_TURN: Final = int(Event.ITEMS_PER_ITERATION)
 _FEW_TASKS: Final = 100
 _END_OF_SLEEP: Final[Callable[..., None]] = asyncio.futures._set_result_unless_cancelled  # type: ignore[attr-defined]
 """Callback of `asyncio.sleep`."""

@@ -130,7 +130,7 @@ _CHUNK: Final = 2048
 
 
 class Event(IntEnum):
-    TURN = 1  # a node's loop ran its ready callbacks: how many
+    ITEMS_PER_ITERATION = 1  # a node's loop ran its ready callbacks: how many
     SEGMENT = 2  # bytes arrived on a TCP connection: connection, size, checksum
     DATAGRAM = 3  # a datagram arrived: port, size, checksum
     APPEND = 4  # bytes were appended to a file: size, checksum

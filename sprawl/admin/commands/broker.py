@@ -224,7 +224,7 @@ async def _last_copies(session: Session, chosen: _ChosenBrokers) -> list[str]:
     try:
         return await last_copies(session, chosen.brokers)
     except ClusterRefusedError as problem:
-        if problem.passing:
+        if problem.retriable:
             raise
         click.echo(f"{chosen.name}: not checked for the last copies of deleted topics: {problem}", err=True)
         return []

@@ -15,7 +15,7 @@ from msgspec import UNSET
 from sprawl.admin.declarations import CommandSet, Option
 from sprawl.admin.diagnosis_output import LEVEL_COLORS, print_diagnosis, print_indented
 from sprawl.admin.errors import CommandExit, fail
-from sprawl.admin.operations.doctor.checks import CHECKS, RESTART_CHECKS, is_well
+from sprawl.admin.operations.doctor.checks import CHECKS, RESTART_CHECKS, is_healthy
 from sprawl.admin.operations.doctor.examination import examine, examine_stop
 from sprawl.admin.operations.doctor.incidents import incidents_of
 from sprawl.admin.operations.doctor.secret import SECRET_CHANGED
@@ -105,7 +105,7 @@ def cluster_doctor(
         _show(findings, checks if machine or rack else CHECKS)
     else:
         show_rows(flat_rows(findings, output, _cells), output)
-    if not is_well(findings, bad, checks):
+    if not is_healthy(findings, bad, checks):
         raise CommandExit(UNHEALTHY)
 
 

@@ -44,7 +44,7 @@ def debug_bundle(
     Example: `sprawl-admin debug bundle`
     """
     if file is not None and file.exists():
-        _refuse(file)
+        _reject(file)
 
     async def work(session: Session) -> tuple[Path, DebugBundle]:
         path = file or Path(f"{session.now_ms() // 1000}-bundle.zip")
@@ -66,7 +66,7 @@ def _write(path: Path, data: bytes) -> None:
     try:
         path.touch(mode=0o600, exist_ok=False)
     except FileExistsError:
-        _refuse(path)
+        _reject(path)
     except OSError as problem:
         fail(f"{path}: {problem.strerror}", REFUSED)
     try:
@@ -76,5 +76,5 @@ def _write(path: Path, data: bytes) -> None:
         fail(f"{path}: {problem.strerror}", REFUSED)
 
 
-def _refuse(path: Path) -> NoReturn:
+def _reject(path: Path) -> NoReturn:
     fail(f"{path} exists already: name another file with --output", CONFLICT)

@@ -24,7 +24,7 @@ from sprawl.admin.operations.cluster.loads import load_row
 from sprawl.admin.operations.cluster.port_probe import is_port_closed
 from sprawl.admin.operations.errors import ClusterRefusedError
 from sprawl.admin.operations.offsets import Partition, known_offsets
-from sprawl.admin.operations.retries import patiently, refusal_of
+from sprawl.admin.operations.retries import refusal_of, with_retries
 from sprawl.base.config.http_settings import AlertSilence
 from sprawl.base.contract.alerts import ALERTS, Alert
 from sprawl.base.contract.calls import A, NodeCall, NoQuery
@@ -37,7 +37,7 @@ from sprawl.base.contract.topics import SEGMENTS, LocatedSegment, SegmentsQuery
 from sprawl.base.contract.traffic_drops import TRAFFIC_DROPS, TrafficDrop
 from sprawl.base.contract.verdicts import VERDICTS, Verdict, VerdictQuery
 from sprawl.base.runtime import Runtime
-from sprawl.base.runtime.turns import in_turns
+from sprawl.base.runtime.cooperative import cooperatively
 from sprawl.base.security.access import CLUSTER, Operation
 from sprawl.base.wire.client import ClientError
 from sprawl.base.wire.dispatch import Handler, RequestContext, answer_of
@@ -74,7 +74,7 @@ _LONG_POLL_MS: Final = 1000
 _TIMEOUT: Final = 10.0
 _SILENT_SECONDS: Final = 2.0
 """Time after which a node counts as silent."""
-_VERDICTS_PER_TURN: Final = 100
+_VERDICTS_PER_ITERATION: Final = 100
 _SILENCE_KEPT: Final = 2.0
 """Seconds for which the list of silent nodes is reused."""
 
@@ -222,7 +222,7 @@ class ClusterClient:
 
 T = TypeVar("T")
 
-_PATIENCE: Final = 5.0
+_WAIT_LIMIT_SECONDS: Final = 5.0
 
 
 class CallerQueries:
@@ -275,8 +275,8 @@ class CallerQueries:
         """Raises `ClusterRefusedError`."""
         return self._cluster.coordinator_of(CoordinatorKind.TRANSACTION, name)
 
-    async def patiently(self, work: Callable[[], Awaitable[T]], *, only_reads: bool = False) -> T:
-        return await patiently(work, _PATIENCE, only_reads=only_reads)
+    async def with_retries(self, work: Callable[[], Awaitable[T]], *, only_reads: bool = False) -> T:
+        return await with_retries(work, _WAIT_LIMIT_SECONDS, only_reads=only_reads)
 
     def offers(self, request: type[Request]) -> bool:
         return True
@@ -334,7 +334,7 @@ class CallerQueries:
         self.missed.update(await self.silent(answers.silent) if answers.silent else ())
         image, leaderless, left_out = services.image(), list[str](), list[str]()
         visible = {health.topic.name for health in await cluster.visible.all(self._caller)}
-        async for name, topic in in_turns(image.topics.items()):
+        async for name, topic in cooperatively(image.topics.items()):
             if name in STATE_TOPICS:
                 continue
             if not services.settings.topic(image, name).is_backed_up:
@@ -368,7 +368,7 @@ class CallerQueries:
         answers = await self._cluster.calls.ask(VERDICTS, VerdictQuery(group), self._caller, nodes=nodes)
         self.missed.update(await self.silent(answers.silent) if answers.silent else ())
         verdicts = []
-        async for verdict in in_turns(answers.rows(), _VERDICTS_PER_TURN):
+        async for verdict in cooperatively(answers.rows(), _VERDICTS_PER_ITERATION):
             if verdict.key is not None and self._cluster.readers.hides_key(self._caller, verdict.topic):
                 verdict = with_fields(verdict, key=None)
             verdicts.append(with_fields(verdict, cause=verdict.full_cause))

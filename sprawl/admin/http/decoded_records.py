@@ -58,10 +58,10 @@ class RequestReaders:
         self._own = None if url else OwnRegistry(services.registry.service, services.identity.node_id)
         self.schemas = RecordSchemas(self._own or settings_of(url), runtime, _REGISTRY_SECONDS)
 
-    def quota(self, caller: Caller, patience: float) -> ReadQuota:
-        """`patience`: seconds for which the request waits for its quotas."""
+    def quota(self, caller: Caller, wait_limit: float) -> ReadQuota:
+        """`wait_limit`: seconds for which the request waits for its quotas."""
         quotas = self._services.quotas.client_quotas
-        return ReadQuota(quotas, self._runtime.clock, caller.principal.name, HTTP_CLIENT_ID, patience)
+        return ReadQuota(quotas, self._runtime.clock, caller.principal.name, HTTP_CLIENT_ID, wait_limit)
 
     def of(self, caller: Caller, name: str, quota: ReadQuota) -> RecordReader:
         has_schemas = self._own is None or self._own.has_schemas

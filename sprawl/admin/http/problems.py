@@ -134,7 +134,7 @@ def problem_of_refusal(refusal: ClusterRefusedError) -> Problem:
         if refusal.not_done:
             return Problem(503, f"another node is needed, and cannot be reached: {refusal}", Retry_After="1")
         return Problem(504, f"another node did not answer, but may have carried out the request: {refusal}")
-    code = refusal.code or (ErrorCode.LEADER_NOT_AVAILABLE if refusal.passing else ErrorCode.NONE)
+    code = refusal.code or (ErrorCode.LEADER_NOT_AVAILABLE if refusal.retriable else ErrorCode.NONE)
     if code in _STATUS:
         return problem_of(ApiError(code, refusal.reason or str(refusal)))
     return Problem(_STATUS_OF_KIND.get(refusal.exit_code, 500), str(refusal), code.name if code else "")

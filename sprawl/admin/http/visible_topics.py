@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from sprawl.admin.http.declarations import Caller
 from sprawl.admin.http.problems import problem_of
 from sprawl.base.contract.topics import TopicSelection
-from sprawl.base.runtime.turns import in_turns
+from sprawl.base.runtime.cooperative import cooperatively
 from sprawl.base.security.access import Authorizer, Operation, ResourceType, Scope, topic
 from sprawl.cluster.metadata.image import MetadataImage, TopicImage
 from sprawl_protocol.errors import ApiError, ErrorCode
@@ -64,11 +64,11 @@ class VisibleTopics:
     async def by_name(self, caller: Caller) -> AsyncIterator[TopicHealth]:
         """Yields the topics that the caller may describe, by name. The first ones cost no look at all others."""
         if known := self._known(caller):
-            async for health in in_turns(known):
+            async for health in cooperatively(known):
                 yield health
             return
         topics, scope, healths = self._image().topics, self._scope(caller), []
-        async for name in in_turns(sorted(topics)):
+        async for name in cooperatively(sorted(topics)):
             if name in scope if scope is not None else self._may_see(caller, name, quiet=True):
                 healths.append(self._health(topics[name]))
                 yield healths[-1]
@@ -100,7 +100,7 @@ class VisibleTopics:
         if self._duties is None or self._duties[0] is not topics:
             leaders: Counter[int] = Counter()
             replicas: Counter[int] = Counter()
-            async for partition in in_turns(part for image in topics.values() for part in image.partitions):
+            async for partition in cooperatively(part for image in topics.values() for part in image.partitions):
                 leaders[partition.leader] += 1
                 replicas.update(partition.replicas)
             self._duties = topics, BrokerDuties(leaders, replicas)

@@ -62,7 +62,7 @@ class ClusterQueries(Protocol):
 
     async def coordinator_of_transaction(self, name: str) -> int: ...
 
-    async def patiently(self, work: Callable[[], Awaitable[T]], *, only_reads: bool = False) -> T:
+    async def with_retries(self, work: Callable[[], Awaitable[T]], *, only_reads: bool = False) -> T:
         """Repeats work that fails for a moment, until the timeout. Raises the exceptions of the work."""
         ...
 

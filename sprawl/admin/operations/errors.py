@@ -61,14 +61,14 @@ class ClusterRefusedError(Exception):
         message: str,
         exit_code: int = REFUSED,
         *,
-        passing: bool = False,
+        retriable: bool = False,
         code: ErrorCode = ErrorCode.NONE,
         reason: str = "",
         kinds: Iterable[int] = (),
     ) -> None:
         super().__init__(message)
         self.exit_code = exit_code
-        self.passing = passing
+        self.retriable = retriable
         """Nothing was done, and the same may succeed in a moment."""
         self.code = code
         """Kafka's error, if a broker has refused."""
@@ -84,7 +84,7 @@ class ClusterRefusedError(Exception):
         return cls(
             f"{subject}: {name}" + (f": {message}" if message else ""),
             _EXITS.get(known, REFUSED),
-            passing=known in FOR_A_MOMENT,
+            retriable=known in FOR_A_MOMENT,
             code=known,
             reason=message or f"{subject}: {name.replace('_', ' ').lower()}",
         )
@@ -98,7 +98,7 @@ class ClusterRefusedError(Exception):
         return cls(
             "; ".join(map(str, refused)),
             refused[0].exit_code if all_of_them else PARTIAL,
-            passing=all_of_them and all(refusal.passing for refusal in refused),
+            retriable=all_of_them and all(refusal.retriable for refusal in refused),
             kinds={refusal.exit_code for refusal in refused},
         )
 

@@ -43,7 +43,7 @@ async def offsets_at(cluster: ClusterQueries, parts: Iterable[Partition], timest
     wanted_leaders = {part: leaders.get(part, -1) for part in sorted(wanted)}
     for (topic, partition), leader in wanted_leaders.items():
         if leader < 0:
-            raise ClusterRefusedError(f"{topic}-{partition} has no leader; `cluster doctor` says why", passing=True)
+            raise ClusterRefusedError(f"{topic}-{partition} has no leader; `cluster doctor` says why", retriable=True)
     answers = await offsets_of(cluster, {part: Leader(node) for part, node in wanted_leaders.items()}, timestamp)
     for (topic, partition), answer in answers.items():
         must_succeed(f"{topic}-{partition}", answer)
@@ -77,12 +77,12 @@ def by_topic(parts: Iterable[Partition]) -> dict[str, list[int]]:
 def topic_clients(cluster: ClusterQueries, leaders: Mapping[Partition, int]) -> list[TopicClient]:
     """Returns a client for each topic, which begins with these leaders."""
     return [
-        TopicClient(PatientQueries(cluster), topic, None, {index: Leader(leaders[topic, index]) for index in indexes})
+        TopicClient(RetryingQueries(cluster), topic, None, {index: Leader(leaders[topic, index]) for index in indexes})
         for topic, indexes in by_topic(leaders).items()
     ]
 
 
-class PatientQueries:
+class RetryingQueries:
     """`ClusterQueries` as a `TopicClient` needs them."""
 
     def __init__(self, cluster: ClusterQueries) -> None:
@@ -91,5 +91,5 @@ class PatientQueries:
 
     async def leaders(self, topic: str) -> tuple[UUID | None, dict[int, Leader]]:
         """Waits for a broker if none can be reached: the only one may be restarting. Raises `ClusterRefusedError`."""
-        current = await self._cluster.patiently(partial(leaders_of, self._cluster, [topic]), only_reads=True)
+        current = await self._cluster.with_retries(partial(leaders_of, self._cluster, [topic]), only_reads=True)
         return None, {partition: Leader(node) for (_, partition), node in current.items()}

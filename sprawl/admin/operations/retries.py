@@ -25,7 +25,7 @@ def refusal_of(problem: ClientError) -> ClusterRefusedError:
     return NoAnswerError(str(problem), not_done=problem.not_done, lost=isinstance(problem, ConnectionLostError))
 
 
-async def patiently(work: Callable[[], Awaitable[T]], seconds: float, *, only_reads: bool = False) -> T:
+async def with_retries(work: Callable[[], Awaitable[T]], seconds: float, *, only_reads: bool = False) -> T:
     """Repeats the work for some seconds while it fails for a reason that passes by itself. If an answer was lost, the
     broker may have acted: then only reads are repeated. Raises the exceptions of the work."""
     clock = asyncio.get_running_loop()
@@ -37,6 +37,6 @@ async def patiently(work: Callable[[], Awaitable[T]], seconds: float, *, only_re
             if not (problem.not_done or (problem.lost and only_reads)) or clock.time() > until:
                 raise
         except ClusterRefusedError as problem:
-            if not problem.passing or clock.time() > until:
+            if not problem.retriable or clock.time() > until:
                 raise
         await sleep(_AGAIN_AFTER)

@@ -357,9 +357,9 @@ async def open_topic(session: Session, name: str) -> None:
         if not may_come:
             told = f"topic {name} does not exist, and the broker does not create it ({_ENABLED}): kafka-topics --create"
             raise ClusterRefusedError(told, NOT_FOUND)
-        raise ClusterRefusedError(f"topic {name} was requested, but does not exist yet", NOT_FOUND, passing=True)
+        raise ClusterRefusedError(f"topic {name} was requested, but does not exist yet", NOT_FOUND, retriable=True)
 
-    await session.patiently(ask)
+    await session.with_retries(ask)
 
 
 async def _creates_topics(session: Session) -> bool:

@@ -90,7 +90,7 @@ async def _consumer_groups(session: Session) -> list[GroupRow]:
     ]
 
 
-async def _list(session: Session, given: argparse.Namespace) -> Told:
+async def _list(session: Session, given: argparse.Namespace) -> ShimOutput:
     rows = [
         row
         for row in await _consumer_groups(session)
@@ -102,9 +102,9 @@ async def _list(session: Session, given: argparse.Namespace) -> Told:
     if given.state is not None:
         shown["STATE"] = 20
     if len(shown) == 1:
-        return Told([row.name for row in rows])
+        return ShimOutput([row.name for row in rows])
     cells = [{"GROUP": row.name, "TYPE": row.type.title(), "STATE": row.state} for row in rows]
-    return Told(columns(shown, [[row[title] for title in shown] for row in cells]))
+    return ShimOutput(columns(shown, [[row[title] for title in shown] for row in cells]))
 
 
 def _among(value: str, wanted: str | None) -> bool:
@@ -112,7 +112,7 @@ def _among(value: str, wanted: str | None) -> bool:
     return not wanted or value.lower() in [each.strip().lower() for each in wanted.split(",")]
 
 
-async def _describe(session: Session, given: argparse.Namespace) -> Told:
+async def _describe(session: Session, given: argparse.Namespace) -> ShimOutput:
     lines: list[str] = []
     code = 0
     for group in await _groups(session, given):
@@ -132,7 +132,7 @@ async def _describe(session: Session, given: argparse.Namespace) -> Told:
         else:
             table = _offsets(await describe_group(session, group), verbose=given.verbose)
         lines += ["", *table]
-    return Told(lines, code)
+    return ShimOutput(lines, code)
 
 
 def _offsets(group: GroupDescription, *, verbose: bool) -> list[str]:
@@ -180,7 +180,7 @@ def _spelled(partitions: Partitions | None) -> str | None:
     return ";".join(f"{topic}:{','.join(map(str, sorted(partitions[topic])))}" for topic in sorted(partitions))
 
 
-async def _delete(session: Session, given: argparse.Namespace) -> Told:
+async def _delete(session: Session, given: argparse.Namespace) -> ShimOutput:
     gone: list[str] = []
     refused: list[ClusterRefusedError] = []
     for group in await _groups(session, given):
@@ -191,11 +191,11 @@ async def _delete(session: Session, given: argparse.Namespace) -> Told:
             refused.append(problem)
     names = ", ".join(f"'{group}'" for group in gone)
     if not refused:
-        return Told([f"Deletion of requested consumer groups ({names}) was successful."])
+        return ShimOutput([f"Deletion of requested consumer groups ({names}) was successful."])
     lines = ["", "Error: Deletion of some consumer groups failed:", *(f"* {problem}" for problem in refused)]
     if gone:
         lines += ["", f"These consumer groups were deleted successfully: {names}"]
-    return Told(lines, ClusterRefusedError.of_several(refused, len(gone) + len(refused)).exit_code)
+    return ShimOutput(lines, ClusterRefusedError.of_several(refused, len(gone) + len(refused)).exit_code)
 
 
 _SIMPLE: Final = {"list": _list, "describe": _describe, "delete": _delete}
@@ -219,7 +219,7 @@ class Aside(str):
 
 
 @dataclass(frozen=True, slots=True)
-class Told:
+class ShimOutput:
     lines: list[str]
     exit_code: int = 0
 
@@ -228,7 +228,7 @@ ByGroup = Mapping[str | None, Mapping[Partition, int]]
 """A file's offsets; of None where its lines name no group."""
 
 
-def reset_offsets(given: argparse.Namespace) -> Callable[[Session], Awaitable[Told]]:
+def reset_offsets(given: argparse.Namespace) -> Callable[[Session], Awaitable[ShimOutput]]:
     """Ends the command where the flags do not fit. Without `--execute`, the work changes nothing. `--export` prints the
     plan as the lines that `--from-file` reads."""
     chosen = [name for name in AIMS if getattr(given, name.replace("-", "_")) not in (None, False)]
@@ -240,17 +240,17 @@ def reset_offsets(given: argparse.Namespace) -> Callable[[Session], Awaitable[To
         click.echo("nothing is changed without --execute", err=True)
     planned = read_plan(given.from_file) if given.from_file else {}
 
-    async def work(session: Session) -> Told:
+    async def work(session: Session) -> ShimOutput:
         rows: list[list[object]] = []
         errors: list[str] = []
         code = 0
         groups = await _groups(session, given)
         for group in groups:
             try:
-                await _refuse_if_active(session, group)
+                await _reject_if_active(session, group)
                 aim = Aim(each=planned.get(group) or planned.get(None) or {}) if planned else _aim(given, session)
                 plan = await plan_seek(session, group, given.topic, aim, only_committed=True)
-                _refuse_shift_from_nowhere(given, plan)
+                _reject_shift_from_nowhere(given, plan)
                 if given.execute:
                     await seek(session, group, targets(plan))
             except ClusterRefusedError as problem:
@@ -259,20 +259,22 @@ def reset_offsets(given: argparse.Namespace) -> Callable[[Session], Awaitable[To
                 continue
             rows += [[group, row.topic, row.partition, row.target] for row in plan]
         if given.export:
-            return Told([*errors, *(",".join(map(str, row if len(groups) > 1 else row[1:])) for row in rows)], code)
+            return ShimOutput(
+                [*errors, *(",".join(map(str, row if len(groups) > 1 else row[1:])) for row in rows)], code
+            )
         widths = {"GROUP": 15, "TOPIC": 15, "PARTITION": 10, "NEW-OFFSET": 0}
-        return Told([*errors, "", *columns(widths, rows)], code)
+        return ShimOutput([*errors, "", *columns(widths, rows)], code)
 
     return work
 
 
-def delete_offsets(given: argparse.Namespace) -> Callable[[Session], Awaitable[Told]]:
+def delete_offsets(given: argparse.Namespace) -> Callable[[Session], Awaitable[ShimOutput]]:
     """Ends the command where the flags do not fit."""
     if len(given.group) != 1 or not given.topic:
         fail("--delete-offsets needs one --group, and --topic", USAGE)
     (group,) = given.group
 
-    async def work(session: Session) -> Told:
+    async def work(session: Session) -> ShimOutput:
         parts = await named_partitions(session, given.topic)
         done = await forget(session, group, parts)
         refused = {
@@ -281,9 +283,9 @@ def delete_offsets(given: argparse.Namespace) -> Callable[[Session], Awaitable[T
         rows = [[topic, index, refused.get((topic, index), "Successful")] for topic, index in sorted(done)]
         table = columns({"TOPIC": 15, "PARTITION": 10, "STATUS": 15}, rows)
         if not refused:
-            return Told([f"Request succeeded for deleting offsets from group {group}.", "", *table])
+            return ShimOutput([f"Request succeeded for deleting offsets from group {group}.", "", *table])
         head = ["", "Error: Encountered some partition-level error, see the follow-up details.", ""]
-        return Told([*head, *table], ClusterRefusedError.of_several(list(refused.values()), len(done)).exit_code)
+        return ShimOutput([*head, *table], ClusterRefusedError.of_several(list(refused.values()), len(done)).exit_code)
 
     return work
 
@@ -332,7 +334,7 @@ def _aim(given: argparse.Namespace, session: Session) -> Aim:
     return Aim(offset=given.to_offset, by=given.shift_by)
 
 
-async def _refuse_if_active(session: Session, group: str) -> None:
+async def _reject_if_active(session: Session, group: str) -> None:
     there = await membership(session, group, await session.coordinator(group))
     if not there.nobody:
         raise ClusterRefusedError(
@@ -342,7 +344,7 @@ async def _refuse_if_active(session: Session, group: str) -> None:
         )
 
 
-def _refuse_shift_from_nowhere(given: argparse.Namespace, rows: list[PlannedOffset]) -> None:
+def _reject_shift_from_nowhere(given: argparse.Namespace, rows: list[PlannedOffset]) -> None:
     nowhere = [row.id for row in rows if row.present is None]
     if given.shift_by is not None and nowhere:
         raise ClusterRefusedError(

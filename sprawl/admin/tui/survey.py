@@ -39,7 +39,7 @@ from sprawl_protocol.messages import DescribeClusterBroker
 
 T = TypeVar("T")
 
-PATIENCE: Final = 0.05
+WAIT_LIMIT_SECONDS: Final = 0.05
 """Seconds for which a view waits for a refresh if it has older data to show."""
 DRAWN: Final = 0.25
 """Delay of a slow refresh. Parsing a large response any sooner would hold the GIL while the screen is drawn."""
@@ -80,7 +80,7 @@ class CachedQuery(Generic[T]):
     async def peek(self, session: Session) -> T | None:
         """Returns None instead of failing or waiting long. Use it for data that a view can do without."""
         with suppress(ClusterRefusedError):
-            await self._update(session, PATIENCE + _FIRST_PEEK)
+            await self._update(session, WAIT_LIMIT_SECONDS + _FIRST_PEEK)
             return self.latest
         return None
 
@@ -102,7 +102,7 @@ class CachedQuery(Generic[T]):
             self._refresh = asyncio.create_task(self._refreshed(session))
         refresh = self._refresh
         if refresh is not None and not refresh.done() and not self._is_slow:
-            await asyncio.wait({refresh}, timeout=PATIENCE if self._latest or self.failure else first_timeout)
+            await asyncio.wait({refresh}, timeout=WAIT_LIMIT_SECONDS if self._latest or self.failure else first_timeout)
         if failure := refresh.result() if refresh is not None and refresh.done() else self.failure:
             raise failure.with_traceback(None)
 
@@ -119,7 +119,7 @@ class CachedQuery(Generic[T]):
             return failure
         spent = clock() - started
         backoff = min(spent / _MAX_BUSY_FRACTION, 5 * self._interval)
-        self.failure, self._is_slow = None, spent > PATIENCE
+        self.failure, self._is_slow = None, spent > WAIT_LIMIT_SECONDS
         self._due = clock() + max(self._interval, self._pace(), backoff)
         return None
 

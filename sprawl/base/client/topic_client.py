@@ -175,16 +175,16 @@ class TopicClient:
         *,
         seconds: float = _WRITE_SECONDS,
         transactional_id: str | None = None,
-        patience: float = 0.0,
+        wait_limit: float = 0.0,
     ) -> PartitionProduceResponse:
         """Does the same, and returns the answer, which may be an error.
 
-        `patience`: seconds in which it asks again while the leader changes. Batches that a broker may have written are
+        `wait_limit`: seconds in which it asks again while the leader changes. Batches that a broker may have written are
         not sent again.
         """
         data = PartitionProduceData(index=partition, records=batches)
         clock = asyncio.get_running_loop()
-        until = clock.time() + patience
+        until = clock.time() + wait_limit
         while True:
             leader = self.leader_of(partition)
             response = PartitionProduceResponse(

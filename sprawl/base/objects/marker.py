@@ -100,7 +100,7 @@ async def write_marker(store: ObjectStore, marker: Marker, etag: str | None) -> 
     await store.put(MARKER, marker.pack(), if_absent=etag is None, if_match=etag)
 
 
-async def refuse_other_cluster(store: ObjectStore, cluster_id: str) -> None:
+async def reject_other_cluster(store: ObjectStore, cluster_id: str) -> None:
     """Raises `ForeignBucket` if another cluster owns the store, and `StoreError`."""
     marker = await read_marker(store)
     if marker is not None and marker.cluster_id != cluster_id:

@@ -120,7 +120,7 @@ async def _listing_order(store: ObjectStore, prefix: str, keys: Sequence[str]) -
     return order if len(listed) == len(keys) else None
 
 
-async def refuse_same_place(first: ObjectStore, second: ObjectStore, trial: str) -> None:
+async def reject_same_place(first: ObjectStore, second: ObjectStore, trial: str) -> None:
     """Raises `Unsupported` if two URLs lead to one place, for example by two profiles with the same endpoint.
 
     `trial` is as for `probe`."""

@@ -208,7 +208,7 @@ class _S3Refusal:
         return self.asked.key or self.asked.bucket
 
     @property
-    def is_passing(self) -> bool:
+    def is_retriable(self) -> bool:
         """Returns True if the same request may succeed later."""
         verdict = self.code in _NOT_FOUND | _CANNOT | _WRONG or self.code in (_DENIED, _FAILED_CONDITION)
         return self.code in _LATER or (self.status in _LATER_STATUSES and not verdict)
@@ -258,7 +258,7 @@ _ANSWERS: Final[tuple[tuple[Callable[[_S3Refusal], bool], Callable[[_S3Refusal],
         ),
     ),
     (
-        lambda it: it.is_passing,
+        lambda it: it.is_retriable,
         lambda it: StoreUnavailable(
             f"{it.url} answers with a web page" if it.is_page else f"{it.url} is busy ({it.status} {it.said})",
             _ENDPOINT if it.is_page else "",

@@ -20,7 +20,7 @@ _KEPT_SECONDS: Final = 86_400.0
 _SERIES_SECONDS: Final = 600.0
 """Pause after which a fact is counted anew."""
 _FENCING: Final = (ErrorCode.FENCED_INSTANCE_ID, ErrorCode.UNRELEASED_INSTANCE_ID)
-_PASSING: Final = (ErrorCode.NOT_COORDINATOR, ErrorCode.COORDINATOR_LOAD_IN_PROGRESS)
+_RETRIABLE: Final = (ErrorCode.NOT_COORDINATOR, ErrorCode.COORDINATOR_LOAD_IN_PROGRESS)
 
 
 @dataclass(slots=True)
@@ -64,7 +64,7 @@ class ClientCounters:
     def commit_refused(self, client: ProducingClient, group: str, error: ErrorCode) -> None:
         if error in _FENCING:
             self.member_refused(client, group, error)
-        elif error not in _PASSING:
+        elif error not in _RETRIABLE:
             self.record_request(ClientFactKind.COMMIT_REFUSED, client, group=group, error=error.name)
 
     def facts(self) -> list[CountedFact]:

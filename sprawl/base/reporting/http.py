@@ -93,13 +93,13 @@ class StatusServer:
         service: Service | None = None,
         tls: ssl.SSLContext | None = None,
         *,
-        refuse_page: Callable[[str, Mapping[str, str]], HttpPage | None] | None = None,
+        reject_page: Callable[[str, Mapping[str, str]], HttpPage | None] | None = None,
         is_long: Callable[[str, str], bool] = lambda method, path: False,
     ) -> None:
-        """`refuse_page` returns the refusal of a request for a page, or None to serve the page. `is_long` identifies
+        """`reject_page` returns the refusal of a request for a page, or None to serve the page. `is_long` identifies
         long requests before their authentication, so that even a burst of them leaves the ordinary slots free."""
-        assert refuse_page is not None or not pages, "a server with pages must say who may read them"
-        self.refuse_page = refuse_page or serve_to_all
+        assert reject_page is not None or not pages, "a server with pages must say who may read them"
+        self.reject_page = reject_page or serve_to_all
         self.is_long = is_long
         self._network = network
         self._tls = tls
@@ -231,7 +231,7 @@ class _Connection(asyncio.Protocol):
             self._expect_activity()  # a large answer on a slow connection
         elif self._receiving is not None:
             reason = f"request dropped: no more of its body arrived for {REQUEST_SECONDS:g} seconds; send it again"
-            self._refuse(h11.RemoteProtocolError(reason, error_status_hint=408))
+            self._reject(h11.RemoteProtocolError(reason, error_status_hint=408))
         else:
             self.abort()
 
@@ -245,7 +245,7 @@ class _Connection(asyncio.Protocol):
             self._serve()
         except h11.RemoteProtocolError as error:
             log.debug("status: invalid HTTP request: %s", error)
-            self._refuse(error)
+            self._reject(error)
 
     def _serve(self) -> None:
         """Answers every request that has arrived completely."""
@@ -287,7 +287,7 @@ class _Connection(asyncio.Protocol):
             if int(dict(request.headers).get(b"content-length", 0)) > MAX_BODY_BYTES:
                 raise _too_large()
             self._receiving = request, bytearray()
-        elif (refusal := self._server.refuse_page(page, _headers_of(request))) is not None:
+        elif (refusal := self._server.reject_page(page, _headers_of(request))) is not None:
             self._send(refusal)
         else:
             self._answer_with_page(request.method, page)
@@ -368,7 +368,7 @@ class _Connection(asyncio.Protocol):
         self.stage = stage
         self._answering = asyncio.ensure_future(answer())
 
-    def _refuse(self, error: h11.RemoteProtocolError) -> None:
+    def _reject(self, error: h11.RemoteProtocolError) -> None:
         self._receiving = None
         if self._http.our_state in (h11.IDLE, h11.SEND_RESPONSE):
             self._send(HttpPage(error.error_status_hint, _TEXT, f"{error}\n".encode(), (("Connection", "close"),)))
@@ -424,7 +424,7 @@ def status_pages(*, live: Probe, started: Probe, ready: Probe, registry: Registr
     """
 
     async def metrics() -> HttpPage:
-        text = await registry.render_in_turns()
+        text = await registry.render_cooperatively()
         return HttpPage(200, "text/plain; version=0.0.4; charset=utf-8", text.encode())
 
     return {

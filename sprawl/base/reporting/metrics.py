@@ -209,7 +209,7 @@ class Registry:
         """Returns all metrics in Prometheus' text format, version 0.0.4."""
         return "\n".join(filter(None, self._lines())) + "\n"
 
-    async def render_in_turns(self) -> str:
+    async def render_cooperatively(self) -> str:
         """Like `render`, but lets the event loop run other tasks in between."""
         lines: list[str] = []
         for line in self._lines():

@@ -31,7 +31,7 @@ _MAX_WAITING: Final = 100
 _SECONDS: Final = 10.0
 _PAUSE: Final = 30.0
 _TRIES: Final = 5
-_PASSING: Final = frozenset({408, 425, 429})
+_RETRIABLE: Final = frozenset({408, 425, 429})
 """Statuses that ask for another attempt."""
 
 
@@ -142,7 +142,7 @@ async def post(runtime: Runtime, url: SplitResult, body: bytes) -> None:
         login = f"{unquote(url.username)}:{unquote(url.password or '')}"
         headers.append(("Authorization", f"Basic {base64.b64encode(login.encode()).decode()}"))
     answer = await http_request(runtime.network, "POST", url, body, max_bytes=0, headers=headers)
-    if 400 <= answer.status < 500 and answer.status not in _PASSING:
+    if 400 <= answer.status < 500 and answer.status not in _RETRIABLE:
         raise _RefusedError(f"HTTP status {answer.status}")
     if not 200 <= answer.status < 300:
         raise ValueError(f"HTTP status {answer.status}")

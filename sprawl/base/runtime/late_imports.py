@@ -5,7 +5,7 @@ from __future__ import annotations
 from functools import partial
 from importlib import import_module
 
-from sprawl.base.runtime.turns import InThread
+from sprawl.base.runtime.cooperative import InThread
 
 
 async def import_in_thread(in_thread: InThread, module: str) -> None:

@@ -7,7 +7,7 @@ from asyncio.tasks import sleep
 from collections.abc import Awaitable, Callable, Coroutine, Iterable
 from typing import Any, Final, TypeVar
 
-from sprawl.base.runtime.turns import in_turns
+from sprawl.base.runtime.cooperative import cooperatively
 
 T = TypeVar("T")
 _AFTER_BUG_SECONDS: Final = 5.0
@@ -48,7 +48,7 @@ async def side_by_side(items: Iterable[T], work: Callable[[T], Awaitable[None]],
     left = iter(items)
 
     async def take_items() -> None:
-        async for item in in_turns(left, 8):
+        async for item in cooperatively(left, 8):
             await work(item)
 
     workers = [asyncio.create_task(take_items()) for _ in range(at_once)]

@@ -39,7 +39,7 @@ class JsonSchemaCodec:
     def check(self, framed: Framed) -> str:
         check_json_size(framed.data)
         try:
-            value = json.loads(framed.data.decode(), parse_constant=_refuse_constant)
+            value = json.loads(framed.data.decode(), parse_constant=_reject_constant)
         except UnicodeDecodeError:
             raise SchemaError("it is no JSON: it is not UTF-8") from None
         except (ValueError, RecursionError) as invalid:
@@ -92,5 +92,5 @@ def _at(problem: Any, words: str) -> str:
     return f"{place}: {words}" if place else words
 
 
-def _refuse_constant(name: str) -> NoReturn:
+def _reject_constant(name: str) -> NoReturn:
     raise ValueError(f"JSON has no {name}")

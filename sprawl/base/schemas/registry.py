@@ -117,7 +117,7 @@ class RegistryUrl:
         return await http_request(self._network, method, url, body, max_bytes=_MAX_BYTES, headers=headers, tls=tls)
 
 
-def is_passing(status: int) -> bool:
+def is_retriable(status: int) -> bool:
     """Returns True for the HTTP status of a registry that is overloaded, or has an error of its own."""
     return status == 429 or (status >= 500 and status != 501)
 
@@ -212,7 +212,7 @@ class SchemaRegistry:
                 problems.append(f"schema registry {address.name} {_reason(problem)}")
                 continue
             answer = self._read(found, f"schema registry {address.name}", what, kept, is_schema=_REFERENCES in path)
-            if is_passing(found.status):
+            if is_retriable(found.status):
                 problems.append(answer.problem)
                 again_after = _SOON
                 continue

@@ -186,7 +186,7 @@ class ListenerTls:
 
     def checked_context(self, stores: TlsStores, now: datetime) -> ssl.SSLContext:
         """Returns the context for `use`; may block. Raises `ConfigError` if the stores must not replace the present."""
-        self._refuse_unusable(stores, now)
+        self._reject_unusable(stores, now)
         present, new = self._stores.key_store.certificate, stores.key_store.certificate
         if not self._config.ssl_allow_dn_changes and new.subject != present.subject:
             raise self._error(
@@ -210,7 +210,7 @@ class ListenerTls:
             )
         return context
 
-    def _refuse_unusable(self, stores: TlsStores, now: datetime) -> None:
+    def _reject_unusable(self, stores: TlsStores, now: datetime) -> None:
         """Refuses stores with which clients would fail, if they do not fail with the present ones. Raises
         `ConfigError`."""
         present, new = self._stores.key_store.chain, stores.key_store.chain

@@ -148,7 +148,7 @@ class ConnectionLogin:
             case _:
                 return api_key == ApiKey.SASL_HANDSHAKE
 
-    def refuse_versions(self) -> None:
+    def reject_versions(self) -> None:
         """Lets the client send ApiVersions again. librdkafka falls back to version 0 after INVALID_REQUEST."""
         if self.phase is LoginPhase.VERSIONS_KNOWN:
             self.phase = LoginPhase.NEW

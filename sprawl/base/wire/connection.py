@@ -513,7 +513,7 @@ class Connection(asyncio.BufferedProtocol):
             log.error("%s: internal error in a request; closing the connection", self, exc_info=problem)
             self.abort()
 
-    def refuse_relayed(self, correlation_id: int, problem: Exception) -> list[Buffer]:
+    def reject_relayed(self, correlation_id: int, problem: Exception) -> list[Buffer]:
         """Returns a response without a body, which fails one of a relay's requests without affecting the others."""
         if not isinstance(problem, ProtocolError | Hangup):
             log.error("%s: internal error in a relayed request, which is refused", self, exc_info=problem)

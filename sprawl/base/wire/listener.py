@@ -17,17 +17,17 @@ from sprawl.base.config.listeners import host_to_bind
 from sprawl.base.reporting.client_harm import ClientHarm
 from sprawl.base.reporting.logs import LogLimiter
 from sprawl.base.runtime import Clock, ListeningSocket, Network
+from sprawl.base.runtime.cooperative import cooperatively
 from sprawl.base.runtime.interface import AcceptedSocket, ProtocolFactory
 from sprawl.base.runtime.pauses import set_within
 from sprawl.base.runtime.tasks import cancel_all, restarting
-from sprawl.base.runtime.turns import in_turns
 from sprawl.base.security.peers import PeerSession
 from sprawl.base.wire.admission import Admission, ConnectionLimits
 from sprawl.base.wire.connection import Connection
 from sprawl.base.wire.dispatch import Dispatcher
 from sprawl.base.wire.memory import AnswerMemory, RequestMemory
 from sprawl.base.wire.produce_turns import ProduceTurns
-from sprawl.base.wire.proxy_protocol import ProxyGate, refuse_header_before_tls
+from sprawl.base.wire.proxy_protocol import ProxyGate, reject_header_before_tls
 from sprawl_protocol.errors import ProtocolError
 from sprawl_protocol.framing import SCRATCH_BYTES
 
@@ -133,7 +133,7 @@ class KafkaListener:
         return [login.client.peer_session for login in logins if login and login.client and login.client.peer_session]
 
     async def end_revoked_sessions(self) -> None:
-        async for connection in in_turns(list(self._connections)):
+        async for connection in cooperatively(list(self._connections)):
             connection.end_if_revoked()
 
     def drain(self) -> None:
@@ -163,7 +163,7 @@ class KafkaListener:
             client = None if self._proxies is None else await self._proxies.client_of(accepted)
             if self.tls is None:
                 return partial(self._accept, client)
-            await refuse_header_before_tls(accepted)
+            await reject_header_before_tls(accepted)
         except ProtocolError as problem:
             if self._log_limiter.due((accepted.peer[0], "PROXY"), self._clock.monotonic()):
                 log.warning("%s: closing a connection from %s: %s", self.name, accepted.peer[0], problem)

@@ -180,7 +180,7 @@ class Pipeline:
             if connection.context.relayed is None:
                 self._fail(connection, problem)
             else:
-                connection.send(connection.refuse_relayed(int.from_bytes(frame[4:8], "big"), problem))
+                connection.send(connection.reject_relayed(int.from_bytes(frame[4:8], "big"), problem))
             return None
         pending.size = len(frame)
         pending.arrival = self._waiting_since
@@ -260,7 +260,7 @@ class Pipeline:
             if connection.context.relayed is None:
                 self._fail(connection, problem)
                 return
-            pending.answer = connection.refuse_relayed(pending.correlation_id, problem)
+            pending.answer = connection.reject_relayed(pending.correlation_id, problem)
         if connection.context.relayed is None:
             is_last = self.under_way[-1].answer is not None or len(self.under_way) <= _FEW_UNDER_WAY
         else:

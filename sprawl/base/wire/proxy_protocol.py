@@ -73,7 +73,7 @@ class ProxyGate:
         return any(peer in proxy for proxy in self._proxies)
 
 
-async def refuse_header_before_tls(accepted: AcceptedSocket) -> None:
+async def reject_header_before_tls(accepted: AcceptedSocket) -> None:
     """Reports an unexpected header, which would otherwise be an obscure TLS error.
 
     Raises `ProtocolError`, `OSError`.

@@ -179,7 +179,7 @@ class AnyNodeFetch(ConsumerFetch):
             wanted.partition = None
             wanted.topic.traffic = self.node.traffic.of(wanted.topic.name, wanted.topic.id)
             if node == NOBODY:
-                super().refuse(wanted, ErrorCode.NOT_LEADER_OR_FOLLOWER)
+                super().reject(wanted, ErrorCode.NOT_LEADER_OR_FOLLOWER)
                 return None
             remote = self._add(wanted, node)
         self._relay(remote)
@@ -210,14 +210,14 @@ class AnyNodeFetch(ConsumerFetch):
             and self._at_follower.get(wanted, True)
         )
 
-    def refuse(self, wanted: Wanted, error: ErrorCode) -> None:
+    def reject(self, wanted: Wanted, error: ErrorCode) -> None:
         """Asks the leader in place of an error of a follower."""
         if self._at_follower.get(wanted, False):
             self._at_follower[wanted] = False
             make_due(wanted)
             self._is_incomplete = True
         else:
-            super().refuse(wanted, error)
+            super().reject(wanted, error)
 
     def _relay(self, remote: RemotePartition) -> None:
         """Adds the leader's news of a partition."""

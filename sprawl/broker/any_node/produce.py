@@ -195,7 +195,7 @@ class AnyNodeProduce:
         for batch in batches:
             line, node = batch.line, leaders[batch.place]
             if line.would_overtake(batch):
-                _refuse(batch, _refused(batch, _NO_LEADER))
+                _reject(batch, _refused(batch, _NO_LEADER))
             elif line.waiting or (line.under_way and (node != line.node or is_bulk != line.is_bulk)):
                 line.waiting.append(batch)
             elif node == NOBODY:
@@ -318,7 +318,7 @@ def _batches_of(answer: _RoutedProduce, producer: _RoutedProducer) -> list[_Rout
     return batches
 
 
-def _refuse(batch: _RoutedBatch, row: PartitionProduceResponse) -> None:
+def _reject(batch: _RoutedBatch, row: PartitionProduceResponse) -> None:
     batch.answer.put(batch, row)
     batch.answer.refused_lines.append(batch.line)
     batch.line.refused_at = inf
@@ -332,12 +332,12 @@ def _settle(answers: list[_RoutedProduce]) -> None:
 
 def _give_back(batch: _RoutedBatch, row: PartitionProduceResponse) -> list[_RoutedProduce]:
     """Refuses a batch and those that wait behind it, which would overtake its repetition. Returns their requests."""
-    _refuse(batch, row)
+    _reject(batch, row)
     completed = [batch.answer]
     waiting = batch.line.waiting
     while batch.answer.request.acks and waiting and waiting[-1].number > batch.number:
         later = waiting.pop()
-        _refuse(later, _refused(later, later.refusal))
+        _reject(later, _refused(later, later.refusal))
         completed.append(later.answer)
     return completed
 

@@ -29,9 +29,9 @@ from sprawl.base.config.topics import TopicConfig
 from sprawl.base.objects.errors import ForeignBucket, StoreError
 from sprawl.base.objects.store import ObjectStore
 from sprawl.base.runtime import Runtime
+from sprawl.base.runtime.cooperative import cooperatively
 from sprawl.base.runtime.pauses import pause_after
 from sprawl.base.runtime.tasks import cancel_all
-from sprawl.base.runtime.turns import in_turns
 from sprawl.base.wire.client import ClientError
 from sprawl.broker.diskless.catalog import (
     FormerJournals,
@@ -229,7 +229,7 @@ class DisklessPartitions:
             await self.writer.run()
             self._former_puts += self.writer.puts
             self.writer = self._new_writer()
-            async for assigned in in_turns(list(self._assigned.values()), _AT_ONCE):
+            async for assigned in cooperatively(list(self._assigned.values()), _AT_ONCE):
                 if self._assigned.get(assigned.key) is assigned:
                     self._take_over_again(assigned)
 
@@ -237,7 +237,7 @@ class DisklessPartitions:
         """Keeps the time short that the next leaders need to read the journal."""
         while True:
             await sleep(_SHORTEN_SECONDS)
-            async for log in in_turns(self._logs_to_upload(), _ROLLED_AT_ONCE):
+            async for log in cooperatively(self._logs_to_upload(), _ROLLED_AT_ONCE):
                 try:
                     log.roll()
                 except (ApiError, OSError) as problem:
@@ -434,8 +434,8 @@ class DisklessPartitions:
                 return
             except _ERRORS as problem:
                 tries += 1
-                passing = tries == 1 and isinstance(problem, ApiError | ClientError | LeaderReplaced)
-                level = logging.INFO if passing else logging.WARNING
+                retriable = tries == 1 and isinstance(problem, ApiError | ClientError | LeaderReplaced)
+                level = logging.INFO if retriable else logging.WARNING
                 next_step = _BRING_BACK if isinstance(problem, BadJournalObject) else ""
                 log_.log(
                     level, "%s: not taken over yet, retrying: %s%s", assigned, str(problem) or repr(problem), next_step
@@ -453,7 +453,7 @@ class DisklessPartitions:
             clock=self._runtime.clock,
             writer=writer,
             record_start=lambda offset: self._record_start(key, assigned.wanted.leader_epoch, offset),
-            surely_leading=self._broker.is_sure,
+            holds_lease=self._broker.is_sure,
             events=ReplicaEvents(
                 unconfirmed=self._partitions.unconfirmed,
                 damaged=lambda: self._begin_anew(assigned, "its cache on the disk is damaged"),

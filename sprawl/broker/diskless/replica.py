@@ -30,12 +30,12 @@ class DisklessReplica(Replica):
         clock: Clock,
         writer: JournalWriter,
         record_start: Callable[[int], Awaitable[None]],
-        surely_leading: Callable[[], bool],
+        holds_lease: Callable[[], bool],
         events: ReplicaEvents,
     ) -> None:
-        """`record_start` makes the log's start known to later leaders. It raises `ApiError`. `surely_leading`: see
+        """`record_start` makes the log's start known to later leaders. It raises `ApiError`. `holds_lease`: see
         `Replica`."""
-        super().__init__(log, node_id=node_id, clock=clock, surely_leading=surely_leading, events=events)
+        super().__init__(log, node_id=node_id, clock=clock, holds_lease=holds_lease, events=events)
         self.section: JournalSection | None = None
         """Takes the log's records from its beginning on."""
         self._writer = writer
@@ -56,19 +56,19 @@ class DisklessReplica(Replica):
         )
 
     @property
-    def surely_leads(self) -> bool:
+    def has_leader_lease(self) -> bool:
         return self._is_confirmed  # other nodes can lead it, too
 
     def has_led_until(self, time: float) -> bool:
-        return self.insync is not None and self.surely_leads
+        return self.insync is not None and self.has_leader_lease
 
     def is_deserted(self, since: float) -> bool:
-        return self.insync is not None and not self.surely_leads
+        return self.insync is not None and not self.has_leader_lease
 
     def takes_records(self, *, all_replicas: bool) -> bool:
         return self.accepting is not None and not self._writer.full
 
-    def refuse_if_too_few(self) -> None:
+    def reject_if_too_few(self) -> None:
         if self._writer.full:
             raise ApiError(
                 ErrorCode.NOT_ENOUGH_REPLICAS,

@@ -50,7 +50,7 @@ from sprawl.base.objects.errors import (
     StoreError,
     StoreUnavailable,
 )
-from sprawl.base.objects.marker import can_change_silently, read_marker, refuse_other_cluster
+from sprawl.base.objects.marker import can_change_silently, read_marker, reject_other_cluster
 from sprawl.base.objects.opening import OpenStore, open_store
 from sprawl.base.objects.probe import check_conditions
 from sprawl.base.objects.store import ObjectStore
@@ -152,13 +152,13 @@ class StoredNode:
         with closing(open_kept_twice(self._runtime, self._directory)) as state:
             if former is None:
                 # Another cluster would delete this node's journal.
-                await refuse_other_cluster(self._store, self._found(state))
-                await self._refuse_lost_state()
+                await reject_other_cluster(self._store, self._found(state))
+                await self._reject_lost_state()
             await check_conditions(self._store, self._runtime.token_bytes(8).hex())
             await self._store_copy(state)
         await self._delete_copies("" if former is None else former.files)
 
-    async def _refuse_lost_state(self) -> None:
+    async def _reject_lost_state(self) -> None:
         """Only a node that has stored its state marks the bucket. An old cache on the disk must not replace that state.
         Raises `StoreError`."""
         if await read_marker(self._store) is not None:

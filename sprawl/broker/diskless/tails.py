@@ -71,12 +71,12 @@ async def seal(store: ObjectStore, journal: str) -> int:
                 number += 1
         if await first_number(store, journal) <= number:
             behind = list_all(store, f"{ROOT}{journal}/", key_of(journal, number))
-            await _refuse_loss(store, journal, number, [each.key async for each in behind])
+            await _reject_loss(store, journal, number, [each.key async for each in behind])
             return number
         log.info("journal %s: object %d was deleted before it was sealed; looking for the end again", journal, number)
 
 
-async def _refuse_loss(store: ObjectStore, journal: str, end: int, keys: Iterable[str]) -> None:
+async def _reject_loss(store: ObjectStore, journal: str, end: int, keys: Iterable[str]) -> None:
     """Objects may follow a journal's end, because several are put at the same time. Raises `BadJournalObject` if they
     tell that object `end` was stored, and so was lost since."""
     last = max((number_in(key) or -1 for key in keys), default=-1)
@@ -312,7 +312,7 @@ async def find_left_records(
         while until in numbers:
             until += 1
         try:
-            await _refuse_loss(store, journal, until, listed.keys)
+            await _reject_loss(store, journal, until, listed.keys)
         except BadJournalObject as problem:
             damages[problem.key] = str(problem)
         for key, left in await _left_in(store, journal, range(first, until), listed, damages, deep=deep):

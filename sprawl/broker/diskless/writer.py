@@ -32,9 +32,9 @@ from sprawl.base.objects.deletion import ConfirmHistory, delete_objects
 from sprawl.base.objects.errors import Corrupt, NotFound, PreconditionFailed, StoreError
 from sprawl.base.objects.store import ObjectStore
 from sprawl.base.runtime import Buffer, Runtime
+from sprawl.base.runtime.cooperative import cooperatively
 from sprawl.base.runtime.pauses import pause_after, set_within
 from sprawl.base.runtime.tasks import cancel_all, until_first_ends
-from sprawl.base.runtime.turns import in_turns
 from sprawl.broker.diskless.objects import JournalHeader, JournalPart, key_of, start_key
 from sprawl.broker.diskless.sections import JournalSection
 from sprawl.storage.log.log import Log
@@ -48,7 +48,7 @@ _AT_ONCE: Final = 4
 """Objects that are put at the same time."""
 _TOGETHER: Final = 64
 """Objects that are deleted together."""
-_SECTIONS_PER_TURN: Final = 64
+_SECTIONS_PER_ITERATION: Final = 64
 """Sections from which batches are taken in one turn of the event loop: 2 ms."""
 _FIRST_LATENCY: Final = 0.2
 _LONG: Final = 3.0
@@ -243,7 +243,7 @@ class JournalWriter:
         """Takes as many waiting batches as fit into one object. Returns None if there are none."""
         room = self._limits.object_bytes
         parts, sections, body = list[JournalPart](), list[JournalSection](), list[Buffer]()
-        async for section in in_turns(list(self._waiting), _SECTIONS_PER_TURN):
+        async for section in cooperatively(list(self._waiting), _SECTIONS_PER_ITERATION):
             if room <= 0:
                 break
             base = section.next_offset
@@ -280,7 +280,7 @@ class JournalWriter:
             self._full.clear()
         if not parts:
             return None
-        packed = [part.pack() async for part in in_turns(parts)]
+        packed = [part.pack() async for part in cooperatively(parts)]
         header = JournalHeader(self.journal, self.next_number, tuple(parts), stored=self._next_stored)
         self.next_number += 1
         closed_at = self._runtime.clock.monotonic()
@@ -377,7 +377,7 @@ class JournalWriter:
             self._under_way.popleft()
             await self._until_sure()
             self._keep(wanted.header)
-            async for part, section in in_turns(list(zip(wanted.header.parts, wanted.sections, strict=True))):
+            async for part, section in cooperatively(list(zip(wanted.header.parts, wanted.sections, strict=True))):
                 if not section.ended:
                     done = min(part.size, section.unstored_bytes)
                     section.unstored_bytes -= done

@@ -10,7 +10,7 @@ from collections.abc import Callable, Iterator
 from enum import IntEnum
 from typing import Any, Final, TypeVar, cast
 
-from sprawl.base.runtime.turns import in_turns
+from sprawl.base.runtime.cooperative import cooperatively
 from sprawl.base.security.access import AllowAll, Authorizer, Operation, ResourceType
 from sprawl.base.security.acl import AclEntry, AclFilter, Pattern, Permission
 from sprawl.base.wire.dispatch import RequestContext
@@ -64,7 +64,7 @@ class AclHandlers(ApiHandlers):
         except ApiError as refusal:
             return cast(DescribeAclsResponse, refused(context, request, refusal))
         resources: dict[tuple[ResourceType, str, Pattern], DescribeAclsResource] = {}
-        async for entry in in_turns(self._image().security.acls.values(), _ENTRIES_AT_ONCE):
+        async for entry in cooperatively(self._image().security.acls.values(), _ENTRIES_AT_ONCE):
             if wanted.matches(entry):
                 resource = resources.get((entry.type, entry.name, entry.pattern))
                 if resource is None:
@@ -90,7 +90,7 @@ class AclHandlers(ApiHandlers):
     async def create_acls(self, context: RequestContext, request: CreateAclsRequest) -> CreateAclsResponse:
         results = [AclCreationResult(error_message=None) for _ in request.creations]
         wanted: list[tuple[AclEntry, AclCreationResult]] = []
-        async for creation, result in in_turns(zip(request.creations, results, strict=True)):
+        async for creation, result in cooperatively(zip(request.creations, results, strict=True)):
             try:
                 self._check_enabled()
                 entry = entry_of(creation)

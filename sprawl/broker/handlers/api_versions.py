@@ -75,7 +75,7 @@ class ApiVersionsHandlers(ApiHandlers):
             _SOFTWARE.fullmatch(request.client_software_name) and _SOFTWARE.fullmatch(request.client_software_version)
         ):
             if context.connection is not None and context.connection.login is not None:
-                context.connection.login.refuse_versions()
+                context.connection.login.reject_versions()
             return ApiVersionsResponse(error_code=ErrorCode.INVALID_REQUEST)
         image = self._image()
         if version >= _IDENTITY_SINCE and self._misrouted(context, request, image):

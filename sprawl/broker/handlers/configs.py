@@ -13,7 +13,7 @@ from typing import Any, Final, TypeVar
 
 from sprawl.base.config.definitions import ConfigType
 from sprawl.base.config.delays import target_of
-from sprawl.base.runtime.turns import in_turns
+from sprawl.base.runtime.cooperative import cooperatively
 from sprawl.base.security.access import CLUSTER, Authorizer, Operation, check_access, group, topic
 from sprawl.base.wire.dispatch import RequestContext
 from sprawl.broker.handlers import loggers
@@ -109,7 +109,7 @@ class ConfigHandlers(ApiHandlers):
         self, context: RequestContext, request: DescribeConfigsRequest
     ) -> DescribeConfigsResponse:
         answer = EncodedConfigs(version=context.api_version)
-        async for start in in_turns(range(0, len(request.resources), _DESCRIBED_AT_ONCE), 1):
+        async for start in cooperatively(range(0, len(request.resources), _DESCRIBED_AT_ONCE), 1):
             some = request.resources[start : start + _DESCRIBED_AT_ONCE]
             results = [self._describe(context, request, resource) for resource in some]
             answer.results += results

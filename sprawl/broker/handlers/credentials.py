@@ -11,7 +11,7 @@ from collections.abc import Callable, Iterator
 from typing import Any, Final
 
 from sprawl.base.runtime import Clock
-from sprawl.base.runtime.turns import in_turns
+from sprawl.base.runtime.cooperative import cooperatively
 from sprawl.base.security.access import ANONYMOUS, Authorizer, Operation, Principal, Resource, ResourceType
 from sprawl.base.security.acl import Permission, is_for_groups
 from sprawl.base.security.scram import DelegationToken, TokenPasswords
@@ -170,7 +170,7 @@ class TokenHandlers(ApiHandlers):
             owners = {f"{owner.principal_type}:{owner.principal_name}" for owner in request.owners}
         tokens = [
             _described(token, self._passwords.hmac_of(token.id), context.api_version)
-            async for token in in_turns(self._image().security.tokens.values())
+            async for token in cooperatively(self._image().security.tokens.values())
             if (owners is None or owners & _parties(token)) and self._may_describe(context, token)
         ]
         return DescribeDelegationTokenResponse(tokens=tokens)
@@ -259,13 +259,14 @@ class ScramUserHandlers(ApiHandlers):
         self, context: RequestContext, request: DescribeUserScramCredentialsRequest
     ) -> DescribeUserScramCredentialsResponse:
         infos: dict[str, list[CredentialInfo]] = {}
-        async for (user, mechanism), credential in in_turns(self._image().security.scram.items()):
+        async for (user, mechanism), credential in cooperatively(self._image().security.scram.items()):
             infos.setdefault(user, []).append(CredentialInfo(mechanism=mechanism, iterations=credential.iterations))
         mentions = Counter(user.name for user in request.users or ()) or Counter(infos.keys())
         return DescribeUserScramCredentialsResponse(
             error_message=None,
             results=[
-                _described_user(user, times, infos.get(user, [])) async for user, times in in_turns(mentions.items())
+                _described_user(user, times, infos.get(user, []))
+                async for user, times in cooperatively(mentions.items())
             ],
         )
 

@@ -213,14 +213,14 @@ class ConsumerFetch(PendingFetch):
         partition.readers.began(context.connection_id, wanted.place.fetch_offset)
         return partition
 
-    def refuse(self, wanted: Wanted, error: ErrorCode) -> None:
+    def reject(self, wanted: Wanted, error: ErrorCode) -> None:
         partition, offset = wanted.partition, wanted.place.fetch_offset
         if error is ErrorCode.OFFSET_OUT_OF_RANGE and partition is not None:
-            if offset < partition.log.log_start_offset or partition.replica.surely_leads:
+            if offset < partition.log.log_start_offset or partition.replica.has_leader_lease:
                 partition.readers.refused(self.context.client_id, self.context.client_host, offset)
             else:  # a former leader may lack the newest offsets, and the consumer would reset its position
                 error = ErrorCode.NOT_LEADER_OR_FOLLOWER
-        super().refuse(wanted, error)
+        super().reject(wanted, error)
 
     def count_read(self, partition: Partition, size: int, *, is_first: bool) -> None:
         """Excludes internal reads from the partition's traffic, so that a query does not create a hotspot."""
@@ -263,7 +263,7 @@ class FollowerFetch(PendingFetch):
             partition = self._admit(wanted)
         replica, log, offset = partition.replica, partition.log, wanted.place.fetch_offset
         if log.damaged is not None:
-            replica.refuse_if_damaged()
+            replica.reject_if_damaged()
         until = log.servable_offset
         if offset != until and log.log_start_offset <= offset < log.local_start_offset:
             raise ApiError(

@@ -10,7 +10,7 @@ import asyncio
 from collections.abc import Callable
 from typing import Any, Final
 
-from sprawl.base.runtime.turns import in_turns
+from sprawl.base.runtime.cooperative import cooperatively
 from sprawl.base.security.access import (
     CLUSTER,
     Authorizer,
@@ -264,7 +264,7 @@ class GroupHandlers(ApiHandlers):
                     group_state=each.state,
                     group_type=each.group_type,
                 )
-                async for each in in_turns(groups)
+                async for each in cooperatively(groups)
                 if (not states or each.state.lower() in states)
                 and (not types or each.group_type in types)
                 and (may_see_all or may(context, Operation.DESCRIBE, group(each.group_id), quiet=True))

@@ -10,7 +10,7 @@ from collections.abc import Callable
 from typing import Final
 
 from sprawl.base.runtime import FileSystem
-from sprawl.base.runtime.turns import in_turns
+from sprawl.base.runtime.cooperative import cooperatively
 from sprawl.base.security.access import Authorizer, Operation
 from sprawl.base.wire.client import ClientError
 from sprawl.base.wire.dispatch import Handler, RequestContext
@@ -132,7 +132,7 @@ class LogDirHandlers(ApiHandlers):
             requested = {(topic.topic, index) for topic in request.topics for index in topic.partitions}
             logs = [log for log in logs if (log.topic, log.partition) in requested]
         by_topic: dict[str, DescribeLogDirsTopic] = {}
-        async for stored in in_turns(sorted(logs, key=lambda log: (log.topic, log.partition))):
+        async for stored in cooperatively(sorted(logs, key=lambda log: (log.topic, log.partition))):
             answer = by_topic.setdefault(stored.topic, DescribeLogDirsTopic(name=stored.topic))
             answer.partitions.append(
                 DescribeLogDirsPartition(partition_index=stored.partition, partition_size=stored.size_bytes)

@@ -9,7 +9,7 @@ from typing import Any, Final
 
 from sprawl.base.client.topic_client import LATEST
 from sprawl.base.contract.pauses import ResettingClient, StartOffset
-from sprawl.base.runtime.turns import TURN
+from sprawl.base.runtime.cooperative import ITEMS_PER_ITERATION
 from sprawl.base.security.access import CLUSTER, Authorizer, Operation, check_access, topic
 from sprawl.base.wire.dispatch import RequestContext
 from sprawl.broker.events.event_log import RECORDS_DELETED
@@ -89,7 +89,7 @@ class LogOffsetHandlers(ApiHandlers):
                         asked.name, NO_ID, wanted.partition_index, began, _OPENING_SECONDS
                     )
                     partition.check_epoch(wanted.current_leader_epoch)
-                    partition.replica.refuse_unless_leading()
+                    partition.replica.reject_unless_leading()
                     proof = LeaderProof(partition.replica)
                     await _find_offset(partition, wanted, request.isolation_level, answer)
                     if wanted.timestamp == LATEST and self._limits.notes():
@@ -110,9 +110,9 @@ class LogOffsetHandlers(ApiHandlers):
                 if context.api_version < _LEADER_EPOCH_SINCE:
                     answer.leader_epoch = -1
                 answered += 1
-                if answered % TURN == 0:
+                if answered % ITEMS_PER_ITERATION == 0:
                     await sleep(0)
-        await _refuse_unless_proven(unproven)
+        await _reject_unless_proven(unproven)
         return response
 
     @api(
@@ -180,14 +180,14 @@ class LogOffsetHandlers(ApiHandlers):
                 check_access(self._authorizer, context, Operation.DESCRIBE, topic(name))
             partition = self._router.find(name, NO_ID, wanted.partition)
             partition.check_epoch(wanted.current_leader_epoch)
-            partition.replica.refuse_unless_leading()
+            partition.replica.reject_unless_leading()
             result.leader_epoch, result.end_offset = partition.whole_log.epoch_end(wanted.leader_epoch)
         except ApiError as error:
             result.error_code = int(error.code)
         return result
 
 
-async def _refuse_unless_proven(answers: Mapping[LeaderProof, ListOffsetsPartitionResponse]) -> None:
+async def _reject_unless_proven(answers: Mapping[LeaderProof, ListOffsetsPartitionResponse]) -> None:
     for answer, refusal in zip(answers.values(), await prove_all([*answers]), strict=True):
         if refusal is not None:
             answer.error_code = int(refusal.code)

@@ -16,7 +16,7 @@ from uuid import UUID
 
 from sprawl.base.contract.pauses import ResettingClient
 from sprawl.base.runtime import Clock
-from sprawl.base.runtime.turns import in_turns
+from sprawl.base.runtime.cooperative import cooperatively
 from sprawl.base.security.access import Authorizer, Operation, check_access, group, topic
 from sprawl.base.wire.dispatch import Later, RequestContext
 from sprawl.broker.events.event_log import OFFSETS_DELETED, OFFSETS_MOVED
@@ -98,7 +98,7 @@ def _commit_of(
     return _Commit(answer, TopicNamePartition(topic_image.name, wanted.partition_index), committed)
 
 
-def _refuse(commits: Iterable[_Commit], refusal: ApiError) -> None:
+def _reject(commits: Iterable[_Commit], refusal: ApiError) -> None:
     for commit in commits:
         commit.answer.error_code = int(refusal.code)
 
@@ -121,12 +121,12 @@ class _CommitAnswer(Later):
             self.timeout.cancel()
         if not self.settled:
             if self._written.error is not None:
-                _refuse(self._commits, self._written.error)
+                _reject(self._commits, self._written.error)
             self.settle(self._response)
 
     def give_up(self) -> None:
         """Completes with a timeout error. The offsets may still be written."""
-        _refuse(self._commits, _TOO_LATE)
+        _reject(self._commits, _TOO_LATE)
         self.settle(self._response)
 
 
@@ -233,7 +233,7 @@ class OffsetHandlers(ApiHandlers):
         except ApiError as refusal:
             if not context.client_id.startswith(_TOOLS):
                 self._coordinator.activity.counters.commit_refused(context, request.group_id, refusal.code)
-            _refuse(fitting, refusal)
+            _reject(fitting, refusal)
             return response
         if moved:
             self._observe(context, OFFSETS_MOVED, [f"{request.group_id}: {partition}" for partition in moved])
@@ -301,7 +301,7 @@ class OffsetHandlers(ApiHandlers):
                 if requested is None
                 else (self._fetch_topic(context, topic, offsets) for topic in requested)
             )
-            topics = [topic async for topic in in_turns(fetched, _TOPICS_AT_ONCE)]
+            topics = [topic async for topic in cooperatively(fetched, _TOPICS_AT_ONCE)]
             await self._before_reset(context, group_id, topics)
             answer.topics = topics
             if requested is not None and len(committed):

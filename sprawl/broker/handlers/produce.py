@@ -22,7 +22,7 @@ from typing import Any, Final
 
 from sprawl.base.reporting.client_harm import ClientHarm
 from sprawl.base.reporting.producer_traffic import ProducerTraffic
-from sprawl.base.runtime.turns import TURN, InThread, without_thread
+from sprawl.base.runtime.cooperative import ITEMS_PER_ITERATION, InThread, without_thread
 from sprawl.base.security.access import CLUSTER, AllowAll, Authorizer, Operation, topic
 from sprawl.base.wire.dispatch import Outcome, RequestContext, answer_of
 from sprawl.broker.handlers.api import Access, ApiHandlers, api
@@ -215,7 +215,7 @@ class ProduceHandlers(ApiHandlers):
             local = self._open_partitions.of_topic(topic_data.name, topic_data.topic_id)
             for data in topic_data.partition_data:
                 batches += 1
-                if batches % TURN == 0 or checks.is_turn_over:
+                if batches % ITEMS_PER_ITERATION == 0 or checks.is_turn_over:
                     checks.begin_turn()
                     yield Wait(partial(sleep, 0))
                 try:
@@ -243,7 +243,7 @@ class ProduceHandlers(ApiHandlers):
                         if partition.tally is not None:
                             partition.tally.add(context, header.size, writes=True)
                 except ApiError as error:
-                    answer.refuse_batch(error)
+                    answer.reject_batch(error)
                     name = topic_data.name or self._router.topic_name("", topic_data.topic_id)
                     self._harm.refused(context, name, error, context.software_name)
                     if request.transactional_id is not None and not is_import:
@@ -306,7 +306,7 @@ class ProduceHandlers(ApiHandlers):
         try:
             return partition.append(batch, header, all_replicas=terms.acks == _ACKS_ALL, heard_ms=terms.heard_ms)
         except ApiError as refusal:
-            if refusal.code in _OF_LEADER and not partition.replica.surely_leads:
+            if refusal.code in _OF_LEADER and not partition.replica.has_leader_lease:
                 raise ApiError(
                     ErrorCode.NOT_LEADER_OR_FOLLOWER, f"{partition} may have a new leader; {refusal.message}"
                 ) from None

@@ -10,7 +10,7 @@ from collections.abc import Callable
 from typing import Final
 
 from sprawl.base.reporting.client_harm import ClientHarm
-from sprawl.base.runtime.turns import in_turns
+from sprawl.base.runtime.cooperative import cooperatively
 from sprawl.base.security.access import CLUSTER, Authorizer, Operation, ResourceType, check_access, topic
 from sprawl.base.security.reserved_names import check_transactional_id
 from sprawl.base.wire.dispatch import RequestContext
@@ -148,6 +148,6 @@ async def _described(producers: ProducerStates, expired_before_ms: int) -> list[
             coordinator_epoch=producer.coordinator_epoch,
             current_txn_start_offset=producer.transaction_start,
         )
-        async for producer_id, producer in in_turns(producers.items())
+        async for producer_id, producer in cooperatively(producers.items())
         if not producer.is_silent_since(expired_before_ms)
     ]

@@ -7,7 +7,7 @@ from enum import IntEnum
 from operator import itemgetter
 from typing import Any
 
-from sprawl.base.runtime.turns import in_turns
+from sprawl.base.runtime.cooperative import cooperatively
 from sprawl.base.security.access import Authorizer, Operation
 from sprawl.base.wire.dispatch import RequestContext
 from sprawl.broker.handlers.api import AdministrativeAct, ApiHandlers, api
@@ -63,7 +63,7 @@ class QuotaHandlers(ApiHandlers):
                 entity=_in_order(entity),
                 values=[ValueData(key=key, value=values[key]) for key in QuotaKey if key in values],
             )
-            async for entity, values in in_turns(self._image().security.quotas.items())
+            async for entity, values in cooperatively(self._image().security.quotas.items())
             if _matches(entity, request.components, strict=request.strict)
         ]
         return DescribeClientQuotasResponse(error_message=None, entries=entries)

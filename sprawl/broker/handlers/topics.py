@@ -15,7 +15,7 @@ from uuid import UUID
 
 from sprawl.base.config.delays import target_of
 from sprawl.base.config.topics import TopicConfig
-from sprawl.base.runtime.turns import in_turns
+from sprawl.base.runtime.cooperative import cooperatively
 from sprawl.base.security.access import CLUSTER, Authorizer, Operation, topic
 from sprawl.base.wire.dispatch import RequestContext
 from sprawl.broker.handlers.api import Access, AdministrativeAct, ApiHandlers, api, succeeded
@@ -127,7 +127,7 @@ class TopicHandlers(ApiHandlers):
             validate_only=request.validate_only,
             charge=charges.charge,
         )
-        async for topic_entry, result in in_turns(zip(wanted, results, strict=True), _ANSWERED_AT_ONCE):
+        async for topic_entry, result in cooperatively(zip(wanted, results, strict=True), _ANSWERED_AT_ONCE):
             if isinstance(result, ApiError):
                 answers[topic_entry.name] = _not_created(topic_entry.name, result.code, result.message)
             else:

@@ -15,7 +15,7 @@ from contextlib import suppress
 from typing import Any, Final
 
 from sprawl.base.reporting.client_harm import ClientHarm
-from sprawl.base.runtime.turns import in_turns
+from sprawl.base.runtime.cooperative import cooperatively
 from sprawl.base.security.access import (
     CLUSTER,
     Authorizer,
@@ -309,7 +309,7 @@ class TransactionHandlers(ApiHandlers):
                     producer_id=metadata.producer_id,
                     transaction_state=metadata.status.label,
                 )
-                async for transactional_id, metadata in in_turns(await self._coordinator.list_transactions(wanted))
+                async for transactional_id, metadata in cooperatively(await self._coordinator.list_transactions(wanted))
                 if self._authorizer.authorize(context, Operation.DESCRIBE, transaction(transactional_id), quiet=True)
             ],
         )

@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from functools import partial
 
 from sprawl.base.contract.topics import GrowingTopic, GrowthOrder
-from sprawl.base.runtime.turns import in_turns
+from sprawl.base.runtime.cooperative import cooperatively
 from sprawl.base.security.access import CLUSTER, Authorizer, Operation, Requester, check_access
 from sprawl.broker.events.event_log import Audit
 from sprawl.cluster.controller.controller import Controller
@@ -30,7 +30,7 @@ class GrowthOrders:
         image = self._controller.context().image
         growing: list[GrowingTopic] = []
         notes: list[WantedReplicas] = []
-        async for name in in_turns(sorted(set(order.topics) or image.topics)):
+        async for name in cooperatively(sorted(set(order.topics) or image.topics)):
             topic = image.topics.get(name)
             if topic is None:
                 raise ApiError(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, f"There is no topic '{name}'.")

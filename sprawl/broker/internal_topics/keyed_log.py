@@ -78,7 +78,7 @@ class KeyedLog:
     def proof(self, partition: int) -> LeaderProof:
         """Begins the proof that this node leads the partition, for a request. Raises `ApiError` on other nodes."""
         replica = self._partition(partition).replica
-        replica.refuse_unless_leading()
+        replica.reject_unless_leading()
         return LeaderProof(replica)
 
     def end_offset(self, partition: int) -> int:
@@ -153,7 +153,7 @@ class KeyedLog:
     async def until_committed(self, partition: int) -> None:
         """Waits until all records that are in the log now are committed. Raises `ApiError`."""
         source = self._partition(partition)
-        source.replica.refuse_unless_leading()
+        source.replica.reject_unless_leading()
         last = Commit(source.log.log_end_offset - 1)
         source.replica.settle_when_safe(last, all_replicas=True)
         await last.wait()

@@ -76,7 +76,7 @@ def check_produce(
     rules = partition.log.rules
     header = read_produced(records)
     if header.size > rules.max_batch_bytes:
-        _refuse_as_large(header, partition)
+        _reject_as_large(header, partition)
     codec = header.attributes & CODEC_MASK
     if produce_version < _ZSTD_SINCE_PRODUCE and codec == Codec.ZSTD:
         raise ApiError(
@@ -111,7 +111,7 @@ def _check_records(
     rules = partition.log.rules
     stored, stored_header, content = check_records(batch, header, rules, now_ms, limit)
     if stored_header.size > rules.max_batch_bytes:
-        _refuse_as_large(stored_header, partition)
+        _reject_as_large(stored_header, partition)
     if rules.sprawl_deliver_to:
         if len(content) > max(_DELAYED_BYTES, header.size):
             raise ApiError(
@@ -126,7 +126,7 @@ def _check_records(
     return stored, stored_header
 
 
-def _refuse_as_large(header: BatchHeader, partition: Partition) -> NoReturn:
+def _reject_as_large(header: BatchHeader, partition: Partition) -> NoReturn:
     config = partition.config
     if header.size > config.max_message_bytes:
         raise ApiError(

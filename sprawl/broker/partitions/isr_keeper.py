@@ -16,8 +16,8 @@ from functools import partial
 from typing import Final
 from uuid import UUID
 
+from sprawl.base.runtime.cooperative import cooperatively
 from sprawl.base.runtime.pauses import set_within
-from sprawl.base.runtime.turns import in_turns
 from sprawl.base.wire.client import ClientError
 from sprawl.broker.partitions.insync import JOIN_SECONDS
 from sprawl.broker.partitions.replica import Replica
@@ -123,7 +123,7 @@ class IsrKeeper:
             self._news.clear()
             self._due.clear()
             found = []
-            async for each in in_turns(candidates):
+            async for each in cooperatively(candidates):
                 if self._wanted(each) is not None:
                     found.append(each)
                 self._mark_incomplete(each)

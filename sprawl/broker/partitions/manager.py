@@ -18,10 +18,10 @@ from uuid import UUID
 
 from sprawl.base.config.topics import TopicConfig
 from sprawl.base.runtime import Clock
+from sprawl.base.runtime.cooperative import cooperatively
 from sprawl.base.runtime.interface import is_out_of_files
 from sprawl.base.runtime.pauses import set_within
 from sprawl.base.runtime.tasks import cancel_all, until_first_ends
-from sprawl.base.runtime.turns import in_turns
 from sprawl.broker.partitions.fetcher import ReplicaFetchers
 from sprawl.broker.partitions.open_partitions import OpenPartitions
 from sprawl.broker.partitions.partition import Partition
@@ -71,7 +71,7 @@ class PartitionManager:
         config_of: Callable[[MetadataImage, str], TopicConfig],
         kept: frozenset[str],
         *,
-        surely_leading: Callable[[], bool],
+        holds_lease: Callable[[], bool],
         fetchers: ReplicaFetchers | None = None,
         isr_due: Callable[[Replica], None] = lambda _: None,
         damaged: Callable[[], None] = lambda: None,
@@ -84,7 +84,7 @@ class PartitionManager:
 
         `damaged` is called when a replica is damaged or cannot be opened, when a damaged replica's role changes, and
         when the controller still considers an open replica unopenable. `cold` returns a partition's part in the cloud
-        tier. See `Replica` for `surely_leading`. `diskless` returns None on a broker that leads no diskless topics, and
+        tier. See `Replica` for `holds_lease`. `diskless` returns None on a broker that leads no diskless topics, and
         `config_from` resolves a deleted topic's own settings.
         """
         self._node_id = node_id
@@ -97,7 +97,7 @@ class PartitionManager:
         self._events = ReplicaEvents(self.unconfirmed, isr_due, damaged, self._log_changed)
         self._damaged = damaged
         self._cold = cold
-        self._surely_leading = surely_leading
+        self._holds_lease = holds_lease
         self._diskless = diskless
         self._unconfirmed: dict[Replica, None] = {}
         """Partitions with requests that wait until this node surely leads."""
@@ -216,7 +216,7 @@ class PartitionManager:
     async def hand_over(self, partitions: Iterable[TopicIdPartition]) -> None:
         """Returns once other replicas can lead these partitions without losing records, even those with acks=1."""
         commits = []
-        async for key in in_turns(partitions):
+        async for key in cooperatively(partitions):
             partition = self.find_by_id(*key)
             if partition is None or not partition.leading:
                 continue
@@ -230,7 +230,7 @@ class PartitionManager:
 
     async def give_up_lost_leaderships(self) -> None:
         """Redirects clients to the new leaders while changes are waiting for the disk, for example to create a log."""
-        async for partition in in_turns(self if self._applied is not self._wanted else ()):
+        async for partition in cooperatively(self if self._applied is not self._wanted else ()):
             wanted = None if self._wanted is None else self._wanted.partition(partition.topic_id, partition.index)
             if wanted is None or not partition.leading or partition.config.diskless_enable:
                 continue
@@ -329,7 +329,7 @@ class PartitionManager:
             for each in topics
             for partition in (each.partitions if each.name in diskless else _changed_partitions(known, image, each))
         )
-        async for topic, partition in in_turns(partitions):
+        async for topic, partition in cooperatively(partitions):
             if topic.name in diskless:
                 if (leaders := self._diskless()) is not None:
                     leaders.assign(topic, partition, self._config_of(image, topic.name))
@@ -347,7 +347,7 @@ class PartitionManager:
 
     async def _ensure_all(self, image: MetadataImage, mine: list[tuple[TopicImage, PartitionImage]]) -> None:
         to_open: dict[TopicIdPartition, tuple[TopicImage, PartitionImage]] = {}
-        async for topic, partition in in_turns(mine, _ROLES_AT_ONCE):
+        async for topic, partition in cooperatively(mine, _ROLES_AT_ONCE):
             key = (topic.id, partition.index)
             known = self.find_by_id(*key)
             if known is None or known.replica.lock.locked():
@@ -397,7 +397,7 @@ class PartitionManager:
             opened,
             node_id=self._node_id,
             clock=self._clock,
-            surely_leading=self._surely_leading,
+            holds_lease=self._holds_lease,
             events=self._events,
         )
         partition = Partition(replica, self._clock, self._cold(topic.id, wanted.index))
@@ -429,7 +429,7 @@ class PartitionManager:
             del self._deleted[next(iter(self._deleted))]
         gone = ApiError(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, f"topic {topic.name} has been deleted")
         to_keep: list[Partition] = []
-        async for index in in_turns(range(len(topic.partitions)), _ROLES_AT_ONCE):
+        async for index in cooperatively(range(len(topic.partitions)), _ROLES_AT_ONCE):
             if (leaders := self._diskless()) is not None:
                 leaders.remove(topic.id, index, gone)
             if not self._may_return_here(image, topic.id, index):

@@ -125,7 +125,7 @@ class Partition:
         """
         log, replica = self.log, self.replica
         if not replica.takes_records(all_replicas=all_replicas):
-            self._refuse(header)
+            self._reject(header)
         if header.producer_id >= 0 and (duplicate := self._earlier(header)) is not None:
             return self._repeated(duplicate, all_replicas=all_replicas)
         now_ms = self._clock.agreed_ms() if log.rules.log_append_time else -1
@@ -148,13 +148,13 @@ class Partition:
         self.replica.settle_when_safe(appended, all_replicas=all_replicas)
         return appended
 
-    def _refuse(self, header: BatchHeader) -> NoReturn:
+    def _reject(self, header: BatchHeader) -> NoReturn:
         """Raises the `ApiError` for a replica that cannot accept records now."""
         if self.leading:
-            self.replica.refuse_if_mirror()  # other clusters may take what a mirror refuses, so this is not noted
+            self.replica.reject_if_mirror()  # other clusters may take what a mirror refuses, so this is not noted
         try:
-            self.replica.refuse_unless_leading()
-            self.replica.refuse_if_too_few()
+            self.replica.reject_unless_leading()
+            self.replica.reject_if_too_few()
         except ApiError as refusal:
             self.rejected.observe(header, refusal, self._clock.monotonic())
             raise
@@ -168,13 +168,13 @@ class Partition:
             if (producer := producers.get(header.producer_id)) is not None:
                 self._remember_inherited(header.producer_id, producer)
             elif header.base_sequence or self.rejected.refused:
-                self._refuse_unless_first(header)
+                self._reject_unless_first(header)
             if earlier is None and header.attributes & TRANSACTIONAL:
                 self._check_verified(header)
             return earlier
         except ApiError as problem:
             # If the broker refused the batch before, the gap is not the producer's (`rejected_batches.py`).
-            self.log.refuse_if_unfit()
+            self.log.reject_if_unfit()
             is_gap = problem.code is ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER
             if is_gap and (earlier := self._inherited_batch(header)) is not None:
                 return earlier
@@ -199,7 +199,7 @@ class Partition:
             return None
         return producer.batch_with(header.base_sequence, header.last_offset_delta)
 
-    def _refuse_unless_first(self, header: BatchHeader) -> None:
+    def _reject_unless_first(self, header: BatchHeader) -> None:
         """Raises `ApiError` if a new producer's first batch was rejected, because the log cannot detect that gap."""
         reason = self.rejected.reason_for_first(header, self._clock.monotonic())
         if reason is not None and reason.code.retriable:  # otherwise it does not come again
@@ -244,9 +244,9 @@ class Partition:
         Raises `ApiError` if nothing was appended: INVALID_PRODUCER_EPOCH, TRANSACTION_COORDINATOR_FENCED, or any error
         of `append`.
         """
-        self.replica.refuse_unless_leading()
-        self.replica.refuse_if_mirror()
-        self.replica.refuse_if_too_few()
+        self.replica.reject_unless_leading()
+        self.replica.reject_if_mirror()
+        self.replica.reject_if_too_few()
         self.log.producers.check_marker(producer_id, producer_epoch, coordinator_epoch, transaction_version)
         marker, now_ms = TransactionMarker(commit, coordinator_epoch), self._clock.wall_ms()
         batch = memoryview(build_marker(marker, producer_id, producer_epoch, now_ms))
@@ -258,9 +258,9 @@ class Partition:
 
     def append_imported(self, buffer: memoryview, batches: list[tuple[int, BatchHeader]]) -> Appended:
         """Appends batches that passed `check_import` at their own offsets, with acks=all. Raises like `append`."""
-        self.replica.refuse_unless_leading()
-        self.replica.refuse_if_mirror()
-        self.replica.refuse_if_too_few()
+        self.replica.reject_unless_leading()
+        self.replica.reject_if_mirror()
+        self.replica.reject_if_too_few()
         log, first, leader_epoch = self.log, batches[0][1].base_offset, self.replica.leader_epoch
         for position, header in batches:
             stamp(buffer, position, header.base_offset, leader_epoch)
@@ -303,21 +303,21 @@ class Partition:
         self, offset: int, max_bytes: int, until: int, minimum_one: bool, with_aborted: bool = False
     ) -> LogRead | None:
         """Calls `UnifiedLog.read_now`, as long as this broker hosts the partition."""
-        self.replica.refuse_if_closed()
+        self.replica.reject_if_closed()
         return self.whole_log.read_now(offset, max_bytes, until, minimum_one, with_aborted)
 
     def part_now(
         self, offset: int, max_bytes: int, until: int, minimum_one: bool, with_aborted: bool, verify: bool
     ) -> LogPart | LogRead | None:
         """Calls `UnifiedLog.part_now`, as long as this broker hosts the partition."""
-        self.replica.refuse_if_closed()
+        self.replica.reject_if_closed()
         now_ms = self._clock.wall_ms()
         return self.whole_log.part_now(offset, max_bytes, until, now_ms, minimum_one, with_aborted, verify)
 
     async def read(
         self, offset: int, max_bytes: int, until: int, minimum_one: bool, with_aborted: bool = False
     ) -> LogRead:
-        self.replica.refuse_if_closed()
+        self.replica.reject_if_closed()
         return await self.whole_log.read(offset, max_bytes, until, minimum_one, with_aborted)
 
     def gave(self, size: int) -> None:
@@ -327,7 +327,7 @@ class Partition:
 
     def delete_records(self, before_offset: int) -> int:
         """Advances the log start offset, to the high watermark if -1. Returns the new log start offset."""
-        self.replica.refuse_unless_leading()
+        self.replica.reject_unless_leading()
         high_watermark = self.replica.high_watermark
         target = high_watermark if before_offset == -1 else before_offset
         if not 0 <= target <= high_watermark:
@@ -343,18 +343,18 @@ class Partition:
 
     async def until_deleted(self, before_offset: int) -> None:
         """Waits until every possible next leader has deleted the same records. Raises `ApiError`."""
-        self.replica.refuse_unless_leading()
+        self.replica.reject_unless_leading()
         await self.replica.until_deleted(before_offset)
 
     async def until_established(self) -> None:
         """Waits until everything that earlier leaders committed can be read here. Raises `ApiError`."""
-        self.replica.refuse_if_following()
+        self.replica.reject_if_following()
         if not self.replica.established:
             await self.waiting.until_established()
 
-    def refuse_unless_readable(self) -> None:
+    def reject_unless_readable(self) -> None:
         """Raises `ApiError` if consumers may not read from this follower (KIP-392)."""
-        self.replica.refuse_if_closed()
+        self.replica.reject_if_closed()
         if self.replica.lost or self.log.damaged is not None:
             raise ApiError(
                 ErrorCode.NOT_LEADER_OR_FOLLOWER, f"this node does not have all records of {self}: read from the leader"

@@ -20,7 +20,7 @@ from typing import Final
 from sprawl_protocol.errors import ApiError, ErrorCode
 from sprawl_protocol.records import BatchHeader
 
-PATIENCE: Final = 10.0
+WAIT_LIMIT_SECONDS: Final = 10.0
 """Seconds in which a client repeats refused batches. After that it is told of the gap."""
 LATECOMERS: Final = 30.0
 """Seconds for which a new leader expects them: as long as clients wait for an answer from its predecessor."""
@@ -106,7 +106,7 @@ class RejectedBatches:
 
     def _known(self, header: BatchHeader, now: float) -> _Refused | None:
         refused = self.refused.get(header.producer_id)
-        if refused is None or refused.epoch != header.producer_epoch or now - refused.at > PATIENCE:
+        if refused is None or refused.epoch != header.producer_epoch or now - refused.at > WAIT_LIMIT_SECONDS:
             return None
         return refused
 

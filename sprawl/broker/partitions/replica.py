@@ -31,7 +31,7 @@ from sprawl.broker.partitions.waiting import Commit, WaitingRoom
 from sprawl.broker.partitions.watchers import Watchers
 from sprawl.cluster.controller.elections import HANDED_OVER_SECONDS
 from sprawl.cluster.metadata.image import PartitionImage
-from sprawl.cluster.metadata.mirrors import refuse_producer
+from sprawl.cluster.metadata.mirrors import reject_producer
 from sprawl.storage.log.log import Log, LogOwner
 from sprawl_protocol.errors import ApiError, ErrorCode
 
@@ -61,10 +61,10 @@ class Replica(LogOwner):
         *,
         node_id: int,
         clock: Clock,
-        surely_leading: Callable[[], bool],
+        holds_lease: Callable[[], bool],
         events: ReplicaEvents | None = None,
     ) -> None:
-        """`surely_leading` returns True while the broker holds its lease, so that no other broker can lead yet."""
+        """`holds_lease` returns True while the broker holds its lease, so that no other broker can lead yet."""
         self.log = log
         self.waiting = WaitingRoom(log.round)
         self.watchers = Watchers()
@@ -105,7 +105,7 @@ class Replica(LogOwner):
         """Held while the log is truncated or replaced, and while the role changes."""
         self._node_id = node_id
         self._clock = clock
-        self._surely_leading = surely_leading
+        self._holds_lease = holds_lease
         self._events = events or ReplicaEvents()
         self._closed: ApiError | None = None
         self._announced_end = log.servable_offset
@@ -139,7 +139,7 @@ class Replica(LogOwner):
         else:
             assert image.leader_epoch > self.leader_epoch, "leader epochs only grow"
             if not self.leads_in(image.leader_epoch - 1):  # otherwise no other node has led, and records only wait on
-                self.waiting.refuse(_moved(self, image.leader_epoch))
+                self.waiting.reject(_moved(self, image.leader_epoch))
             self.insync = InSync(self._node_id, image.replicas, image.isr, image.partition_epoch, now)
             self.insync.eligible = image.eligible_leader_replicas
             self.in_doubt = False
@@ -177,7 +177,7 @@ class Replica(LogOwner):
         self._accept()
         self.leader = image.leader
         self.leader_epoch = image.leader_epoch
-        self.waiting.refuse(_moved(self, image.leader_epoch))
+        self.waiting.reject(_moved(self, image.leader_epoch))
         self.watchers.changed()
 
     def _observe(self, image: PartitionImage) -> None:
@@ -193,13 +193,13 @@ class Replica(LogOwner):
         self.insync = None
         self._accept()
         self.log.owner = LogOwner()
-        self.waiting.refuse(reason)
+        self.waiting.reject(reason)
         self.waiting.recheck()
         self.watchers.changed()
 
     # -- what clients may do ------------------------------------------------------------------------------------
 
-    def refuse_if_closed(self) -> None:
+    def reject_if_closed(self) -> None:
         """Raises the `ApiError` with which the replica was closed."""
         if self._closed is not None:
             raise ApiError(self._closed.code, self._closed.message)
@@ -208,27 +208,27 @@ class Replica(LogOwner):
         """Returns True if producers may write here. With `all_replicas`, the leader must also be able to commit."""
         return self.accepting is not None and (self.may_commit or not all_replicas)
 
-    def refuse_unless_leading(self) -> None:
+    def reject_unless_leading(self) -> None:
         """Raises `ApiError` NOT_LEADER_OR_FOLLOWER on a follower, and on a leader in doubt."""
-        self.refuse_if_following()
+        self.reject_if_following()
         if self.in_doubt:
             raise unproven(self)
 
-    def refuse_if_following(self) -> None:
+    def reject_if_following(self) -> None:
         """Raises `ApiError` NOT_LEADER_OR_FOLLOWER on a follower."""
         if self._closed is not None:
             raise ApiError(self._closed.code, self._closed.message)
         if self.insync is None:
             raise ApiError(ErrorCode.NOT_LEADER_OR_FOLLOWER, f"{self} is led by node {self.leader}, not by this one")
 
-    def refuse_if_mirror(self) -> None:
+    def reject_if_mirror(self) -> None:
         """Raises `ApiError` if the partition is a link's mirror, or if its home is about to change."""
         if self.holds_producers:
             raise ApiError(ErrorCode.LEADER_NOT_AVAILABLE, f"{self} is about to change its home: retry")
         if self.log.config.sprawl_link:
-            raise refuse_producer(self.log.topic, self.log.config)
+            raise reject_producer(self.log.topic, self.log.config)
 
-    def refuse_if_too_few(self) -> None:
+    def reject_if_too_few(self) -> None:
         """Raises `ApiError` NOT_ENOUGH_REPLICAS on a leader that cannot commit records now."""
         assert self.insync is not None, "only a leader is asked"
         if self.may_commit:
@@ -245,7 +245,7 @@ class Replica(LogOwner):
             "min.insync.replicas on all nodes",
         )
 
-    def refuse_if_damaged(self) -> None:
+    def reject_if_damaged(self) -> None:
         """Raises `ApiError` if this log lost records to damage, because a follower would truncate its own copy."""
         if self.log.damaged is not None:
             raise ApiError(ErrorCode.KAFKA_STORAGE_ERROR, f"{self} is damaged here and cannot be followed")
@@ -292,23 +292,23 @@ class Replica(LogOwner):
     def acknowledge_writes(self) -> None:
         """Responds to the acks=1 producers whose records are safe to acknowledge now."""
         self.waiting.written(self._safe_here)
-        if self.waiting.writes and not self.surely_leads:
+        if self.waiting.writes and not self.has_leader_lease:
             self._events.unconfirmed(self)
 
     def leadership_confirmed(self) -> None:
         self.acknowledge_writes()
         self.waiting.proven(self.has_led_until)
-        if self.waiting.proofs and not self.surely_leads:
+        if self.waiting.proofs and not self.has_leader_lease:
             self._events.unconfirmed(self)
         self.watchers.changed()
 
     @property
     def _safe_here(self) -> int:
         """Returns the offset below which the leader may acknowledge acks=1 records."""
-        return self.log.durable_offset if self.surely_leads else min(self.high_watermark, self.log.durable_offset)
+        return self.log.durable_offset if self.has_leader_lease else min(self.high_watermark, self.log.durable_offset)
 
     @property
-    def surely_leads(self) -> bool:
+    def has_leader_lease(self) -> bool:
         """Returns True if no other broker can be leading this partition yet."""
         return self.alone or self._is_confirmed
 
@@ -319,11 +319,11 @@ class Replica(LogOwner):
             return False
         insync = self.insync
         may_end = insync is not None and insync.pending is not None and (self._leaves or insync.giving_up)
-        return self._surely_leading() and not may_end
+        return self._holds_lease() and not may_end
 
     def has_led_until(self, time: float) -> bool:
         """Returns True if no successor of this leader can have acknowledged anything before `time`."""
-        return self.insync is not None and (self.surely_leads or self.insync.is_followed_after(time))
+        return self.insync is not None and (self.has_leader_lease or self.insync.is_followed_after(time))
 
     def seek_proof(self) -> None:
         """Triggers immediate follower fetches, and makes the next accepted heartbeat wake the waiting requests."""
@@ -343,7 +343,7 @@ class Replica(LogOwner):
         """Returns True if a replica that may have been elected has not fetched from this leader since the given
         time.
         """
-        return self.insync is not None and not self.surely_leads and self.insync.misses_candidate(since)
+        return self.insync is not None and not self.has_leader_lease and self.insync.misses_candidate(since)
 
     def set_doubt(self, in_doubt: bool) -> None:
         """Puts the leader in doubt, or clears the doubt.
@@ -354,7 +354,7 @@ class Replica(LogOwner):
         self._accept()
         if in_doubt:
             self.epoch_start = self.log.log_end_offset
-            self.waiting.refuse(unproven(self))
+            self.waiting.reject(unproven(self))
         else:
             self.waiting.committed(self.high_watermark, established=self.established)
         self.watchers.changed()
@@ -373,7 +373,7 @@ class Replica(LogOwner):
 
     def fetched_by(self, follower: int, broker_epoch: int, offset: int, start: int = 0) -> None:
         """Records that a follower has everything from its `start` up to `offset`. Raises `ApiError`."""
-        self.refuse_if_following()
+        self.reject_if_following()
         assert self.insync is not None
         if follower not in self.insync.followers:
             raise ApiError(
@@ -472,7 +472,7 @@ class Replica(LogOwner):
     async def until_deleted(self, before_offset: int) -> None:
         """Waits until no possible next leader has records below `before_offset`. Raises `ApiError`."""
         await self.log.start.until_stored()
-        self.refuse_unless_leading()
+        self.reject_unless_leading()
         if self.low_watermark < before_offset:
             await self.waiting.until_deleted(before_offset)
 
@@ -529,7 +529,7 @@ class Replica(LogOwner):
         """Waits until everything appended so far is durable locally. Raises `ApiError` if it never will be."""
         target = self.log.log_end_offset
         while self.log.durable_offset < min(target, self.log.log_end_offset):
-            self.refuse_if_closed()
+            self.reject_if_closed()
             # A full disk may have taken records back meanwhile, so that the log ends earlier.
             await self.waiting.until_durable(min(target, self.log.log_end_offset))
         if self.log.failed is not None:
@@ -561,7 +561,7 @@ class Replica(LogOwner):
         log, waiting = self.log, self.waiting
         if log.failed is not None:
             waiting.recheck()
-            waiting.refuse(ApiError(ErrorCode.KAFKA_STORAGE_ERROR, f"{self}: {log.failed}"))
+            waiting.reject(ApiError(ErrorCode.KAFKA_STORAGE_ERROR, f"{self}: {log.failed}"))
             return
         if waiting.durables:
             waiting.durable(log.durable_offset)

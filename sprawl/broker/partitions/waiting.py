@@ -116,19 +116,19 @@ class WaitingRoom:
         await waiting
 
     async def until_established(self) -> None:
-        """Raises the `ApiError` of `refuse`."""
+        """Raises the `ApiError` of `reject`."""
         waiting: asyncio.Future[None] = asyncio.get_running_loop().create_future()
         self._established.append(waiting)
         await waiting
 
     async def until_deleted(self, before_offset: int) -> None:
-        """Raises the `ApiError` of `refuse`."""
+        """Raises the `ApiError` of `reject`."""
         waiting: asyncio.Future[None] = asyncio.get_running_loop().create_future()
         self.deletions.append((before_offset, waiting))
         await waiting
 
     async def until_proven(self, arrived: float) -> None:
-        """Raises the `ApiError` of `refuse`."""
+        """Raises the `ApiError` of `reject`."""
         waiting: asyncio.Future[None] = asyncio.get_running_loop().create_future()
         self.proofs[waiting] = arrived
         waiting.add_done_callback(self._forget_proof)
@@ -195,7 +195,7 @@ class WaitingRoom:
         for _, future in durable:
             _wake(future)
 
-    def refuse(self, reason: ApiError) -> None:
+    def reject(self, reason: ApiError) -> None:
         """Fails all requests that only a leader can complete."""
         refused = [*self.commits, *self.writes]
         self.commits.clear()

@@ -9,7 +9,7 @@ from collections.abc import Awaitable, Callable, Generator
 from contextlib import suppress
 from typing import Any, Final, NamedTuple
 
-from sprawl.base.runtime.turns import InThread
+from sprawl.base.runtime.cooperative import InThread
 from sprawl_protocol.errors import ApiError
 
 Work = Callable[[], Any]

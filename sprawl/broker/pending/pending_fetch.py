@@ -16,8 +16,8 @@ from functools import partial
 from typing import Final
 
 from sprawl.base.runtime import Clock
+from sprawl.base.runtime.cooperative import ITEMS_PER_ITERATION
 from sprawl.base.runtime.pauses import set_within
-from sprawl.base.runtime.turns import TURN
 from sprawl.base.security.access import Authorizer
 from sprawl.base.wire.dispatch import Later, RequestContext
 from sprawl.base.wire.memory import INITIAL_WINDOW, AnswerMemory
@@ -37,7 +37,7 @@ from sprawl_protocol.messages import FetchRequest, FetchResponse, PartitionData
 from sprawl_protocol.primitives import Buffer
 
 _STORAGE_ERROR_SINCE: Final = 6
-_SCAN_BYTES: Final = PASS_BYTES // TURN
+_SCAN_BYTES: Final = PASS_BYTES // ITEMS_PER_ITERATION
 """A look at a partition counts as so many bytes of a turn."""
 BATCH_PREFIX: Final = struct.Struct(">qI")
 """An offset, and the size of the batch's rest. A relay gets only this of a batch that exceeds its window."""
@@ -210,7 +210,7 @@ class PendingFetch(Later):
                 if work is not None:
                     return work
             except ApiError as error:
-                self.refuse(wanted, error.code)
+                self.reject(wanted, error.code)
         return None
 
     async def _give_turn(self) -> None:
@@ -263,7 +263,7 @@ class PendingFetch(Later):
                 read = await slow.read(partition, offset, until, room, self.size)
             except ApiError as error:
                 if session.sent_until is self.sent_until:
-                    self.refuse(wanted, error.code)
+                    self.reject(wanted, error.code)
                 return
             if session.sent_until is not self.sent_until:
                 return
@@ -326,7 +326,7 @@ class PendingFetch(Later):
             row.high_watermark = wanted.told_high_watermark = UNTOLD
         return row
 
-    def refuse(self, wanted: Wanted, error: ErrorCode) -> None:
+    def reject(self, wanted: Wanted, error: ErrorCode) -> None:
         """Responds immediately with an error. Old clients get a retriable one instead of KAFKA_STORAGE_ERROR."""
         if error is ErrorCode.KAFKA_STORAGE_ERROR and self.context.api_version < _STORAGE_ERROR_SINCE:
             error = ErrorCode.NOT_LEADER_OR_FOLLOWER

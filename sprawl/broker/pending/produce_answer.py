@@ -46,7 +46,7 @@ class ProduceAnswer(Later):
         """The outcome of each batch, in the order of the request."""
         self._timeout: RequestTimeout | None = None
 
-    def refuse_batch(self, error: ApiError) -> None:
+    def reject_batch(self, error: ApiError) -> None:
         error.__traceback__ = error.__context__ = None  # their frames would keep this answer in a cycle
         refused = Appended(-1, -1, -1, -1)
         refused.settle(error)

@@ -18,7 +18,7 @@ from typing import Final
 
 PASS_BYTES: Final = 512 * 1024
 """Bytes that a reader may read with one pass: half a millisecond's work."""
-PATIENCE: Final = 0.005
+WAIT_LIMIT_SECONDS: Final = 0.005
 """Seconds after which a reader continues even if producers never pause."""
 _AHEAD: Final = 16
 """A full fetch takes up to four passes for the bytes of one, and several groups may have to catch up."""
@@ -69,7 +69,7 @@ class ReadScheduler:
         if not self._producing:
             self._go()
         elif self._impatient is None:
-            self._impatient = asyncio.get_running_loop().call_later(PATIENCE, self._go)
+            self._impatient = asyncio.get_running_loop().call_later(WAIT_LIMIT_SECONDS, self._go)
 
     def _go(self) -> None:
         if self._impatient is not None:

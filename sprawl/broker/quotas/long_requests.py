@@ -18,8 +18,8 @@ from functools import partial
 from typing import Final, TypeVar
 
 from sprawl.base.runtime import Runtime
+from sprawl.base.runtime.cooperative import run_interruptibly
 from sprawl.base.runtime.interface import LONG_REQUEST_THREADS
-from sprawl.base.runtime.turns import run_interruptibly
 from sprawl.base.security.access import ANONYMOUS, Requester
 from sprawl.broker.quotas.fair_slots import FairSlots
 from sprawl_protocol.errors import ApiError, ErrorCode

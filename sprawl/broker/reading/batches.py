@@ -10,7 +10,7 @@ from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, replace
 from typing import Final
 
-from sprawl.base.runtime.turns import rest
+from sprawl.base.runtime.cooperative import rest
 from sprawl.broker.reading.budget import ANY_SIZE, LARGEST_RECORD, ReadBudget, detached, size_of
 from sprawl.broker.reading.left_out import LeftOut, LeftOutCause
 from sprawl.broker.reading.subjects import ORIGIN_HEADERS

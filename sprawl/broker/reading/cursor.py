@@ -45,16 +45,16 @@ class TopicCursor:
         cluster: BrokerRequests,
         topics: Iterable[TopicClient],
         *,
-        patience: float,
+        wait_limit: float,
         committed: bool = True,
         quota: ReadQuota | None = None,
         unless: tuple[type[Exception], ...] = (),
     ) -> None:
-        """`patience`: seconds for which a partition may lack a leader. `unless`: exceptions of `cluster` that count as
+        """`wait_limit`: seconds for which a partition may lack a leader. `unless`: exceptions of `cluster` that count as
         a missing leader."""
         self._cluster = cluster
         self._topics = {topic.name: topic for topic in topics}
-        self._patience = patience
+        self._wait_limit = wait_limit
         self._committed = committed
         self._quota = quota
         self._unless = unless
@@ -115,7 +115,7 @@ class TopicCursor:
         moved: set[str] = set()
         for place, read in list(reads.items()):
             since = self._leaderless_since.pop(place, now)
-            if read.data.error_code in LED_ELSEWHERE and (has_records or now - since <= self._patience):
+            if read.data.error_code in LED_ELSEWHERE and (has_records or now - since <= self._wait_limit):
                 self._leaderless_since[place] = now if has_records else since
                 moved.add(place[0])
                 del reads[place]

@@ -9,7 +9,7 @@ from hashlib import blake2b
 from typing import Final
 
 from sprawl.base.contract.hotspots import SampledKey
-from sprawl.base.runtime.turns import InThread
+from sprawl.base.runtime.cooperative import InThread
 from sprawl.broker.partitions.partition import Partition
 from sprawl.broker.reading.batches import StoredBatches
 from sprawl.broker.reading.budget import ReadBudget

@@ -32,12 +32,12 @@ class QuotaUsedUp(ApiError):
 class ReadQuota:
     """The quotas of one request."""
 
-    def __init__(self, quotas: ClientQuotas, clock: Clock, user: str, client_id: str, patience: float) -> None:
-        """`patience`: seconds from now in which the request waits for its quotas."""
+    def __init__(self, quotas: ClientQuotas, clock: Clock, user: str, client_id: str, wait_limit: float) -> None:
+        """`wait_limit`: seconds from now in which the request waits for its quotas."""
         self._quotas = quotas
         self._clock = clock
         self._client = user, client_id
-        self._deadline = clock.monotonic() + patience
+        self._deadline = clock.monotonic() + wait_limit
         self._fetching = asyncio.Lock()
         self._fetched = 0
 

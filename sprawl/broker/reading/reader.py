@@ -18,7 +18,7 @@ from functools import partial
 from typing import Final, TypeVar
 
 from sprawl.base.client.topic_client import FETCHED_BYTES, BrokerRequests, Leader, fetch_of
-from sprawl.base.runtime.turns import InThread, rest, without_thread
+from sprawl.base.runtime.cooperative import InThread, rest, without_thread
 from sprawl.base.schemas.compiled import CompiledSchemas, Decoded, SchemaCodec
 from sprawl.base.schemas.errors import RegistryError, SchemaError
 from sprawl.base.schemas.framing import RecordPart

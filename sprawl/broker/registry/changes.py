@@ -342,7 +342,7 @@ class RegistryChanges:
         """Raises `RegistryRefusal` if the subject takes no schemas, or only those with ids of another registry."""
         mode, context = self._state.mode(subject), SubjectName.of(subject).prefix
         what = f"Subject {subject} in context {context}"
-        self._refuse_if_read_only(subject)
+        self._reject_if_read_only(subject)
         if submitted.id >= 0 and mode not in _IMPORTING:
             raise refusals.not_permitted(f"{what} is not in import mode")
         if submitted.id < 0 and mode in _IMPORTING:
@@ -401,7 +401,7 @@ class RegistryChanges:
             raise refusals.no_subject(subject)
         if not permanent and not self._state.has(subject, with_deleted=False):
             raise refusals.subject_deleted(subject)
-        self._refuse_if_read_only(subject)
+        self._reject_if_read_only(subject)
         versions = self._state.versions(subject, with_deleted=permanent)
         for version in versions:
             if any(other.subject != subject for other in self._referring(version, with_deleted=permanent)):
@@ -422,7 +422,7 @@ class RegistryChanges:
             raise refusals.no_subject(subject) if unknown else refusals.no_version(version)
         if registered.deleted and not permanent:
             raise refusals.version_deleted(subject, version)
-        self._refuse_if_read_only(subject)
+        self._reject_if_read_only(subject)
         if self._referring(registered, with_deleted=permanent):
             raise refusals.referenced(subject, registered.version)
         if permanent and not registered.deleted:
@@ -450,7 +450,7 @@ class RegistryChanges:
                     records.append(SchemaRecord(StoredKey(kind, subject), None))
         return records
 
-    def _refuse_if_read_only(self, subject: str) -> None:
+    def _reject_if_read_only(self, subject: str) -> None:
         if self._state.mode(subject) in _READ_ONLY:
             context = SubjectName.of(subject).prefix
             raise refusals.not_permitted(f"Subject {subject} in context {context} is in read-only mode")
@@ -461,7 +461,7 @@ class RegistryChanges:
         """Answers with the settings as they are then. Raises `RegistryRefusal`."""
         if subject is not None and not SubjectName.of(subject).names_settings:
             raise refusals.invalid_subject(subject)
-        self._refuse_if_read_only(subject or "")
+        self._reject_if_read_only(subject or "")
         changed = {name: value for name, value in given.items() if name in _SETTINGS}
         if "compatibility" in changed:
             level = changed.pop("compatibility")
@@ -480,7 +480,7 @@ class RegistryChanges:
 
     def delete_config(self, subject: str | None) -> RegistryChange:
         """Answers with the former settings. Raises `RegistryRefusal`."""
-        self._refuse_if_read_only(subject or "")
+        self._reject_if_read_only(subject or "")
         config = self._state.configs.get(subject)
         if config is None and subject is not None:
             raise refusals.no_subject(subject)

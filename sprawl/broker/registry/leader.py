@@ -16,7 +16,7 @@ from uuid import UUID
 
 from sprawl import __version__
 from sprawl.base.contract.schemas import RestRequest, RestResponse
-from sprawl.base.runtime.turns import InThread
+from sprawl.base.runtime.cooperative import InThread
 from sprawl.base.security.access import Authorizer, Requester
 from sprawl.broker.internal_topics.common_topic import CommonTopic
 from sprawl.broker.internal_topics.keyed_log import KeyedLog, KeyedRecord, KeyValue, TransactionalProducer

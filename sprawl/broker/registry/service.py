@@ -13,8 +13,8 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final
 
 from sprawl.base.contract.schemas import ASK_REGISTRY, RestRequest, RestResponse
+from sprawl.base.runtime.cooperative import InThread
 from sprawl.base.runtime.late_imports import import_in_thread
-from sprawl.base.runtime.turns import InThread
 from sprawl.base.security.access import NODE, Authorizer, Principal, Requester
 from sprawl.base.wire.client import ClientError, ConnectionLostError, NotConnectedError, TimedOutError
 from sprawl.broker.internal_topics.common_topic import CommonTopic, TopicDependencies

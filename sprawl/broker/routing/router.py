@@ -98,7 +98,7 @@ class Router:
         if partition is None or partition.leading:
             return self.find(topic, topic_id, index)
         if whole:
-            partition.refuse_unless_readable()
+            partition.reject_unless_readable()
         return partition
 
     def local(self, topic: str, topic_id: UUID, index: int) -> Partition | None:

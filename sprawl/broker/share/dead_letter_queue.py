@@ -17,7 +17,7 @@ from sprawl.base.client.topic_client import TopicClient
 from sprawl.base.config.broker import BrokerConfig
 from sprawl.base.config.share_groups import DEAD_LETTER_QUEUE
 from sprawl.base.config.topics import TopicConfig
-from sprawl.base.runtime.turns import InThread, without_thread
+from sprawl.base.runtime.cooperative import InThread, without_thread
 from sprawl.base.wire.client import ClientError
 from sprawl.broker.internal_topics.common_topic import NodeChannel, TopicDependencies
 from sprawl.broker.partitions.delayed_records import AFTER

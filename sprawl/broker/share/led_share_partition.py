@@ -16,7 +16,7 @@ from sprawl.base.contract.client_facts import LONGEST_NAME, ClientFact, ClientFa
 from sprawl.base.contract.deliveries import WaitingRecord
 from sprawl.base.reporting.client_counters import ClientCounters
 from sprawl.base.runtime import Clock
-from sprawl.base.runtime.turns import InThread, without_thread
+from sprawl.base.runtime.cooperative import InThread, without_thread
 from sprawl.broker.partitions.partition import Partition
 from sprawl.broker.partitions.watchers import Watchers
 from sprawl.broker.reading.mask_rules import MaskRules
@@ -165,7 +165,7 @@ class LedSharePartition:
                 timer.cancel()
         if self.reader is not None:
             self.reader.stop()
-        _refuse(self._queue, refusal)
+        _reject(self._queue, refusal)
         self._queue.clear()
         self.watchers.changed()
 
@@ -333,7 +333,7 @@ class LedSharePartition:
             try:
                 problem = await self._write([write for write, _ in entries])
             except asyncio.CancelledError:
-                _refuse(entries, self._refusal)
+                _reject(entries, self._refusal)
                 raise
             for write, stored in entries:
                 if write.released and (stored is None or problem is None):
@@ -349,7 +349,7 @@ class LedSharePartition:
                 else:
                     stored.set_exception(problem)
             if problem is not None and self.records.has_queue:
-                self._refuse_followers(problem)
+                self._reject_followers(problem)
             self.arm()
             self.watchers.changed()
             if problem is not None and problem.code in _CHANGED:
@@ -369,7 +369,7 @@ class LedSharePartition:
                     ClientFact(kind, None, self.key.group_id[:LONGEST_NAME], self.partition.topic), count
                 )
 
-    def _refuse_followers(self, problem: ApiError) -> None:
+    def _reject_followers(self, problem: ApiError) -> None:
         """Records may end only because earlier ones of their keys were about to end, which has failed."""
         waiting, self._queue = self._queue, []
         for write, stored in waiting:
@@ -377,7 +377,7 @@ class LedSharePartition:
                 self._queue.append((write, None))
             else:
                 self.records.not_written(write)
-                _refuse([(write, stored)], problem)
+                _reject([(write, stored)], problem)
 
     def _write_later(self) -> None:
         if self._retry is not None:
@@ -423,7 +423,7 @@ class LedSharePartition:
         self._store_behind(self.records.dead_letters_sent(letters))
 
 
-def _refuse(entries: Iterable[_Entry], refusal: ApiError | None) -> None:
+def _reject(entries: Iterable[_Entry], refusal: ApiError | None) -> None:
     for _, stored in entries:
         if stored is not None and not stored.done():
             stored.set_exception(refusal or ApiError(ErrorCode.NOT_LEADER_OR_FOLLOWER, "this node is stopping"))

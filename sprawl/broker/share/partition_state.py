@@ -97,7 +97,7 @@ class ShareStates:
         if state is None:
             new = PartitionState(state_epoch, start_offset, finished_records=finished, created_ms=now_ms)
             return StateRecord(key, new)
-        self._refuse_old_state(key, state, state_epoch)
+        self._reject_old_state(key, state, state_epoch)
         if (state.state_epoch, state.start_offset) == (state_epoch, start_offset):
             return None
         fresh = PartitionState(state_epoch, start_offset, state.leader_epoch, finished, created_ms=now_ms)
@@ -114,7 +114,7 @@ class ShareStates:
     def write(self, key: SharePartitionKey, state_epoch: int, update: StateUpdate) -> StateRecord:
         """Raises `ApiError`."""
         state = self._known(key, update.leader_epoch)
-        self._refuse_old_state(key, state, state_epoch)
+        self._reject_old_state(key, state, state_epoch)
         return StateRecord(key, replace(update, snapshot_epoch=state.snapshot_epoch))
 
     def deletions(self, topic_ids: Set[UUID]) -> list[StateRecord]:
@@ -132,7 +132,7 @@ class ShareStates:
         return state
 
     @staticmethod
-    def _refuse_old_state(key: SharePartitionKey, state: PartitionState, state_epoch: int) -> None:
+    def _reject_old_state(key: SharePartitionKey, state: PartitionState, state_epoch: int) -> None:
         if state_epoch < state.state_epoch:
             raise ApiError(
                 ErrorCode.FENCED_STATE_EPOCH,

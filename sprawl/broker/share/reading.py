@@ -11,7 +11,7 @@ from dataclasses import dataclass, field
 from functools import partial
 from typing import Final
 
-from sprawl.base.runtime.turns import InThread
+from sprawl.base.runtime.cooperative import InThread
 from sprawl.broker.partitions.leader_proof import LeaderProof
 from sprawl.broker.partitions.partition import READ_COMMITTED
 from sprawl.broker.reading.batches import StoredBatches

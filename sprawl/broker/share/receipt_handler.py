@@ -10,7 +10,7 @@ import asyncio
 from collections.abc import Sequence
 
 from sprawl.base.contract.queues import ReceiptsQuery, ReceivedRecords, RecordRefusal
-from sprawl.base.runtime.turns import in_turns
+from sprawl.base.runtime.cooperative import cooperatively
 from sprawl.base.security.access import Authorizer, Operation, Requester, check_access, group, topic
 from sprawl.broker.share.led_share_partition import LedSharePartition
 from sprawl.broker.share.partition_state import SharePartitionKey
@@ -54,7 +54,9 @@ async def _acknowledge(
         if len(types) == 1 or refusal.code not in (ErrorCode.INVALID_RECORD_STATE, ErrorCode.INVALID_REQUEST):
             return [RecordRefusal(offset, refusal.code, refusal.message) for offset, _ in types]
         async with asyncio.TaskGroup() as tasks:
-            attempts = [tasks.create_task(_acknowledge(share, member_id, [single])) async for single in in_turns(types)]
+            attempts = [
+                tasks.create_task(_acknowledge(share, member_id, [single])) async for single in cooperatively(types)
+            ]
         return [refused for attempt in attempts for refused in attempt.result()]
     return []
 

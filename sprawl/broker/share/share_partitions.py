@@ -78,7 +78,7 @@ class SharePartitions:
     def get(self, key: SharePartitionKey) -> LedSharePartition:
         """Returns a share partition that may still have to load its state. Raises `ApiError`."""
         partition = self._router.leader_by_id(key.topic_id, key.partition)
-        partition.replica.refuse_unless_leading()
+        partition.replica.reject_unless_leading()
         share = self._led.get(key)
         if share is not None and share.partition is partition and share.leader_epoch == partition.leader_epoch:
             return share

@@ -9,7 +9,7 @@ from heapq import nsmallest
 from typing import Final
 
 from sprawl.base.contract.deliveries import WaitingRecord, WaitReason
-from sprawl.base.runtime.turns import InThread
+from sprawl.base.runtime.cooperative import InThread
 from sprawl.broker.partitions.partition import Partition
 from sprawl.broker.reading.batches import StoredBatches
 from sprawl.broker.reading.left_out import LeftOut

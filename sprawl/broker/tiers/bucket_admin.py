@@ -24,10 +24,10 @@ from sprawl.base.contract.buckets import (
 from sprawl.base.contract.calls import NoQuery
 from sprawl.base.contract.diagnosis import some_names
 from sprawl.base.objects.errors import ForeignBucket, StoreUnavailable
-from sprawl.base.objects.marker import marker_etag, read_marker, refuse_other_cluster, write_marker
+from sprawl.base.objects.marker import marker_etag, read_marker, reject_other_cluster, write_marker
 from sprawl.base.objects.probe import probe
 from sprawl.base.runtime import Runtime
-from sprawl.base.runtime.turns import in_turns
+from sprawl.base.runtime.cooperative import cooperatively
 from sprawl.broker.partitions.partition import Partition
 from sprawl.broker.tiers.backup.backup_reading import newest_backed_cluster
 from sprawl.broker.tiers.bucket.fence import BucketFence
@@ -67,7 +67,7 @@ class BucketAdmin:
     async def reset_effects(self) -> list[ResetPartition]:
         return [
             _effect_on(partition)
-            async for partition in in_turns(list(self._partitions()))
+            async for partition in cooperatively(list(self._partitions()))
             if partition.leading
             and (partition.config.remote_storage_enable or self._catalogs[partition.topic_id, partition.index].length)
         ]
@@ -78,7 +78,7 @@ class BucketAdmin:
         store, replaced = fence.store, fence.binding
         require(self._quorum.image, Capability.BUCKET_IDS)
         await self._check_bucket_is_lost(fence)
-        await refuse_other_cluster(store, self._quorum.image.cluster_id)
+        await reject_other_cluster(store, self._quorum.image.cluster_id)
         if owner := await newest_backed_cluster(store):
             raise _rejected(f"{store.url} has a backup of cluster {owner}. Start over with an empty bucket or prefix")
         plan = await self._plan(store.url) if order.region is Region.FIRST else BucketChange(store.url, done=False)

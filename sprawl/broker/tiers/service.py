@@ -115,14 +115,14 @@ class TierService:
         records: Callable[[], KeyedLog],
         group_records: GroupRecords,
         record_event: RecordEvent,
-        surely_leading: Callable[[], bool],
+        holds_lease: Callable[[], bool],
         unwritten: Callable[[Log], int | None],
         calls: NodeCalls,
     ) -> None:
         """`records` gives the leaders of the tier's topic access to it, once partitions are open.
 
         `group_records` returns the records of the groups that this node coordinates, for the backup. `record_event`
-        writes an event about a segment in the bucket. `surely_leading`: see `Replica`. `unwritten`: see
+        writes an event about a segment in the bucket. `holds_lease`: see `Replica`. `unwritten`: see
         `RetentionLimits`.
         """
         self._config = config
@@ -133,7 +133,7 @@ class TierService:
         self._present = present
         self.counters = TierCounters()
         self.catalogs = Catalogs()
-        self._topic = TierTopic(dependencies, self.catalogs, surely_leading)
+        self._topic = TierTopic(dependencies, self.catalogs, holds_lease)
         self._owned_partitions = OwnedPartitions(quorum, self._topic, self.catalogs, runtime.clock)
         self._contents = Catalogued(self.catalogs, lambda: self.fence.segment_tag)
         self._readers = Readers()
@@ -155,7 +155,7 @@ class TierService:
         self._records = records
         self._group_records = group_records
         self.record_event = record_event
-        self._surely_leading = surely_leading
+        self._holds_lease = holds_lease
         self._unwritten = unwritten
         self.compacted_replicas = CompactedReplicas(calls, lambda: quorum.image, partitions)
         self.damages = DamagedSegments()
@@ -223,8 +223,8 @@ class TierService:
             BrokerStanding(
                 self._identity.node_id,
                 lambda: lifecycle.epoch,
-                lambda: lifecycle.surely_active,
-                lifecycle.until_surely_active,
+                lambda: lifecycle.has_session_lease,
+                lifecycle.until_session_lease,
             ),
             self._runtime,
             logs,
@@ -310,7 +310,7 @@ class TierService:
         tail = self.catalogs[key].tail
         if offset <= tail.log_start or not (partition.config.remote_storage_enable or tail.log_start < tail.tiered):
             return
-        partition.replica.refuse_unless_leading()
+        partition.replica.reject_unless_leading()
         node_id, epoch = self._identity.node_id, partition.leader_epoch
         try:
             refusal = await self._topic.write(
@@ -495,7 +495,7 @@ class TierService:
             self._partitions,
             self._group_records,
             interval,
-            self._surely_leading,
+            self._holds_lease,
             ages,
         )
 

@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from sprawl.base.config.broker import BrokerConfig
-from sprawl.base.runtime.turns import in_turns
+from sprawl.base.runtime.cooperative import cooperatively
 from sprawl.broker.coordinators.led_partitions import CoordinatorTopicSettings, LedPartitions
 from sprawl.broker.transactions.metadata import (
     ProducerIdentity,
@@ -122,7 +122,7 @@ class TransactionCoordinator:
         now_ms, shards = self._now_ms(), [shard for _, shard in self._led.loaded()]
         return [
             (transactional_id, metadata)
-            async for transactional_id, metadata in in_turns(
+            async for transactional_id, metadata in cooperatively(
                 entry for shard in shards for entry in shard.all_metadata()
             )
             if _passes(wanted, transactional_id, metadata, now_ms)

@@ -19,7 +19,7 @@ from functools import partial
 from typing import Final
 from uuid import UUID
 
-from sprawl.base.runtime.turns import in_turns
+from sprawl.base.runtime.cooperative import cooperatively
 from sprawl.broker.coordinators.writer import CoordinatorWriter
 from sprawl.broker.internal_topics.keyed_log import KeyValue
 from sprawl.broker.transactions.markers import MarkerSender, PendingMarkers
@@ -52,7 +52,7 @@ class OwedMarkers:
             self._decisions[transactional_id, topic_id] = decision
 
     async def loaded(self) -> None:
-        async for debt in in_turns(tuple(self._decisions)):
+        async for debt in cooperatively(tuple(self._decisions)):
             self._send(debt)
 
     def records(self) -> Iterator[KeyValue]:

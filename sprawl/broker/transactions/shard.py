@@ -18,7 +18,7 @@ from dataclasses import replace
 from functools import partial
 from typing import Final
 
-from sprawl.base.runtime.turns import in_turns
+from sprawl.base.runtime.cooperative import cooperatively
 from sprawl.broker.coordinators.shard import in_chunks
 from sprawl.broker.coordinators.writer import CoordinatorWriter, settle
 from sprawl.broker.internal_topics.keyed_log import KeyedRecord, KeyValue
@@ -104,7 +104,7 @@ class TransactionShard:
 
     async def loaded(self) -> None:
         await self._owed.loaded()
-        async for transactional_id in in_turns(tuple(self._open)):
+        async for transactional_id in cooperatively(tuple(self._open)):
             self._follow_up(transactional_id, self._machines[transactional_id].metadata)
 
     def snapshot(self) -> Iterator[Sequence[KeyValue]]:

@@ -137,7 +137,7 @@ class ClusterControl:
     def record_heartbeat(self, beat: Heartbeat) -> HeartbeatOutcome | None:
         """Notes that a broker is alive. Returns None if the broker must be unfenced, or wants to leave: `heartbeat`
         does the rest. Raises `ApiError`."""
-        self._quorum.check_surely_in_charge()
+        self._quorum.check_controller_lease()
         broker = brokers.current(self._quorum.proposed, beat.broker_id, beat.broker_epoch)
         self.heartbeats.touch(broker.id, self._clock.monotonic())
         if beat.wants_to_leave:

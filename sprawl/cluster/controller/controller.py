@@ -20,7 +20,7 @@ from uuid import UUID
 
 from sprawl.base.config.broker import BrokerConfig
 from sprawl.base.runtime import Clock, Runtime
-from sprawl.base.runtime.turns import in_turns
+from sprawl.base.runtime.cooperative import cooperatively
 from sprawl.base.security.scram import DelegationToken
 from sprawl.cluster.controller import (
     brokers,
@@ -63,7 +63,7 @@ from sprawl_protocol.identifiers import new_uuid
 log = logging.getLogger("sprawl.quorum.controller")
 
 PRODUCER_ID_BLOCK: Final = 1000
-_DECISIONS_PER_TURN: Final = 4
+_DECISIONS_PER_ITERATION: Final = 4
 W = TypeVar("W")
 R = TypeVar("R")
 
@@ -164,7 +164,7 @@ class Controller:
 
         async def plan() -> list[MetadataRecord]:
             records: list[MetadataRecord] = []
-            async for request in in_turns(requests, _DECISIONS_PER_TURN):
+            async for request in cooperatively(requests, _DECISIONS_PER_ITERATION):
                 with suppress(ApiError):  # `_each` tells the client
                     records += decide(self._quorum.proposed, request)
             return records
@@ -336,7 +336,7 @@ class Controller:
         results: list[R | ApiError] = []
         under_way: dict[int, asyncio.Future[MetadataImage]] = {}
         for number, request in enumerate(requests):
-            if number % _DECISIONS_PER_TURN == _DECISIONS_PER_TURN - 1:
+            if number % _DECISIONS_PER_ITERATION == _DECISIONS_PER_ITERATION - 1:
                 await sleep(0)
             before = self._quorum.proposed
             try:

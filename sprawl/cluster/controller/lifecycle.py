@@ -4,7 +4,7 @@ The controller assigns the broker epoch, which is part of all requests to the co
 controller does not recognize the epoch, the broker registers again. The caller owns the task that runs `run`.
 
 A broker that was paused or cut off may have been replaced without noticing, so its leadership is a lease
-(`surely_active`). The lease starts when a heartbeat is sent, and becomes valid once the controller has accepted that
+(`has_session_lease`). The lease starts when a heartbeat is sent, and becomes valid once the controller has accepted that
 heartbeat and the broker has applied every loss of leadership. It expires before the controller can move any leadership
 (`HeartbeatTimes`), and ends when the broker requests that (`leave`). After a pause, the lease has expired even if
 responses are waiting in the sockets.
@@ -123,7 +123,7 @@ class BrokerLifecycle:
         return self._active_in(self._quorum.image)
 
     @property
-    def surely_active(self) -> bool:
+    def has_session_lease(self) -> bool:
         """True if no other broker can lead this broker's partitions yet."""
         if len(self._quorum.image.brokers) == 1:
             return True
@@ -134,8 +134,8 @@ class BrokerLifecycle:
         """Returns the time since the controller accepted a heartbeat; None before the first one."""
         return None if self._answered is None else self._clock.monotonic() - self._answered
 
-    async def until_surely_active(self) -> None:
-        while not self.surely_active:
+    async def until_session_lease(self) -> None:
+        while not self.has_session_lease:
             await self._heard.wait()
 
     def _in(self, image: MetadataImage) -> BrokerImage | None:

@@ -17,7 +17,7 @@ from typing import Final
 from uuid import UUID
 
 from sprawl.base.runtime import Runtime
-from sprawl.base.runtime.turns import in_turns
+from sprawl.base.runtime.cooperative import cooperatively
 from sprawl.base.security.access import CLUSTER, Operation, ResourceType
 from sprawl.base.security.acl import ANY_HOST, AclEntry, AclFilter, Pattern, Permission
 from sprawl.base.security.scram import MAX_ITERATIONS, MIN_ITERATIONS, DelegationToken, ScramMechanism, credential_of
@@ -307,7 +307,7 @@ class AclChanges:
         present = self._quorum.proposed.security.acls
         matching: list[list[UUID]] = [[] for _ in filters]
         pairs = product(zip(filters, matching, strict=True), present.items())
-        async for (wanted, ids), (id_, entry) in in_turns(pairs, _COMPARED_AT_ONCE):
+        async for (wanted, ids), (id_, entry) in cooperatively(pairs, _COMPARED_AT_ONCE):
             if wanted.matches(entry):
                 ids.append(id_)
         left = self._quorum.proposed.security.acls

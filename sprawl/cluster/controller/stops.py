@@ -23,7 +23,7 @@ from sprawl.cluster.metadata.voters import ReplicaKey, Voters
 from sprawl_protocol.primitives import NO_ID
 
 _LOOPBACK: Final = ("127.0.0.1", "::1", "localhost")
-_PARTITIONS_A_TURN: Final = 128
+_PARTITIONS_PER_ITERATION: Final = 128
 _BUDGET_HOLDERS: Final = 2
 """Hosts that are unavailable while a growing partition has one copy. A disruption budget then forbids all evictions.
 One host is too few, because it may have such a copy itself, and the only unavailable pod may be evicted."""
@@ -103,7 +103,7 @@ class ReplicaCensus:
                 if wanted_replicas is not None and (coming := self._coming(move, wanted)):
                     move = move.to((*move.target, *coming))
                 self._add(move, self.active.intersection(partition.isr), rules.min_isr(move.replicas))
-            if number % _PARTITIONS_A_TURN == 0:
+            if number % _PARTITIONS_PER_ITERATION == 0:
                 yield
         return self
 

@@ -136,7 +136,7 @@ class VoterChanges:
         """Lets another node vote in place of one that stops. Returns once that is committed, or cannot be done soon.
 
         Waits for a moment until a successor has caught up, because other nodes must first find a new controller."""
-        quorum, patient_until = self._quorum, self._clock.monotonic() + _CAUGHT_UP_WITHIN
+        quorum, retry_until = self._quorum, self._clock.monotonic() + _CAUGHT_UP_WITHIN
         with suppress(TimeoutError):
             async with asyncio.timeout(_HANDOVER_SECONDS):
                 while quorum.leading and any(
@@ -144,7 +144,7 @@ class VoterChanges:
                 ):
                     before = quorum.voters
                     await self.tend()
-                    awaited = self._clock.monotonic() < patient_until and self._next(lambda _: True) is not None
+                    awaited = self._clock.monotonic() < retry_until and self._next(lambda _: True) is not None
                     if quorum.voters_settled and quorum.voters == before and not awaited:
                         return
                     await sleep(_RECHECK_SECONDS)
@@ -224,7 +224,7 @@ def next_voters(
     coming: ReplicaKey | None = None
     if len(voters) - len(lost) - len(leaving) < size:
         coming = choice.best_addition(voters.keys - {*lost, *leaving})
-    elif len(voters) == size and all(map(choice.is_well, voters.keys - {me})):
+    elif len(voters) == size and all(map(choice.is_healthy, voters.keys - {me})):
         coming = choice.better_than(movable)
     if coming is not None:
         return voters.with_voter(coming, peer_address(registered[coming.node_id]))
@@ -251,7 +251,7 @@ class _VoterChoice:
             self._machines[broker.id] for broker in registered.values() if broker.shutting_down and not broker.fenced
         }
 
-    def is_well(self, key: ReplicaKey) -> bool:
+    def is_healthy(self, key: ReplicaKey) -> bool:
         broker = self._registered.get(key.node_id)
         return broker is not None and broker.active and self._caught_up(key)
 
@@ -263,7 +263,9 @@ class _VoterChoice:
 
     def best_removal(self, spare: Iterable[ReplicaKey]) -> ReplicaKey:
         """Prefers a voter that is not well, then a crowded voter, then the highest id."""
-        return min(spare, key=lambda key: (self.is_well(key), self._crowding(self._voters.keys - {key}), -key.node_id))
+        return min(
+            spare, key=lambda key: (self.is_healthy(key), self._crowding(self._voters.keys - {key}), -key.node_id)
+        )
 
     def better_than(self, movable: Collection[ReplicaKey]) -> ReplicaKey | None:
         """Returns the node that spreads the voters best in place of a `movable` voter; None if no node helps."""
@@ -286,7 +288,7 @@ class _VoterChoice:
 
     def _candidates(self, node_ids: Iterable[int]) -> list[ReplicaKey]:
         keys = (_key_of(self._registered[node_id]) for node_id in node_ids if self._voters.key_of(node_id) is None)
-        return [key for key in keys if key is not None and self.is_well(key)]
+        return [key for key in keys if key is not None and self.is_healthy(key)]
 
     def _machines_of(self, keys: Iterable[ReplicaKey]) -> list[BrokerMachine]:
         return [self._machines[key.node_id] for key in keys if key.node_id in self._machines]

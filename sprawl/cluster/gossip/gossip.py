@@ -209,11 +209,11 @@ class Gossip:
                 opened = self._envelope.open(packet)
                 message = decode(opened.message)
             except PacketRefused as refusal:
-                self._refuse(refusal.reason, host, port, refusal.sender)
+                self._reject(refusal.reason, host, port, refusal.sender)
                 continue
             except ProtocolError as problem:
                 log.debug("gossip: %s", problem)
-                self._refuse(Reason.NO_MESSAGE, host, port, opened.sender)
+                self._reject(Reason.NO_MESSAGE, host, port, opened.sender)
                 continue
             self._swim.receive(message, Peer(opened.sender, opened.life, host, port), self._now())
             known = self._swim.known(opened.sender)
@@ -222,7 +222,7 @@ class Gossip:
             await self._flush(exchanges)
             self._sleep_on()
 
-    def _refuse(self, reason: Reason, host: str, port: int, sender: int | None) -> None:
+    def _reject(self, reason: Reason, host: str, port: int, sender: int | None) -> None:
         self.refused[reason] += 1
         times = self._log_limiter.due(reason, self._now())
         if times:

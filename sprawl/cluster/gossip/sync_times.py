@@ -91,7 +91,7 @@ class DiskComparison:
         self._reports: dict[int, _SyncReport] = {}
         self._aside: frozenset[int] = frozenset()
         self._suspected_since: dict[int, float] = {}
-        self._well_since: dict[int, float] = {}
+        self._healthy_since: dict[int, float] = {}
         self._returns: dict[int, tuple[int, float]] = {}
         """Number of recent returns of a node, and the time of the last one."""
 
@@ -110,8 +110,8 @@ class DiskComparison:
             for node in self._reports
             if node not in aside and self._is_far_slower(node, self._reports, limit_ms, FACTOR)
         }
-        self._well_since = {
-            node: self._well_since.get(node, now)
+        self._healthy_since = {
+            node: self._healthy_since.get(node, now)
             for node in self._reports
             if node in aside and not self._is_far_slower(node, self._reports, limit_ms / 2, FACTOR / 2)
         }
@@ -122,7 +122,7 @@ class DiskComparison:
         }
         recovered = {
             node
-            for node, since in self._well_since.items()
+            for node, since in self._healthy_since.items()
             if self._reports[node].heard_at >= since + self._probation(node)
         }
         self.slow = frozenset(confirmed | (self._aside - recovered))

@@ -158,7 +158,7 @@ def _read_stop(stored: str) -> tuple[MirrorState, str]:
     return STOPS_OF_OLDER_NODES.get(stored, MirrorState.DIVERGED), stored
 
 
-def refuse_producer(topic: str, config: TopicConfig) -> ApiError:
+def reject_producer(topic: str, config: TopicConfig) -> ApiError:
     why = f"it follows another cluster through the link {config.sprawl_link!r}, and is not promoted"
     if config.sprawl_link_stopped:
         why = f"it is a copy from another cluster, and {_read_stop(config.sprawl_link_stopped)[1]}"

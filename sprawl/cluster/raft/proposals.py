@@ -53,7 +53,7 @@ _BATCH_RECORDS: Final = 20_000
 _PROPOSAL_BYTES: Final = 16 * 1024 * 1024
 """Limit of one proposal, and the size at which a batch is closed. Followers must fetch a batch in one response."""
 log = logging.getLogger("sprawl.quorum.proposals")
-PATIENCE: Final = 1.0
+WAIT_LIMIT_SECONDS: Final = 1.0
 """Seconds for an answer."""
 _CHANNEL: Final = "votes"
 
@@ -351,7 +351,7 @@ class VoteRequests:
             if not asked.pre_vote:
                 await replica.until_stored()
             response = await self._peers.request(
-                asked.voter.node_id, request, expect=VoteResponse, timeout=PATIENCE, channel=_CHANNEL
+                asked.voter.node_id, request, expect=VoteResponse, timeout=WAIT_LIMIT_SECONDS, channel=_CHANNEL
             )
             answer = requests.vote_answer(response)
         except (ApiError, ClientError, ValueError) as problem:
@@ -366,7 +366,7 @@ class VoteRequests:
         request = requests.begin_epoch_request(replica.cluster_id, replica.me, to, self._my_address())
         try:
             response = await self._peers.request(
-                to.voter.node_id, request, expect=BeginQuorumEpochResponse, timeout=PATIENCE, channel=_CHANNEL
+                to.voter.node_id, request, expect=BeginQuorumEpochResponse, timeout=WAIT_LIMIT_SECONDS, channel=_CHANNEL
             )
         except ClientError as problem:
             log.debug("metadata quorum: new leader not announced to %s: %s", to.voter, problem)
@@ -379,7 +379,9 @@ class VoteRequests:
         """Announces the end of `epoch` to the successors, whose order determines who stands for election first."""
         request = requests.end_epoch_request(self._replica.cluster_id, self._replica.me, epoch, list(successors))
         told = (
-            self._peers.request(key.node_id, request, expect=EndQuorumEpochResponse, timeout=PATIENCE, channel=_CHANNEL)
+            self._peers.request(
+                key.node_id, request, expect=EndQuorumEpochResponse, timeout=WAIT_LIMIT_SECONDS, channel=_CHANNEL
+            )
             for key in successors
         )
         await asyncio.gather(*told, return_exceptions=True)

@@ -34,7 +34,7 @@ from sprawl.cluster.raft.decisions import Announce, AskForVote, CommittedUpTo, E
 from sprawl.cluster.raft.following import Follower
 from sprawl.cluster.raft.history import MetadataHistory, Step
 from sprawl.cluster.raft.metadata_log import MetadataLog
-from sprawl.cluster.raft.proposals import PATIENCE, LeaderTerm, Proposals, VoteRequests
+from sprawl.cluster.raft.proposals import WAIT_LIMIT_SECONDS, LeaderTerm, Proposals, VoteRequests
 from sprawl.cluster.raft.raft import Raft, RaftTimeouts
 from sprawl.cluster.raft.replica import QuorumReplica, SnapshotPolicy, Snapshotting, restore
 from sprawl.cluster.raft.serving import QuorumDescription, QuorumService, describe
@@ -112,7 +112,7 @@ class MetadataQuorum:
     def current_at(self) -> float | None:
         """The latest monotonic time at which this broker is known to have had all committed records."""
         now = self._clock.monotonic()
-        return now if self.leading and self._replica.raft.surely_leads(now) else self._follower.current_at
+        return now if self.leading and self._replica.raft.has_leader_lease(now) else self._follower.current_at
 
     @property
     def proposed(self) -> MetadataImage:
@@ -148,9 +148,9 @@ class MetadataQuorum:
         if not self.in_charge:
             raise ApiError(ErrorCode.NOT_CONTROLLER, "This node is not the controller.")
 
-    def check_surely_in_charge(self) -> None:
+    def check_controller_lease(self) -> None:
         """Like `check_in_charge`, but also raises if another broker may have taken over, as after a process pause."""
-        is_sure = not self._replica.started or self._replica.decide(Raft.surely_leads)
+        is_sure = not self._replica.started or self._replica.decide(Raft.has_leader_lease)
         self.check_in_charge()
         if not is_sure:
             raise ApiError(ErrorCode.NOT_CONTROLLER, "Another node may be the controller now: retry.")
@@ -158,7 +158,7 @@ class MetadataQuorum:
     @property
     def image_current_at(self) -> float:
         """The latest time at which `image` had all committed records, by the event loop's clock."""
-        is_sure = self.in_charge and self._replica.raft.surely_leads(self._replica.clock.monotonic())
+        is_sure = self.in_charge and self._replica.raft.has_leader_lease(self._replica.clock.monotonic())
         return asyncio.get_running_loop().time() if is_sure else self._follower.image_current_at
 
     @property
@@ -256,7 +256,7 @@ class MetadataQuorum:
         last = self._proposals.all_committed()
         self._proposals.refusal = _refused("this node is shutting down")
         try:
-            async with asyncio.timeout(PATIENCE):
+            async with asyncio.timeout(WAIT_LIMIT_SECONDS):
                 await asyncio.gather(last, return_exceptions=True)
         except TimeoutError:
             log.warning("stopping without a majority of voters: the last changes of metadata may be lost")

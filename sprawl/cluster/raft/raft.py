@@ -205,7 +205,7 @@ class Raft:
     def _abstains(self, now: float) -> bool:
         return self.spares_disk and not self._alone and now - self._led_at < _ABSTAIN_TIMEOUTS * self._timeouts.fetch
 
-    def surely_leads(self, now: float) -> bool:
+    def has_leader_lease(self, now: float) -> bool:
         """Returns False if the followers have been silent for their timeout, and may have elected a successor."""
         return self._hears_majority(now - self._timeouts.fetch)
 

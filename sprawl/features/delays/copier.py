@@ -18,7 +18,7 @@ from typing import Final, Protocol
 
 from sprawl.base.config.topics import TopicConfig
 from sprawl.base.runtime import Clock, Runtime
-from sprawl.base.runtime.turns import TURN
+from sprawl.base.runtime.cooperative import ITEMS_PER_ITERATION
 from sprawl.base.wire.client import ClientError
 from sprawl.broker.partitions.partition import Partition
 from sprawl.broker.partitions.watchers import FetchWait
@@ -346,9 +346,9 @@ class DelayCopier:
             records = (
                 parse() if read.size <= _FEW_BYTES and not is_compressed(read) else await self._runtime.in_thread(parse)
             )
-            last = max(len(records) - 1, 0) // TURN * TURN
-            for at in range(0, last, TURN):
-                plan.learn(records[at : at + TURN], records[at + TURN].offset)
+            last = max(len(records) - 1, 0) // ITEMS_PER_ITERATION * ITEMS_PER_ITERATION
+            for at in range(0, last, ITEMS_PER_ITERATION):
+                plan.learn(records[at : at + ITEMS_PER_ITERATION], records[at + ITEMS_PER_ITERATION].offset)
                 await sleep(0)
             plan.learn(records[last:], read.next_offset)
         self._is_read = plan.read_until >= until

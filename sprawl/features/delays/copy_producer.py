@@ -17,7 +17,7 @@ from typing import Final, Protocol, TypeVar
 
 from sprawl.base.client.topic_client import Leader, TopicClient, check
 from sprawl.base.config.delays import PROGRESS_GROUP
-from sprawl.base.runtime.turns import InThread
+from sprawl.base.runtime.cooperative import InThread
 from sprawl.base.wire.client import ClientError
 from sprawl.broker.internal_topics.common_topic import NodeChannel, TopicDependencies
 from sprawl.cluster.metadata.image import TopicImage
@@ -48,7 +48,7 @@ _RETRY_SECONDS: Final = 15.0
 """Time for which a request of a transaction is repeated. All of them together must fit into `_TRANSACTION_MS`."""
 _BUSY_SECONDS: Final = 0.02
 _LONGEST_PAUSE: Final = 0.5
-_PASSING: Final = frozenset(
+_RETRIABLE: Final = frozenset(
     {
         ErrorCode.CONCURRENT_TRANSACTIONS,
         ErrorCode.COORDINATOR_LOAD_IN_PROGRESS,
@@ -106,7 +106,7 @@ class CopyProducer:
                 await self._fence()
                 return await self._progress()
             except ApiError as refusal:
-                if refusal.code not in _PASSING:
+                if refusal.code not in _RETRIABLE:
                     raise
                 await sleep(_BUSY_SECONDS)
 
@@ -230,4 +230,4 @@ class CopyProducer:
 
 
 def _may_pass(problem: ApiError | ClientError) -> bool:
-    return not isinstance(problem, ApiError) or problem.code in _PASSING or problem.code.retriable
+    return not isinstance(problem, ApiError) or problem.code in _RETRIABLE or problem.code.retriable

@@ -14,8 +14,8 @@ from sprawl.base.config.delays import DELIVER_TO
 from sprawl.base.config.topics import TopicConfig
 from sprawl.base.contract.deliveries import DuePartition
 from sprawl.base.runtime import KeyValueStore, Runtime
+from sprawl.base.runtime.cooperative import cooperatively
 from sprawl.base.runtime.durations import duration_text
-from sprawl.base.runtime.turns import in_turns
 from sprawl.broker.internal_topics.common_topic import TopicDependencies
 from sprawl.broker.partitions.manager import PartitionManager
 from sprawl.broker.partitions.partition import Partition
@@ -93,7 +93,7 @@ class DelayService:
                 problem=copier.problem,
                 refused=copier.refused,
             )
-            async for index, copier in in_turns(copiers.items(), 1)
+            async for index, copier in cooperatively(copiers.items(), 1)
         ]
         if now:
             await asyncio.gather(*(_deliver_now(copiers[row.id], row) for row in partitions if not row.problem))
@@ -146,7 +146,7 @@ class DelayService:
             partition = self._partitions.find_by_id(led.topic_id, led.partition)
             if partition is None or partition.leader_epoch != led.leader_epoch:
                 raise ApiError(ErrorCode.NOT_LEADER_OR_FOLLOWER, "this node does not lead the partition yet")
-            partition.replica.refuse_unless_leading()
+            partition.replica.reject_unless_leading()
             return partition
 
         def target() -> tuple[TopicImage, TopicConfig]:

@@ -50,7 +50,7 @@ _SIDES: Final = {
     "both": "read on both sides",
     "none": "without members",
 }
-_PATIENCE: Final = 40.0
+_WAIT_LIMIT_SECONDS: Final = 40.0
 _RANGES_AT_ONCE: Final = 500
 _QUIET_SECONDS: Final = 10.0
 """Time for which a comparison neither reports its progress, nor needs a new inventory."""
@@ -99,10 +99,10 @@ def link_create(
     wanted = {**_source(source), **{key: value for key, value in chosen.items() if value}}
     body = NewLink(name, wanted, plan=not yes)
     if yes:
-        link = ask(where, "POST", "/v1/links", body, _PATIENCE, answer=LinkDetails)
+        link = ask(where, "POST", "/v1/links", body, _WAIT_LIMIT_SECONDS, answer=LinkDetails)
         report(f"{name} follows {source}; `sprawl-admin link describe {name}` shows the progress", [link], output)
         return
-    plan = ask(where, "POST", "/v1/links", body, _PATIENCE, answer=LinkPlan)
+    plan = ask(where, "POST", "/v1/links", body, _WAIT_LIMIT_SECONDS, answer=LinkPlan)
     show_rows(plan.topics, output)
     click.echo(plan.summary, err=True)
     click.echo(plan.problem or "nothing is followed yet; --yes does it", err=True)
@@ -233,7 +233,7 @@ def link_verify(
 
 
 def _verify(where: NodeTarget, name: str, body: TopicsToVerify) -> VerificationReport:
-    return ask(where, "POST", f"{_path(name)}/verify", body, 2 * _PATIENCE, answer=VerificationReport)
+    return ask(where, "POST", f"{_path(name)}/verify", body, 2 * _WAIT_LIMIT_SECONDS, answer=VerificationReport)
 
 
 def _compare_all(where: NodeTarget, name: str, topics: list[str], inventory: VerificationReport) -> VerificationReport:
@@ -247,7 +247,7 @@ def _compare_all(where: NodeTarget, name: str, topics: list[str], inventory: Ver
     findings: list[LinkFindingRow] = []
     while unread:
         body = RangesToCompare(unread[:_RANGES_AT_ONCE])
-        part = ask(where, "POST", f"{_path(name)}/compare", body, _PATIENCE, answer=VerificationReport)
+        part = ask(where, "POST", f"{_path(name)}/compare", body, _WAIT_LIMIT_SECONDS, answer=VerificationReport)
         unread = part.unread + unread[_RANGES_AT_ONCE:]
         equal += part.equal_records
         findings += [finding for finding in part.findings if finding not in findings]
@@ -347,7 +347,7 @@ def _change(
     where: NodeTarget, name: str, action: str, body: TopicsToFailOver | TopicsToRefresh, output: OutputOption
 ) -> None:
     """Sends a request about topics of a link, and shows a row for each."""
-    rows = ask(where, "POST", f"{_path(name)}/{action}", body, 2 * _PATIENCE, answer=list[TopicOutcome])
+    rows = ask(where, "POST", f"{_path(name)}/{action}", body, 2 * _WAIT_LIMIT_SECONDS, answer=list[TopicOutcome])
     show_rows([TopicOutcome(row.topic, row.problem, row.note) for row in rows], output)
     for warning in {row.elsewhere for row in rows} - {UNSET}:
         click.echo(f"warning: {visible(warning)}", err=True)
@@ -462,5 +462,5 @@ def link_delete(
         show_rows(link.topics, output)
         click.echo("the link is still there; --yes deletes it", err=True)
         return
-    ask(where, "DELETE", f"{path}?force=true" if force else path, min_seconds=2 * _PATIENCE, answer=object)
+    ask(where, "DELETE", f"{path}?force=true" if force else path, min_seconds=2 * _WAIT_LIMIT_SECONDS, answer=object)
     report(f"deleted the link {name}; its topics stay as read-only copies", [LinkName(name)], output)

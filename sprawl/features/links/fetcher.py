@@ -275,7 +275,7 @@ class MirrorFetcher:
             case Append():
                 records = whole_batches(memoryview(data.records or b""))
                 if not records:
-                    _refuse_unreadable(memoryview(data.records or b""))
+                    _reject_unreadable(memoryview(data.records or b""))
                 else:
                     records = _with_epochs_here(records, mirror.shift)
                     mirror.last_epoch = None
@@ -385,7 +385,7 @@ class MirrorFetcher:
         return has_old_format(answer[place].records)
 
 
-def _refuse_unreadable(records: memoryview) -> None:
+def _reject_unreadable(records: memoryview) -> None:
     """Raises `ProtocolError` if records begin with a whole batch, which `whole_batches` has not accepted."""
     if len(records) >= LOG_OVERHEAD + max(int.from_bytes(records[8:LOG_OVERHEAD], signed=True), 1):
         header = read_header(records)

@@ -21,7 +21,7 @@ from typing import Final
 from sprawl.base.contract.link_calls import GroupSides
 from sprawl.base.contract.link_findings import FindingKind, LinkFinding, RecordRange
 from sprawl.base.runtime import Clock
-from sprawl.base.runtime.turns import in_turns
+from sprawl.base.runtime.cooperative import cooperatively
 from sprawl.base.wire.client import ClientError
 from sprawl.broker.coordinators.topic import CoordinatorTopic
 from sprawl.broker.groups.coordinator.coordinator import GroupCoordinator
@@ -174,7 +174,7 @@ class GroupFollower:
         async with self._polling:
             await self._exchange_all()
             findings = list(self._left_out)
-            async for followed in in_turns(list(self._groups.values()), 32):
+            async for followed in cooperatively(list(self._groups.values()), 32):
                 try:
                     findings += [followed.failure] if followed.failure else []
                     if followed.failure is None or followed.failure.kind is FindingKind.WAY_BACK_BROKEN:
@@ -275,7 +275,7 @@ class GroupFollower:
         groups = await self._coordinated_here()
         answers = await self._read(groups)
         self._written = None
-        async for followed in in_turns(groups):
+        async for followed in cooperatively(groups):
             name = followed.group.name
             positions = answers[name]
             if isinstance(positions, ErrorCode):
@@ -295,7 +295,7 @@ class GroupFollower:
         listed = {name: group for name, group in (await list_groups(self._source)).items() if follows(name)}
         if listed and topic.partition_count() is None:
             await topic.ensure_topic()
-        coordinators = {name: topic.leader_of(name) async for name in in_turns(listed)}
+        coordinators = {name: topic.leader_of(name) async for name in cooperatively(listed)}
         uncoordinated = [name for name, node in coordinators.items() if node is None or node < 0]
         self._left_out = [_unchecked(name, "no node coordinates it here now") for name in uncoordinated]
         groups = [listed[name] for name, node in coordinators.items() if node == self._services.node_id]
@@ -314,7 +314,7 @@ class GroupFollower:
         Raises `ClientError`."""
         forwards = self._source.settings.writes == FORWARD
         groups = []
-        async for listing in in_turns(self._services.coordinator.each_group()[0]):
+        async for listing in cooperatively(self._services.coordinator.each_group()[0]):
             name = listing.group_id
             if name not in listed and self._source.settings.follows_group(name):
                 group = SourceGroup(name, -1, listing.group_type)
@@ -449,7 +449,7 @@ class GroupFollower:
         ends = await self._ends(shared) if shared else {}
         answers = await read_positions(self._source, [followed.group for followed in groups], stable=stable)
         positions: dict[str, SourceOffsets | ErrorCode] = {}
-        async for followed in in_turns(groups):
+        async for followed in cooperatively(groups):
             answer = answers.get(followed.group.name, ErrorCode.COORDINATOR_NOT_AVAILABLE)
             if isinstance(answer, ErrorCode):
                 positions[followed.group.name] = answer

@@ -14,7 +14,7 @@ from typing import Final
 from sprawl.base.config.broker import BrokerConfig
 from sprawl.base.config.definitions import attribute, canonical, text_of
 from sprawl.base.config.groups import GROUP_DEFINITIONS
-from sprawl.base.runtime.turns import in_turns
+from sprawl.base.runtime.cooperative import cooperatively
 from sprawl.cluster.controller.config_changes import ConfigChange, ConfigOperation, ConfigTarget, alter
 from sprawl.cluster.controller.config_descriptions import ConfigSource
 from sprawl.cluster.controller.controller import Controller
@@ -125,7 +125,7 @@ class GroupSettingsFollower:
     async def poll(self) -> None:
         """Raises `ApiError`, `ClientError`."""
         groups = await read_group_settings(self._source, self._controller.context())
-        async for group in in_turns(list(groups), 16):
+        async for group in cooperatively(list(groups), 16):
             needed = groups[group]
             if not isinstance(needed, ErrorCode):
                 decide = partial(follow_group_settings, group=group, needed=needed, before=self._before.get(group))

@@ -38,7 +38,7 @@ from sprawl.cluster.metadata.link_settings import (
 from sprawl.cluster.metadata.mirrors import MirrorState
 from sprawl.cluster.raft.quorum import MetadataQuorum
 from sprawl.features.links import changes, facts
-from sprawl.features.links.homes.orders import HomeOrders, refuse_any
+from sprawl.features.links.homes.orders import HomeOrders, reject_any
 from sprawl.features.links.homes.topic_leaders import AskLeader
 from sprawl.features.links.login import check_security
 from sprawl.features.links.producer_ids import has_older_ids, why_not_forwarded
@@ -194,7 +194,7 @@ class LinkOrders:
         async with self._source(name) as source:
             rows = await plan_refresh(image, name, topics, source, self._nodes, force=order.force)
         if not order.plan:
-            refuse_any({row.topic: row.problem for row in rows}, "deleted")
+            reject_any({row.topic: row.problem for row in rows}, "deleted")
             await self._controller.commit(
                 lambda context: (
                     changes.refresh_topics(context, image, topics)

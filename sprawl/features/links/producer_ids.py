@@ -12,7 +12,7 @@ from collections.abc import Iterable, Sequence
 from typing import TYPE_CHECKING, Final
 
 from sprawl.base.contract.link_calls import LowProducer
-from sprawl.base.runtime.turns import in_turns
+from sprawl.base.runtime.cooperative import cooperatively
 from sprawl.cluster.metadata.features import LINKS, UNIQUE_PRODUCERS_SINCE
 from sprawl.cluster.metadata.image import MetadataImage
 
@@ -46,7 +46,7 @@ def may_be_own(image: MetadataImage, producer_id: int) -> bool:
 async def low_ids(partitions: Iterable[Partition], now_ms: int) -> list[LowProducer]:
     """Returns producers with ids of the first range: all in topics of links, and the active ones in other topics."""
     producers: dict[tuple[str, int], LowProducer] = {}
-    async for partition in in_turns(list(partitions)):
+    async for partition in cooperatively(list(partitions)):
         is_linked = bool(partition.config.sprawl_link or partition.config.sprawl_link_promoted)
         for number, state in partition.log.producers.items() if partition.leading else ():
             if number < RANGE and (is_linked or not state.is_silent_since(now_ms - _ACTIVE_MINUTES * 60_000)):

@@ -25,8 +25,8 @@ from sprawl.base.contract.link_calls import (
 )
 from sprawl.base.contract.link_findings import NodeFindings, RecordRange
 from sprawl.base.runtime import Clock, Runtime
+from sprawl.base.runtime.cooperative import cooperatively
 from sprawl.base.runtime.tasks import cancel_all, restarting
-from sprawl.base.runtime.turns import in_turns
 from sprawl.base.wire.client import ClientError
 from sprawl.broker.partitions.manager import PartitionManager
 from sprawl.broker.partitions.partition import Partition
@@ -413,7 +413,7 @@ class LinkService:
                 direct=mirror.arrivals.rate(now),
                 problem=mirror.problem,
             )
-            async for mirror in in_turns(list(link.follower.mirrors.values()))
+            async for mirror in cooperatively(list(link.follower.mirrors.values()))
         ]
         written_back = [
             WrittenBackPartition(

@@ -24,7 +24,7 @@ from typing import Final, Protocol, TypeVar, cast
 from sprawl.base.client.topic_client import Leader, Place, fetch_of
 from sprawl.base.config import listeners
 from sprawl.base.runtime import Runtime
-from sprawl.base.runtime.turns import InThread
+from sprawl.base.runtime.cooperative import InThread
 from sprawl.base.security.key_stores import client_context
 from sprawl.base.wire.client import ClientError, KafkaClient, NotConnectedError, UnsupportedError
 from sprawl.base.wire.sasl import SaslError

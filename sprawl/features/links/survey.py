@@ -15,8 +15,8 @@ from sprawl.base.client.topic_client import EARLIEST, LATEST, BrokerRequests, Le
 from sprawl.base.config.delays import DELIVER_TO
 from sprawl.base.contract.diagnosis import some_names
 from sprawl.base.contract.links import LinkPlan, PlannedMirror
+from sprawl.base.runtime.cooperative import cooperatively
 from sprawl.base.runtime.durations import duration_text
-from sprawl.base.runtime.turns import in_turns
 from sprawl.base.security.access import Operation
 from sprawl.base.wire.client import ClientError
 from sprawl.cluster.controller.topic_changes import DecisionContext
@@ -74,7 +74,7 @@ async def survey(context: DecisionContext, nodes: BrokerRequests, link: str, sou
     tiered = [topic for topic in matching if sizes is not None and _is_tiered(described.get(topic.name or ""))]
     estimates = await _estimated_sizes(source, tiered)
     topics: list[PlannedMirror] = []
-    async for topic in in_turns(matching):
+    async for topic in cooperatively(matching):
         name = topic.name or ""
         estimate = estimates.get(name, 0)
         size = None if sizes is None or estimate is None else max(sizes[name], estimate)
@@ -229,7 +229,7 @@ async def local_sizes(source: SourceCluster, brokers: list[int]) -> Mapping[str,
             return None  # managed services do not offer this request
         if answer.error_code or not answer.results:
             return None
-        async for topic in in_turns(topic for directory in answer.results for topic in directory.topics):
+        async for topic in cooperatively(topic for directory in answer.results for topic in directory.topics):
             for partition in topic.partitions:
                 place = topic.name, partition.partition_index
                 largest[place] = max(largest[place], partition.partition_size)

@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from typing import Any, Final
 from urllib.parse import parse_qs, unquote
 
-from sprawl.base.runtime.turns import in_turns
+from sprawl.base.runtime.cooperative import cooperatively
 from sprawl.features.tables.iceberg.table_metadata import TableVersion, until
 from sprawl.features.tables.iceberg.topic_table import TopicTable
 
@@ -75,7 +75,7 @@ class RestCatalog:
                 return {"namespace": [_known(name)], "properties": {}}
             case ["namespaces", name, "tables"]:
                 _known(name)
-                topics = sorted([part async for part in in_turns(self._topics)])
+                topics = sorted([part async for part in cooperatively(self._topics)])
                 return {"identifiers": [{"namespace": [name], "name": part} for part in topics]}
             case ["namespaces", name, "tables", topic]:
                 name, *parts = name.split(_LEVELS)  # clients take the dots of a topic's name for levels of namespaces

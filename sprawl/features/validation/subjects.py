@@ -16,7 +16,7 @@ from sprawl.base.config.validation import SubjectStrategy
 from sprawl.base.schemas.compiled import CompiledSchemas, SchemaCodec
 from sprawl.base.schemas.errors import RegistryError, SchemaError, UnknownSchema
 from sprawl.base.schemas.framing import SchemaId
-from sprawl.base.schemas.registry import SECONDS, RegistryAddress, is_passing
+from sprawl.base.schemas.registry import SECONDS, RegistryAddress, is_retriable
 from sprawl.base.schemas.topic_subjects import TopicPart, TopicSubjects
 from sprawl.features.validation.inspection import SchemaUse, SchemaVerdict
 
@@ -82,7 +82,7 @@ class SubjectLookup:
                     answer = await address.get(path)
                 if answer.status == 200:
                     return json.loads(answer.body)
-                if answer.status == 404 or (is_optional and not is_passing(answer.status)):
+                if answer.status == 404 or (is_optional and not is_retriable(answer.status)):
                     return None
                 reason = f"HTTP status {answer.status}"
             except (OSError, TimeoutError, h11.ProtocolError, ValueError) as problem:

@@ -26,9 +26,9 @@ from sprawl.intelligence.forecast.learning import TrainingRun
 from sprawl.intelligence.forecast.messages import (
     Begin,
     Expectation,
-    Foresee,
     HotspotFindings,
     Learn,
+    Predict,
     Take,
     TrackedPartition,
 )
@@ -74,8 +74,8 @@ class Forecaster:
             case Take() as take:
                 self._take(take)
                 return messages.OUTDATED if self._bytes.outdated else messages.NOTHING
-            case Foresee() as now:
-                return self._foresee(now.now_ms // 1000 // self._grid.step_seconds - 1)
+            case Predict() as now:
+                return self._predict(now.now_ms // 1000 // self._grid.step_seconds - 1)
             case Learn():
                 return messages.pack(self._learn())
 
@@ -106,12 +106,12 @@ class Forecaster:
             except (ProtocolError, ValueError) as problem:
                 log.debug("load report at offset %d skipped: %s", header.base_offset, problem)
 
-    def _foresee(self, last: int) -> bytes:
+    def _predict(self, last: int) -> bytes:
         """Forecasts from `last`, the step that has just ended."""
         if self._bytes.outdated:
             self._lesson = None
-        expected = self._bytes.foresee(last, self._trees)
-        batches = self._batches.foresee(last, self._trees)
+        expected = self._bytes.predict(last, self._trees)
+        batches = self._batches.predict(last, self._trees)
         if expected is None:
             return messages.NOTHING
         return messages.pack_expectation(replace(expected, batches=batches, findings=self._findings(expected.at_ms)))
@@ -173,7 +173,7 @@ class MeasureForecaster:
         """True if history has arrived for steps that `online` has processed."""
         return any(reports > _LATE_REPORTS for reports in self.history.late_reports.values())
 
-    def foresee(self, last: int, trees: Trees | None) -> Expectation | None:
+    def predict(self, last: int, trees: Trees | None) -> Expectation | None:
         """Returns None while too little is known. Begins anew if the history has changed, or the clock went back."""
         history = self.history
         if self.online is None or self._generation != history.generation or self.outdated or last < self.looked_at:

@@ -1,7 +1,7 @@
 """The messages between a broker and its forecaster process: a line of JSON, followed by bytes.
 
 The broker first sends `Begin`, with the previous run's model if there is one. It then sends `Take` with record batches
-from the load topic, `Foresee` at the end of each step, and `Learn` until training is complete. Every message has a
+from the load topic, `Predict` at the end of each step, and `Learn` until training is complete. Every message has a
 response. Arrays use NumPy's format, without pickle.
 """
 
@@ -35,7 +35,7 @@ class Take:
 
 
 @dataclass(frozen=True, slots=True)
-class Foresee:
+class Predict:
     now_ms: int
 
 
@@ -44,7 +44,7 @@ class Learn:
     """Starts to learn, or continues."""
 
 
-Question = Begin | Take | Foresee | Learn
+Question = Begin | Take | Predict | Learn
 
 
 @dataclass(frozen=True, slots=True)
@@ -118,7 +118,7 @@ def question(data: bytes) -> Question:
         case "Take":
             return Take(fields["now_ms"], body)
         case "Foresee":
-            return Foresee(fields["now_ms"])
+            return Predict(fields["now_ms"])
         case "Learn":
             return Learn()
     raise ValueError(f"{fields['kind']!r} is no question to the forecaster")

@@ -14,7 +14,7 @@ from dataclasses import dataclass, field
 from typing import Final, NamedTuple, Protocol
 from uuid import UUID
 
-from sprawl.base.runtime.turns import TURN
+from sprawl.base.runtime.cooperative import ITEMS_PER_ITERATION
 from sprawl.cluster.metadata.image import TopicIdPartition
 
 Lags = Mapping[TopicIdPartition, int]
@@ -37,7 +37,7 @@ class Counting(Protocol):
     def leading(self) -> bool: ...
 
 
-class Carried(NamedTuple):
+class PartitionTraffic(NamedTuple):
     bytes_in: int = 0
     bytes_out: int = 0
     """Bytes sent to consumers and in-sync followers."""
@@ -47,8 +47,8 @@ class Carried(NamedTuple):
     leads: bool = True
     """True if this node led the partition at the end of the span."""
 
-    def then(self, later: Carried) -> Carried:
-        return Carried(
+    def then(self, later: PartitionTraffic) -> PartitionTraffic:
+        return PartitionTraffic(
             self.bytes_in + later.bytes_in,
             self.bytes_out + later.bytes_out,
             self.requests_in + later.requests_in,
@@ -62,7 +62,7 @@ class Span:
     seconds: float
     cpu_seconds: float | None
     """Used capacity of the node, as `UsedCapacity` counts it; None if unknown."""
-    partitions: Mapping[TopicIdPartition, Carried]
+    partitions: Mapping[TopicIdPartition, PartitionTraffic]
     lags: Mapping[TopicIdPartition, int | None] = field(default_factory=dict)
     """Changed lags; None: no longer known."""
 
@@ -100,9 +100,9 @@ class TrafficMeter:
         """
         seconds = None if self._at is None else now - self._at
         before, self._seen = self._seen, {}
-        carried: dict[TopicIdPartition, Carried] = {}
+        carried: dict[TopicIdPartition, PartitionTraffic] = {}
         for count, each in enumerate(partitions, 1):
-            if count % TURN == 0:
+            if count % ITEMS_PER_ITERATION == 0:
                 yield
             leading, counts = each.leading, (each.bytes_in, each.bytes_out, each.appends, each.reads)
             past = before.pop(id(each), None)
@@ -113,13 +113,13 @@ class TrafficMeter:
             if leading or (past is not None and past.leading):
                 base = (0, 0, 0, 0) if past is None else past.counts
                 bytes_in, bytes_out, appends, reads = (new - old for new, old in zip(counts, base, strict=True))
-                carried[each.topic_id, each.index] = Carried(bytes_in, bytes_out, appends, reads, leading)
+                carried[each.topic_id, each.index] = PartitionTraffic(bytes_in, bytes_out, appends, reads, leading)
         for past in before.values():
             if past.leading:
-                carried.setdefault((past.partition.topic_id, past.partition.index), Carried(leads=False))
+                carried.setdefault((past.partition.topic_id, past.partition.index), PartitionTraffic(leads=False))
         cpu_before, self._cpu_seconds, self._at = self._cpu_seconds, cpu_seconds, now
         if seconds is None:
-            carried = {key: Carried() for key in carried}
+            carried = {key: PartitionTraffic() for key in carried}
         cpu = None if cpu_seconds is None or cpu_before is None else max(0.0, cpu_seconds - cpu_before)
         span = Span(max(seconds or 0.0, 0.0), cpu, carried, _changed(self.lags, lags))
         self.lags = lags
@@ -141,7 +141,7 @@ class TrafficMeter:
 
 
 def joined(spans: Sequence[Span]) -> Span:
-    partitions: dict[TopicIdPartition, Carried] = {}
+    partitions: dict[TopicIdPartition, PartitionTraffic] = {}
     for span in spans:
         for key, carried in span.partitions.items():
             known = partitions.get(key)

@@ -17,7 +17,7 @@ from heapq import nlargest
 from typing import TYPE_CHECKING, Final
 from uuid import UUID
 
-from sprawl.intelligence.load.meter import Carried, Counting, Lags, Span, TrafficMeter, joined
+from sprawl.intelligence.load.meter import Counting, Lags, PartitionTraffic, Span, TrafficMeter, joined
 
 if TYPE_CHECKING:
     from sprawl.intelligence.forecast.grid import Array, Integers, Mask
@@ -178,6 +178,6 @@ class LoadReporter:
             return None
         self.idle = idle
         if listed:
-            everything = {key: span.partitions.get(key, Carried()) for key in self.meter.led()}
+            everything = {key: span.partitions.get(key, PartitionTraffic()) for key in self.meter.led()}
             span = replace(span, partitions={**span.partitions, **everything}, lags={**span.lags, **lags})
         return pack(self._node_id, before, span)

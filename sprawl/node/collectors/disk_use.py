@@ -6,13 +6,13 @@ import math
 from collections.abc import Hashable, Iterable
 
 from sprawl.base.reporting.disk_filling import LimitedLog
-from sprawl.base.runtime.turns import in_turns
+from sprawl.base.runtime.cooperative import cooperatively
 from sprawl.storage.log.log import Log
 
 
 async def limited_logs(logs: Iterable[Log], now_ms: int) -> dict[Hashable, LimitedLog]:
     limited: dict[Hashable, LimitedLog] = {}
-    async for log in in_turns(list(logs)):
+    async for log in cooperatively(list(logs)):
         config = log.config
         if config.remote_storage_enable and not config.remote_log_copy_disable:
             retention_ms, retention_bytes = config.local_ms, config.local_bytes

@@ -16,7 +16,7 @@ from sprawl.base.contract.verdicts import GroupMemberChange, Verdict
 from sprawl.base.reporting.client_counters import ClientCounters
 from sprawl.base.reporting.metrics import Registry
 from sprawl.base.runtime import Clock
-from sprawl.base.runtime.turns import in_turns
+from sprawl.base.runtime.cooperative import cooperatively
 from sprawl.base.security.reserved_names import TABLE_GROUP
 from sprawl.broker.events.event_log import EventLog
 from sprawl.broker.groups.coordinator.coordinator import GroupCoordinator
@@ -38,7 +38,7 @@ from sprawl_protocol.errors import ApiError
 
 log = logging.getLogger("sprawl.collectors.group_health")
 
-_GROUPS_PER_TURN: Final = 20
+_GROUPS_PER_ITERATION: Final = 20
 _HISTORIES_PER_WRITE: Final = 20
 _ANSWER_KEPT_SECONDS: Final = 60.0
 
@@ -109,10 +109,10 @@ class GroupHealth:
 
         The `resting` groups were not measured, and keep their verdicts unless something has happened to them."""
         by_group: defaultdict[str, dict[str, list[PartitionLag]]] = defaultdict(dict)
-        async for lag in in_turns(lags):
+        async for lag in cooperatively(lags):
             by_group[lag.group].setdefault(lag.topic, []).append(lag)
         judges = {}
-        async for name in in_turns(name for name in groups if not name.startswith(TABLE_GROUP)):
+        async for name in cooperatively(name for name in groups if not name.startswith(TABLE_GROUP)):
             with suppress(ApiError):  # moved away meanwhile
                 judges[name] = self._judges.get(name) or GroupJudge(
                     name, self._coordinator.shard_of(name).history(name)
@@ -126,7 +126,7 @@ class GroupHealth:
         verdicts: list[Verdict] = []
         unchanged: set[str] = set()
         wanted_keys: set[tuple[str, int]] = set()
-        async for name, judge in in_turns(self._judges.items(), _GROUPS_PER_TURN):
+        async for name, judge in cooperatively(self._judges.items(), _GROUPS_PER_ITERATION):
             with suppress(ApiError):  # moved away, or deleted, meanwhile
                 if name in resting and (last := self._last_facts.get(name)) is not None:
                     if name not in events and last.pause == self._coordinator.shard_of(name).pauses.of(name):
@@ -157,7 +157,7 @@ class GroupHealth:
         """Asks all nodes, because followers serve consumers, too."""
         self._fetched_topics = {}
         clients: dict[ClientName, None] = {}
-        async for name, judge in in_turns(self._judges.items()):
+        async for name, judge in cooperatively(self._judges.items()):
             if topics := [topic for topic, parts in lags.get(name, {}).items() if judge.wants_positions(topic, parts)]:
                 self._fetched_topics[name] = topics
                 clients |= judge.clients
@@ -168,15 +168,15 @@ class GroupHealth:
         self._answers = {node: kept for node, kept in self._answers.items() if now - kept[0] < _ANSWER_KEPT_SECONDS}
         self._answers |= {node: (now, answer) for node, answer in answers.by_node.items()}
         for _, answer in self._answers.values():
-            async for entry in in_turns(answer.facts):
+            async for entry in cooperatively(answer.facts):
                 self._clients.add_fact(entry)
-            async for position in in_turns(answer.positions):
+            async for position in cooperatively(answer.positions):
                 self._clients.add_position(position)
 
     async def _store_histories(self) -> None:
         """Writes the histories that differ from the stored ones. So the next look repeats a write that fails."""
         changed: defaultdict[GroupCoordinatorShard, list[HistoryRecord]] = defaultdict(list)
-        async for name, judge in in_turns(self._judges.items()):
+        async for name, judge in cooperatively(self._judges.items()):
             with suppress(ApiError):  # moved away meanwhile
                 shard = self._coordinator.shard_of(name)
                 if judge.history.topics and judge.history != shard.history(name):

@@ -7,7 +7,7 @@ from contextlib import suppress
 from dataclasses import replace
 from typing import Final
 
-from sprawl.base.runtime.turns import in_turns
+from sprawl.base.runtime.cooperative import cooperatively
 from sprawl.broker.events.event_log import RECORDS_SKIPPED, UNREAD_DELETED, UNREAD_EXPIRED, EventLog
 from sprawl.broker.groups.coordinator.coordinator import GroupCoordinator
 from sprawl.broker.groups.health.facts import BEHIND_SECONDS, GroupFacts, LossReason, PartitionLag, UnreadLoss
@@ -46,7 +46,7 @@ class GroupLosses:
 
     async def report_vanished(self, present: Mapping[str, GroupFacts], resting: Container[str]) -> None:
         """Reports the unread records of the former look whose topic or offset is gone."""
-        async for group, facts in in_turns(self._former.items()):
+        async for group, facts in cooperatively(self._former.items()):
             with suppress(ApiError):  # the next coordinator has the offsets
                 if group not in resting and (losses := list(self._vanished(group, facts))):
                     self.report(group, losses)

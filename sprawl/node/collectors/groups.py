@@ -17,7 +17,7 @@ from sprawl.base.contract.fields import with_fields
 from sprawl.base.contract.unread import UnreadFacts
 from sprawl.base.reporting.metrics import Registry, Rows
 from sprawl.base.runtime import Clock
-from sprawl.base.runtime.turns import in_turns
+from sprawl.base.runtime.cooperative import cooperatively
 from sprawl.broker.groups.health.arrivals import HOUR, HourlyEnds
 from sprawl.broker.groups.health.consumer_lag import ConsumerLag, LagMeasurement, NextRead, PartitionKey
 from sprawl.broker.groups.health.facts import BEHIND_SECONDS, PartitionLag
@@ -92,21 +92,21 @@ class GroupLagMetrics:
         asked = set(found.ends).union(*found.unknown.values())
         for key in self._timelines.keys() - asked:
             del self._timelines[key]
-        async for key, end in in_turns(found.ends.items()):
+        async for key, end in cooperatively(found.ends.items()):
             if key not in self._timelines:
                 self._timelines[key] = Timeline()
             self._timelines[key].observe(found.at, end)
         self.members, self.unknown = found.members, found.unknown
         self._ends_before = {
             (each.group, each.key): self._ends_before.get((each.group, each.key), found.ends[each.key])
-            async for each in in_turns(found.reads)
+            async for each in cooperatively(found.reads)
             if not each.begun
         } | {place: end for place, end in self._ends_before.items() if place[0] in resting}
-        self._committing = {each.group async for each in in_turns(found.reads) if each.begun}
-        lags = [self._lag(read, found) async for read in in_turns(found.reads)]
+        self._committing = {each.group async for each in cooperatively(found.reads) if each.begun}
+        lags = [self._lag(read, found) async for read in cooperatively(found.reads)]
         self.lags = await self._with_unread(lags, found.at, resting)
         by_group = {group: self._by_group.get(group, []) if group in resting else [] for group, _ in found.members}
-        async for lag in in_turns(self.lags):
+        async for lag in cooperatively(self.lags):
             by_group[lag.group].append(lag)
         self._by_group = by_group
         return self.lags
@@ -120,7 +120,7 @@ class GroupLagMetrics:
         were_behind = self._were_behind
         self._were_behind = {group: keys for group, keys in were_behind.items() if group in resting}
         keeps_others = bool(self._were_behind)
-        async for place, lag in in_turns(enumerate(lags)):
+        async for place, lag in cooperatively(enumerate(lags)):
             key = lag.topic, lag.partition
             if self._is_doubted(lag):
                 self._were_behind.setdefault(lag.group, set()).add(key)
@@ -131,7 +131,7 @@ class GroupLagMetrics:
             if lag.group in with_members:
                 urgent.add(part)
         facts = await self._unread.facts(ends, now, urgent, keeps_others=keeps_others)
-        async for place, part in in_turns(parts.items()):
+        async for place, part in cooperatively(parts.items()):
             if part in facts:
                 lags[place] = self._corrected(lags[place], facts[part], now)
         return lags
@@ -167,8 +167,8 @@ class GroupLagMetrics:
         key = read.key
         start, end = measurement.starts.get(key, 0), measurement.ends[key]
         records = read.lag(end, start)
-        surely_unread = read.offset if read.begun else self._ends_before[read.group, key]
-        arrived = self._timelines[key].passed(max(surely_unread, start))
+        known_unread = read.offset if read.begun else self._ends_before[read.group, key]
+        arrived = self._timelines[key].passed(max(known_unread, start))
         seconds: float | None = 0.0 if arrived is None else measurement.at - arrived
         if records and not read.begun and (arrived is None or read.group not in self._committing):
             seconds = None
@@ -292,7 +292,7 @@ class TransactionMetrics:
 
     async def measure(self) -> None:
         now, found = self._clock.monotonic(), dict[PartitionName, tuple[int, float]]()
-        async for partition in in_turns(tuple(self._partitions())):
+        async for partition in cooperatively(tuple(self._partitions())):
             first = partition.log.producers.unstable.first_offset
             if first is None or not partition.leading:
                 continue

@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from operator import attrgetter
 
 from sprawl.base.reporting.metrics import Registry, Rows
-from sprawl.base.runtime.turns import TURN, finish
+from sprawl.base.runtime.cooperative import ITEMS_PER_ITERATION, finish
 from sprawl.broker.partitions.partition import Partition
 from sprawl.cluster.metadata.image import MetadataImage, PartitionImage
 from sprawl.storage.cleanup.cleaner import Cleaner
@@ -105,7 +105,7 @@ class PartitionMetrics:
         One pass counts all, because a look at an idle partition mostly waits for its memory."""
         found, image = ReplicaAilments(offline=len(self._unopenable())), self._image()
         for count, each in enumerate(self._partitions(), 1):
-            if count % TURN == 0:
+            if count % ITEMS_PER_ITERATION == 0:
                 yield
             if each.log.damaged is not None and not each.config.diskless_enable:
                 found.offline += 1

@@ -21,7 +21,7 @@ from uuid import UUID
 
 from sprawl.base.reporting.history import TopicWriter
 from sprawl.base.reporting.metrics import OTHER, Counter, Family, Gauge, Histogram, Registry, Rows
-from sprawl.base.runtime.turns import TURN, finish, in_turns
+from sprawl.base.runtime.cooperative import ITEMS_PER_ITERATION, cooperatively, finish
 from sprawl.base.wire.dispatch import Handler, Later, RequestContext, close_unstarted
 from sprawl.broker.partitions.partition import Partition
 from sprawl.broker.partitions.topic_traffic import TopicTraffic, TrafficByTopic
@@ -103,7 +103,7 @@ class Traffic:
     def updating(self) -> Generator[None, None, None]:
         """Like `update`, but yields after every few hundred partitions, so that the caller can pause."""
         for count, partition in enumerate(self._partitions(), 1):
-            if count % TURN == 0:
+            if count % ITEMS_PER_ITERATION == 0:
                 yield
             key = (partition.topic_id, partition.index)
             appends, records, size = partition.appends, partition.records_in, partition.bytes_in
@@ -276,7 +276,7 @@ class QuotaMetrics:
                 registry.table(name, told, ("user", "client_id"), read)
 
     async def measure(self) -> None:
-        uses = [each async for each in in_turns(self._quotas.uses(self._now()))]
+        uses = [each async for each in cooperatively(self._quotas.uses(self._now()))]
         self._fullest = nlargest(_MAXIMUM, uses, key=_fullness)
         self.throttled = {str(each): each.throttled_for for each in uses if each.throttled_for}
 

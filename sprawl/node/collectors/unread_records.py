@@ -25,7 +25,7 @@ from sprawl.base.contract.unread import (
     UnreadQuery,
     UnreadQuestion,
 )
-from sprawl.base.runtime.turns import in_turns
+from sprawl.base.runtime.cooperative import cooperatively
 from sprawl.base.wire.client import ClientError
 from sprawl.broker.groups.health.facts import NEAR_OFFSETS
 from sprawl.cluster.calls.node_calls import NodeCalls
@@ -91,7 +91,7 @@ class UnreadRecords:
         The `urgent` parts are those of groups with members. Abandoned groups must not keep them waiting.
         `keeps_others`: the answers about other parts will be needed again."""
         self._put_aside.update(self._answers)
-        self._answers = {part: self._put_aside.pop(part, _UnreadAnswer()) async for part in in_turns(ends)}
+        self._answers = {part: self._put_aside.pop(part, _UnreadAnswer()) async for part in cooperatively(ends)}
         if not keeps_others:
             self._put_aside.clear()
         while len(self._put_aside) > _MAX_PUT_ASIDE:
@@ -102,7 +102,7 @@ class UnreadRecords:
         await self._find_transactions()
         return {
             part: replace(answer.facts, keys=self._keys[part[:2]][1]) if part[:2] in self._keys else answer.facts
-            async for part, answer in in_turns(self._answers.items())
+            async for part, answer in cooperatively(self._answers.items())
             if answer.facts is not None
         }
 
@@ -151,7 +151,7 @@ class UnreadRecords:
         """Asks all nodes for the transactions that groups stand before, because any node may coordinate them."""
         waiting = [
             (answer, answer.facts)
-            async for part, answer in in_turns(self._answers.items())
+            async for part, answer in cooperatively(self._answers.items())
             if answer.facts
             and answer.facts.open_producer is not None
             and answer.facts.stable - part.offset <= NEAR_OFFSETS

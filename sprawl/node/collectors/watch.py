@@ -25,8 +25,8 @@ from sprawl.base.reporting.disk_filling import DiskFilling
 from sprawl.base.reporting.metrics import Registry
 from sprawl.base.reporting.node_load import LoopUse
 from sprawl.base.runtime import Runtime
+from sprawl.base.runtime.cooperative import finish_cooperatively
 from sprawl.base.runtime.tasks import cancel_all, restarting
-from sprawl.base.runtime.turns import finish_in_turns
 from sprawl.base.wire.dispatch import Handler
 from sprawl.broker.groups.health.facts import PartitionLag
 from sprawl.cluster.gossip.members import GossipMember, State
@@ -223,7 +223,7 @@ class Watch:
         """Takes all measurements once, evaluates the alerts and reports their changes."""
         self.services.monitoring.history.load = self.load.measure()
         self.services.used_capacity.fullness = self.load.latest.full
-        await finish_in_turns(self.traffic.updating())
+        await finish_cooperatively(self.traffic.updating())
         self.traffic.forget_deleted(self.services.image())
         self.services.monitoring.history.record_traffic(
             self._runtime.clock.wall_ms(),
@@ -232,7 +232,7 @@ class Watch:
         await self._measure_groups()
         await self.transactions.measure()
         await self.quotas.measure()
-        self.ailments = await finish_in_turns(self.partitions.counting_ailments())
+        self.ailments = await finish_cooperatively(self.partitions.counting_ailments())
         clock = self._runtime.clock
         self.harm = self.services.listeners.harm.poll(clock.monotonic(), clock.wall_ms() / 1000)
         if self.filling.is_due(clock.monotonic()):

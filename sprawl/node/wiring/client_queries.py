@@ -13,7 +13,7 @@ from sprawl.base.contract.client_facts import ClientFactsQuery, ClientName, Fetc
 from sprawl.base.reporting.history import NodeHistory
 from sprawl.base.reporting.node_load import is_overloaded
 from sprawl.base.runtime import Clock
-from sprawl.base.runtime.turns import in_turns
+from sprawl.base.runtime.cooperative import cooperatively
 from sprawl.base.security.access import CLUSTER, Operation, Requester, check_access
 from sprawl.broker.partitions.fetch_sessions import FetchSession
 from sprawl.node.wiring.metadata_feature import MetadataFeature
@@ -43,7 +43,7 @@ class ClientQueries:
         load = self._history.load
         return NodeClientFacts(
             self._metadata.client_counters.facts(),
-            [position async for position in in_turns(islice(positions, _MAX_POSITIONS))],
+            [position async for position in cooperatively(islice(positions, _MAX_POSITIONS))],
             load is not None and is_overloaded(load),
         )
 

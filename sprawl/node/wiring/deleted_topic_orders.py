@@ -33,7 +33,7 @@ from sprawl.base.contract.deleted_topics import (
 )
 from sprawl.base.contract.topics import OneTopic
 from sprawl.base.runtime import Runtime
-from sprawl.base.runtime.turns import in_turns
+from sprawl.base.runtime.cooperative import cooperatively
 from sprawl.base.security.access import CLUSTER, Authorizer, Operation, Requester, check_access, may_see_topic, topic
 from sprawl.base.security.name_protection import NameProtection, ProtectionLoss, explain_losses
 from sprawl.base.wire.client import ClientError
@@ -103,13 +103,13 @@ class DeletedTopicOrders:
     async def describe(self, requester: Requester, _: NoQuery) -> KeptTopics:
         """Returns the deleted topics that the requester may see, the newest first, and the silent nodes."""
         image = self._quorum.image
-        visible = [deleted async for deleted in in_turns(deleted_topics(image)) if self._sees(requester, deleted)]
+        visible = [deleted async for deleted in cooperatively(deleted_topics(image)) if self._sees(requester, deleted)]
         if not visible:
             return KeptTopics([], [])
         logs = await self._ask_nodes(image, None)
         rows = [
             self._row(image, deleted, _holdings(logs, deleted.id))
-            async for deleted in in_turns(reversed(visible), _DESCRIBED_AT_ONCE)
+            async for deleted in cooperatively(reversed(visible), _DESCRIBED_AT_ONCE)
         ]
         return KeptTopics(rows, sorted(image.brokers.keys() - logs.keys()))
 
@@ -239,7 +239,7 @@ class DeletedTopicOrders:
         """Raises `ApiError`."""
         matches = [
             deleted
-            async for deleted in in_turns(deleted_topics(self._quorum.image))
+            async for deleted in cooperatively(deleted_topics(self._quorum.image))
             if name_or_id in (deleted.name, str(deleted.id)) and self._sees(requester, deleted)
         ]
         if not matches:
@@ -297,9 +297,9 @@ class DeletedTopicOrders:
         )
         if all_map_entries(image) is self._idle_entries and oldest_ms < self._earliest_ms:
             return
-        all_deleted = [deleted async for deleted in in_turns(deleted_topics(image))]
+        all_deleted = [deleted async for deleted in cooperatively(deleted_topics(image))]
         self._earliest_ms = min((deleted.deleted_ms for deleted in all_deleted), default=0)
-        async for number, deleted in in_turns(enumerate(all_deleted)):
+        async for number, deleted in cooperatively(enumerate(all_deleted)):
             if find_deleted(self._quorum.proposed, deleted.id) != deleted or deleted.returning in self._attempts:
                 continue
             if deleted.returning:

@@ -14,7 +14,7 @@ from sprawl.base.contract.deleted_topics import (
     KeptLog,
     KeptLogsQuery,
 )
-from sprawl.base.runtime.turns import in_turns
+from sprawl.base.runtime.cooperative import cooperatively
 from sprawl.base.security.access import Requester
 from sprawl.broker.partitions.deleted_logs import DeletedLogs
 from sprawl.node.feature import NodeFeature, NodeParts
@@ -59,7 +59,7 @@ class DeletedTopicsFeature(NodeFeature):
         logs = self._node.logs
         if query.topic_id is not None:
             return await logs.confirm_kept(query.topic_id)
-        return [kept async for kept_id in in_turns(logs.kept_topics()) for kept in logs.kept(kept_id).values()]
+        return [kept async for kept_id in cooperatively(logs.kept_topics()) for kept in logs.kept(kept_id).values()]
 
     def tasks(self) -> Mapping[str, Coroutine[Any, Any, None]]:
         return {"logs of deleted topics": self._deleted_logs.run(), "deleted topics": self.orders.run()}

@@ -10,7 +10,7 @@ from sprawl.base.contract.fields import with_fields
 from sprawl.base.contract.groups import MEMBER_CHANGES, OneGroup
 from sprawl.base.contract.verdicts import VERDICTS, GroupMemberChange, Verdict, VerdictKind, VerdictQuery
 from sprawl.base.reporting.alerts import AlertState
-from sprawl.base.runtime.turns import in_turns
+from sprawl.base.runtime.cooperative import cooperatively
 from sprawl.base.security.access import (
     CLUSTER,
     Operation,
@@ -56,7 +56,9 @@ class DiagnosisFeature(NodeFeature):
 
         visible = []
         has_old_rights = self._old_rights.apply_to(requester)
-        async for verdict in in_turns(verdict for verdict in self.verdicts if query.group in (None, verdict.group)):
+        async for verdict in cooperatively(
+            verdict for verdict in self.verdicts if query.group in (None, verdict.group)
+        ):
             if not may(Operation.DESCRIBE, group(verdict.group)) or not may(Operation.DESCRIBE, topic(verdict.topic)):
                 continue
             if verdict.key is not None and (has_old_rights or not may(Operation.READ, topic(verdict.topic))):

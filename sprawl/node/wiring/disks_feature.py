@@ -21,7 +21,7 @@ from typing import Any, Final
 from sprawl.base.contract.calls import NoQuery
 from sprawl.base.contract.loads import DISK, DiskFigures
 from sprawl.base.reporting.slow_disk import SlowDisk
-from sprawl.base.runtime.turns import in_turns
+from sprawl.base.runtime.cooperative import cooperatively
 from sprawl.base.security.access import CLUSTER, Operation, Requester, check_access
 from sprawl.cluster.controller.slow_disks import mark_slow, marked_slow, may_step_aside, stepped_aside
 from sprawl.cluster.gossip.sync_times import DiskComparison, SyncGauge
@@ -97,7 +97,7 @@ class DisksFeature(NodeFeature):
         return DiskFigures(
             path=files.absolute(logs.directory),
             used_bytes=used,
-            log_bytes=sum([replica.size_bytes async for replica in in_turns(logs.logs)]),
+            log_bytes=sum([replica.size_bytes async for replica in cooperatively(logs.logs)]),
             free_bytes=free,
             fills=fills,
             days_until_full=days if fills else None,

@@ -13,7 +13,7 @@ from typing import Final
 
 from sprawl.base.contract.calls import NoQuery
 from sprawl.base.contract.transactions import UNFINISHED_PRODUCERS
-from sprawl.base.runtime.turns import in_turns
+from sprawl.base.runtime.cooperative import cooperatively
 from sprawl.base.wire.client import ClientError
 from sprawl.broker.partitions.manager import PartitionManager
 from sprawl.broker.partitions.partition import Partition
@@ -49,7 +49,7 @@ class FormerTransactions:
         """Leaves out mirrors, because their producers belong to another cluster."""
         former = [
             (partition, producer_id)
-            async for partition in in_turns(list(self._partitions))
+            async for partition in cooperatively(list(self._partitions))
             for producer_id in tuple(partition.log.producers.unstable.open)
             if producer_id < first_valid and partition.leading and not partition.config.sprawl_link
         ]

@@ -22,8 +22,8 @@ from sprawl.base.contract.pauses import (
     PauseStatus,
     ResumeQuery,
 )
+from sprawl.base.runtime.cooperative import cooperatively
 from sprawl.base.runtime.durations import duration_text
-from sprawl.base.runtime.turns import in_turns
 from sprawl.base.security.access import Operation, Requester, check_access, group, may_see_topic, topic
 from sprawl.broker.coordinators.led_partitions import LedPartitions
 from sprawl.broker.events.event_log import OFFSETS_MOVED
@@ -117,7 +117,7 @@ class GroupPauseCalls:
         self._check(requester, query, Operation.ALTER_CONFIGS, Operation.READ)
         offsets = {
             TopicNamePartition(row.topic, row.partition): self._commit_of(requester, row)
-            async for row in in_turns(query.offsets)
+            async for row in cooperatively(query.offsets)
         }
         shard = self._groups.shard_of(query.group)
         if isinstance(shard.groups.get(query.group), ShareGroup):

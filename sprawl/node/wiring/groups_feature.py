@@ -18,7 +18,7 @@ from sprawl.base.contract.groups import (
     Rebalance,
     RebalanceQuery,
 )
-from sprawl.base.runtime.turns import in_turns
+from sprawl.base.runtime.cooperative import cooperatively
 from sprawl.base.security.access import Operation, Requester, check_access, group, may_see_topic
 from sprawl.broker.coordinators.topic import CoordinatorKind
 from sprawl.broker.groups.coordinator.retention_waits import RetentionWaits
@@ -104,7 +104,7 @@ class GroupsFeature(NodeFeature):
         offsets = await self.service.coordinator.offsets(query.group, stable=False)
         return [
             CommitTime(topic, partition, commit.committed_ms)
-            async for topic in in_turns(offsets.topics())
+            async for topic in cooperatively(offsets.topics())
             if may_see_topic(self._metadata.authorizer, requester, topic)
             for partition in offsets.partitions(topic)
             if (commit := offsets.get(topic, partition)) is not None

@@ -18,7 +18,7 @@ from sprawl.base.client.topic_client import EARLIEST, LATEST, TopicClient, check
 from sprawl.base.config.share_groups import KEY_ORDER
 from sprawl.base.contract.deliveries import WAITING_COUNT
 from sprawl.base.contract.topics import OneTopic
-from sprawl.base.runtime.turns import InThread
+from sprawl.base.runtime.cooperative import InThread
 from sprawl.base.wire.client import ClientError
 from sprawl.broker.internal_topics.common_topic import NodeChannel, TopicDependencies
 from sprawl.broker.reading.batches import StoredBatches

@@ -18,7 +18,7 @@ from collections.abc import Coroutine, Mapping
 from typing import Any, Final
 
 from sprawl.base.contract.nodes import HANDOVER, PROBE, UNREACHABLE_BROKERS, PaddedProbe, UnreachableBrokers
-from sprawl.base.runtime.turns import in_turns
+from sprawl.base.runtime.cooperative import cooperatively
 from sprawl.base.security.access import Requester
 from sprawl.base.wire.client import ClientError
 from sprawl.cluster.controller import lifecycle
@@ -73,7 +73,7 @@ class NetworkFeature(NodeFeature):
         steps_without_lease = 0
         while True:
             await sleep(_STEP_SECONDS)
-            steps_without_lease = 0 if self._records.lifecycle.surely_active else steps_without_lease + 1
+            steps_without_lease = 0 if self._records.lifecycle.has_session_lease else steps_without_lease + 1
             has_lost_lease = steps_without_lease * _STEP_SECONDS >= DOUBT_SECONDS
             if has_lost_lease or isolation.is_isolated:
                 await self._doubt_leaderships(has_lost_lease=has_lost_lease)
@@ -83,7 +83,7 @@ class NetworkFeature(NodeFeature):
         isolation, since = self._isolation, self._node.runtime.clock.monotonic() - DOUBT_SECONDS
         doubted: set[TopicIdPartition] = set()
         serves_some = not has_lost_lease
-        async for partition in in_turns(self._records.partitions):
+        async for partition in cooperatively(self._records.partitions):
             replica = partition.replica
             in_doubt = has_lost_lease and replica.is_deserted(since)
             if in_doubt != replica.in_doubt:

@@ -30,7 +30,7 @@ from sprawl.base.contract.pauses import (
     ResettingClient,
     StartOffset,
 )
-from sprawl.base.runtime.turns import in_turns
+from sprawl.base.runtime.cooperative import cooperatively
 from sprawl.base.security.access import CLUSTER, Operation, Requester, check_access
 from sprawl.base.wire.client import ClientError
 from sprawl.broker.coordinators.led_partitions import LedPartitions
@@ -86,7 +86,7 @@ class PauseStarts:
         """Saves the current log ends where the members' own starts are unknown. Raises `ApiError`."""
         starts = self._groups.shard_of(group_id).pauses.starts(group_id)
         partitions = await self._by_topic_id(uncommitted)
-        unknown = {key: at async for key, at in in_turns(partitions.items()) if not starts.has_member_start(at)}
+        unknown = {key: at async for key, at in cooperatively(partitions.items()) if not starts.has_member_start(at)}
         await self._save_log_ends(group_id, unknown)
 
     async def before_reset(self, group_id: str, client: ResettingClient, uncommitted: Sequence[PartitionKey]) -> None:
@@ -102,7 +102,7 @@ class PauseStarts:
             log.info("group %s: start offsets not saved, so a pause will use its own log ends: %r", group_id, problem)
         await pauses.hold_starts(group_id, partitions.values())
         starts = pauses.starts(group_id)
-        held = [start async for at in in_turns(partitions.values()) if (start := starts.held(at)) is not None]
+        held = [start async for at in cooperatively(partitions.values()) if (start := starts.held(at)) is not None]
         if not held:
             return
         if advice := upgrade_advice(self._node.image(), Capability.START_OFFSETS):
@@ -121,14 +121,14 @@ class PauseStarts:
         topics = self._node.image().topics
         return {
             (name, index): (topics[name].id, index)
-            async for name, index in in_turns(keys)
+            async for name, index in cooperatively(keys)
             if name in topics and 0 <= index < len(topics[name].partitions)
         }
 
     async def _save_log_ends(self, group_id: str, partitions: Mapping[PartitionKey, TopicIdPartition]) -> None:
         """Saves last stable offsets, at which `read_committed` consumers start. Raises `ApiError`."""
         starts = self._groups.shard_of(group_id).pauses.starts(group_id)
-        keys = [key async for key, partition in in_turns(partitions.items()) if starts.needs_log_end(partition)]
+        keys = [key async for key, partition in cooperatively(partitions.items()) if starts.needs_log_end(partition)]
         if keys and (ends := await self._lag.stable_ends(keys)):
             self._groups.shard_of(group_id).save_member_starts(group_id, {partitions[key]: ends[key] for key in ends})
 
@@ -178,7 +178,7 @@ class PauseStarts:
             await sleep(_CLEANUP_SECONDS)
             self._forget_removed()
             remaining: dict[UUID, list[StartOffset]] = {}
-            async for key, limit in in_turns(self._metadata.latest_limits.notes().items(), 1):
+            async for key, limit in cooperatively(self._metadata.latest_limits.notes().items(), 1):
                 if (starts := self._needed_starts(limit)) != limit.starts:
                     self._published.pop(key, None)
                     remaining[key] = starts

@@ -9,7 +9,7 @@ from typing import Final
 
 from sprawl.base.contract.calls import NoQuery
 from sprawl.base.contract.quotas import QUOTA_USE, NodeQuotaUse
-from sprawl.base.runtime.turns import in_turns
+from sprawl.base.runtime.cooperative import cooperatively
 from sprawl.base.security.access import CLUSTER, Operation, Requester, check_access
 from sprawl.broker.handlers.api import ApiHandlers
 from sprawl.broker.handlers.quotas import QuotaHandlers
@@ -43,7 +43,7 @@ class QuotasFeature(NodeFeature):
     async def _uses(self, requester: Requester, _: NoQuery) -> list[NodeQuotaUse]:
         """Returns the fullest quotas, throttled clients first. Raises `ApiError`."""
         check_access(self._metadata.authorizer, requester, Operation.DESCRIBE_CONFIGS, CLUSTER)
-        uses = [use async for use in in_turns(self.client_quotas.uses(self._node.runtime.clock.monotonic()))]
+        uses = [use async for use in cooperatively(self.client_quotas.uses(self._node.runtime.clock.monotonic()))]
         return [
             NodeQuotaUse(
                 node=self._node.identity.node_id,

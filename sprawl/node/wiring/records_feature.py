@@ -128,7 +128,7 @@ class RecordsFeature(NodeFeature):
             fetchers=ReplicaFetchers(node_id, new_fetcher),
             isr_due=lambda replica: self._isr_keeper.due(replica),
             damaged=lambda: self._repair.due(),
-            surely_leading=lambda: self.lifecycle.surely_active,
+            holds_lease=lambda: self.lifecycle.has_session_lease,
             diskless=lambda: None if tiering is None else tiering.diskless,
             config_from=lambda own: own.in_force(node.present()),
         )

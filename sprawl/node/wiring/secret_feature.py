@@ -13,8 +13,8 @@ from sprawl.base.config.definitions import ConfigError
 from sprawl.base.config.identity import secrets_in
 from sprawl.base.contract.calls import NoQuery
 from sprawl.base.contract.secret_rotation import NODE_SECRETS, SESSION_VOUCHERS, NodeSecrets, SecretRotation
+from sprawl.base.runtime.cooperative import cooperatively
 from sprawl.base.runtime.pauses import set_within
-from sprawl.base.runtime.turns import in_turns
 from sprawl.base.security.access import CLUSTER, Operation, Requester, check_access
 from sprawl.base.security.cluster_secrets import fingerprint
 from sprawl.base.security.peers import PeerSession
@@ -121,14 +121,14 @@ class SecretFeature(NodeFeature):
         """Returns True if all these nodes have vouched for their connections."""
         answers = await self._metadata.calls.ask(SESSION_VOUCHERS, NoQuery(), nodes=[other.node for other in others])
         vouchers = set(answers.rows())
-        async for session in in_turns(self._sessions()):
+        async for session in cooperatively(self._sessions()):
             session.renew(self._secrets.signing, vouchers)
         return not answers.silent
 
     async def _vouch(self, asker: Requester, _: NoQuery) -> list[str]:
         check_access(self._metadata.authorizer, asker, Operation.CLUSTER_ACTION, CLUSTER)
         shared = [session for session in self._sessions() if str(session.peer.node_id) == asker.principal.name]
-        return [session.voucher(self._secrets.signing) async for session in in_turns(shared)]
+        return [session.voucher(self._secrets.signing) async for session in cooperatively(shared)]
 
     def _sessions(self) -> list[PeerSession]:
         return [*self._node.peers.sessions(), *self._node.listeners.peer_sessions()]

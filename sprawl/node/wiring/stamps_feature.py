@@ -35,7 +35,7 @@ def stale_directory(evidence: str) -> str:
     )
 
 
-async def refuse_running_original(stamps: DirectoryStamps, peers: PeerConnections) -> None:
+async def reject_running_original(stamps: DirectoryStamps, peers: PeerConnections) -> None:
     """Looks for this directory's node at the address of its last run, because a fresh clone has all stamps.
 
     Call it before the listeners open. Raises `OSError`."""

@@ -15,7 +15,7 @@ from typing import Any, Final
 
 from sprawl.base.contract.calls import NoQuery
 from sprawl.base.contract.nodes import DEPART, GRANT_STOP, LEAVE_FILE, LOADING, DepartingBroker, StopAnswer, StopVerdict
-from sprawl.base.runtime.turns import finish_in_turns
+from sprawl.base.runtime.cooperative import finish_cooperatively
 from sprawl.base.security.access import CLUSTER, Operation, Requester, check_access
 from sprawl.base.wire.client import ClientError
 from sprawl.broker.internal_topics.replication import own_replicas
@@ -172,7 +172,7 @@ class StopsFeature(NodeFeature):
         return len(set(hosts_of(image).values())) > 1 and not brokers_without(image, Capability.STOP_GRANTS)
 
     def _is_current(self, census: ReplicaCensus) -> bool:
-        return self._id in census.hosts and self._lifecycle.surely_active
+        return self._id in census.hosts and self._lifecycle.has_session_lease
 
     def _judge(self, census: ReplicaCensus) -> StopJudge:
         quorum = self._node.quorum
@@ -187,7 +187,7 @@ class StopsFeature(NodeFeature):
                 config = self._node.config
                 wanted = partial(wanted_count, image, own_replicas=partial(own_replicas, config))
                 counting = ReplicaCensus(image).count(rules, wanted if config.sprawl_rebuild_partitions_max else None)
-                self._counted = await finish_in_turns(counting)
+                self._counted = await finish_cooperatively(counting)
             return self._counted
 
     # -- on the controller ------------------------------------------------------------------------------------------

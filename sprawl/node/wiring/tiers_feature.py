@@ -78,7 +78,7 @@ class TiersFeature(NodeFeature):
             lambda: KeyedLog(TIER_TOPIC, later.records.router, node.runtime.clock),
             lambda: later.groups.service.records(),
             metadata.events.observe,
-            lambda: later.records.lifecycle.surely_active,
+            lambda: later.records.lifecycle.has_session_lease,
             unwritten.begin,
             metadata.calls,
         )

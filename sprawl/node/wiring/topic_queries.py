@@ -8,7 +8,7 @@ from typing import Final
 from sprawl.base.contract.topic_activity import ActivityQuery, NodeActivity, RecentWriter, TierSums, TopicSums
 from sprawl.base.contract.topics import LocatedSegment, OneTopic, SegmentsQuery
 from sprawl.base.reporting.history import NodeHistory
-from sprawl.base.runtime.turns import in_turns
+from sprawl.base.runtime.cooperative import cooperatively
 from sprawl.base.security.access import Operation, Requester, Resource, ResourceType, check_access, group, topic
 from sprawl.broker.partitions.partition import Partition
 from sprawl.node.feature import NodeParts
@@ -41,7 +41,7 @@ class TopicQueries:
         scope = self._authorizer.scope(requester, Operation.DESCRIBE, ResourceType.TOPIC)
         by_topic: dict[str, TopicSums | None] = {}
         tiers: dict[str, TierSums] = {}
-        async for partition in in_turns(partitions):
+        async for partition in cooperatively(partitions):
             if not partition.leading:
                 continue
             if (name := partition.topic) not in by_topic:

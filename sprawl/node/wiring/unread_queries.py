@@ -26,7 +26,7 @@ from sprawl.base.contract.unread import (
     UnreadQuery,
     UnreadQuestion,
 )
-from sprawl.base.runtime.turns import in_turns
+from sprawl.base.runtime.cooperative import cooperatively
 from sprawl.base.security.access import CLUSTER, Authorizer, Operation, Requester, check_access
 from sprawl.broker.groups.health.countdown import retention_facts
 from sprawl.broker.partitions.partition import Partition
@@ -44,7 +44,7 @@ log: Final = logging.getLogger("sprawl.handlers.unread_queries")
 
 _READ_BYTES: Final = 16 * 1024
 _PAGE_SECONDS: Final = 0.5
-_QUESTIONS_PER_TURN: Final = 16
+_QUESTIONS_PER_ITERATION: Final = 16
 
 
 @dataclass(frozen=True, slots=True)
@@ -75,7 +75,9 @@ class UnreadQueries:
         check_access(self._authorizer, requester, Operation.CLUSTER_ACTION, CLUSTER)
         try:
             async with asyncio.timeout(UNREAD.seconds):  # this node's own questions have no other timeout
-                return [await self._facts(part) async for part in in_turns(query.questions, _QUESTIONS_PER_TURN)]
+                return [
+                    await self._facts(part) async for part in cooperatively(query.questions, _QUESTIONS_PER_ITERATION)
+                ]
         except TimeoutError:
             raise ApiError(ErrorCode.REQUEST_TIMED_OUT, "the records could not be read in time") from None
 
@@ -92,7 +94,7 @@ class UnreadQueries:
                 (now_ms - metadata.started_ms) / 1000,
                 metadata.timeout_ms / 1000,
             )
-            async for name, metadata in in_turns(coordinator.unfinished())
+            async for name, metadata in cooperatively(coordinator.unfinished())
             if metadata.producer_id in producers
         ]
 

@@ -12,7 +12,7 @@ from sprawl.admin.operations.access.users import alter_quota, delete_users, list
 from sprawl.base.contract.access import Acl, GrantedTopics, ListedUser, PasswordChange, PrincipalGrant
 from sprawl.base.contract.calls import NoQuery
 from sprawl.base.contract.quotas import QUOTA_USE, ListedQuota, NodeQuotaUse, QuotaAlteration
-from sprawl.base.runtime.turns import in_turns
+from sprawl.base.runtime.cooperative import cooperatively
 from sprawl.base.security.access import Operation, ResourceType, word
 from sprawl.base.security.acl import AclEntry, Pattern, Permission
 from sprawl.base.security.scram import MIN_ITERATIONS
@@ -28,7 +28,7 @@ class AclRoutes(HttpRoutes):
     async def list_acls(self, call: ApiCall) -> list[Acl]:
         """All ACLs."""
         acls = await entries(self._cluster.of(call.caller), [Rule(EVERYTHING)])
-        return [_acl(acl) async for acl in in_turns(acls)]
+        return [_acl(acl) async for acl in cooperatively(acls)]
 
     @route("POST", "/v1/acls", status=201, problems=(501,))
     async def create_acl(self, call: ApiCall, body: Acl) -> Acl:

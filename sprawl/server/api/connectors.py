@@ -16,7 +16,7 @@ from sprawl.admin.http.declarations import ApiCall, HttpRoutes, route
 from sprawl.admin.http.problems import Problem
 from sprawl.base.contract.connectors import ConnectorAction, ConnectorStatus, ConnectorTask
 from sprawl.base.contract.fields import LongText
-from sprawl.base.runtime.turns import in_turns
+from sprawl.base.runtime.cooperative import cooperatively
 from sprawl.base.schemas.errors import RegistryError, SchemaError
 from sprawl.base.schemas.registry import RegistryUrl, ask_first
 from sprawl.base.schemas.settings import RegistrySettings, registry_settings
@@ -42,7 +42,7 @@ class ConnectorRoutes(HttpRoutes):
         """Connectors of the Kafka Connect cluster that `sprawl.connect.url` names."""
         self._cluster.require(call.caller, Operation.DESCRIBE)
         found = await self._ask("GET", "/connectors?expand=status&expand=info")
-        return [_connector(name, found[name]) async for name in in_turns(sorted(found), _TURN)]
+        return [_connector(name, found[name]) async for name in cooperatively(sorted(found), _TURN)]
 
     @route("POST", "/v1/connectors/{connector}", problems=(404, 501))
     async def control_connector(self, call: ApiCall, connector: str, body: ConnectorAction) -> None:

@@ -26,7 +26,7 @@ from sprawl.base.contract.diagnosis import Finding, Incident
 from sprawl.base.contract.events import ClusterEvent
 from sprawl.base.contract.fields import Spec
 from sprawl.base.contract.traffic_drops import TrafficDrop
-from sprawl.base.runtime.turns import in_turns
+from sprawl.base.runtime.cooperative import cooperatively
 from sprawl.base.security.access import CLUSTER, Operation, topic
 from sprawl.broker.quotas.long_requests import WorkKind
 from sprawl.cluster.controller.wanted_replicas import former_replicas_of
@@ -80,14 +80,14 @@ class DiagnosisRoutes(HttpRoutes):
                 partition.isr,
                 of.is_own,
             )
-            async for of, partition in in_turns((of, each) for of in topics for each in of.partitions)
+            async for of, partition in cooperatively((of, each) for of in topics for each in of.partitions)
         ]
 
     async def _settings(self, caller: Caller) -> dict[str, dict[str, str]]:
         """Returns what `topic_settings` would ask for, without a question about each topic."""
         services, settings = self._cluster.services, {}
         image, may = services.image(), services.metadata.authorizer.authorize
-        async for health in in_turns(await self._cluster.visible.all(caller)):
+        async for health in cooperatively(await self._cluster.visible.all(caller)):
             name = health.topic.name
             if may(caller, Operation.DESCRIBE_CONFIGS, topic(name), quiet=True):
                 config = services.settings.topic(image, name)

@@ -124,7 +124,7 @@ def misdirected_host(headers: Mapping[str, str], names: Collection[str] = ()) ->
     return name if direct and name not in LOOPBACK and name not in names else ""
 
 
-def refuse_misdirected_metrics(names: Collection[str], path: str, headers: Mapping[str, str]) -> HttpPage | None:
+def reject_misdirected_metrics(names: Collection[str], path: str, headers: Mapping[str, str]) -> HttpPage | None:
     """Guards the pages that name topics, groups, clients and nodes without a login."""
     if not path.endswith(("/metrics", "/metrics/targets")) or not (name := misdirected_host(headers, names)):
         return None

@@ -41,7 +41,7 @@ from sprawl.base.contract.groups import (
     SoughtOffset,
 )
 from sprawl.base.contract.verdicts import GroupMemberChange, Verdict
-from sprawl.base.runtime.turns import in_turns
+from sprawl.base.runtime.cooperative import cooperatively
 from sprawl.base.security.access import may_see_topic
 from sprawl.base.wire.client import ClientError
 from sprawl.broker.quotas.long_requests import WorkKind
@@ -57,7 +57,7 @@ class GroupRoutes(HttpRoutes):
         call.silent.update(silent)
         return [
             GroupSummary(group.group_id, group.group_state, group.group_type, group.protocol_type)
-            async for group in in_turns(await all_groups(self._cluster.of(call.caller), silent))
+            async for group in cooperatively(await all_groups(self._cluster.of(call.caller), silent))
         ]
 
     @route("GET", "/v1/verdicts", problems=(404,))
@@ -97,7 +97,7 @@ class GroupRoutes(HttpRoutes):
         seconds = {(name, index): round(age, 3) for name, index, age in ages}
         return [
             LagRow(*part, position.offset, position.end, position.lag, seconds.get(part), commits.get(part))
-            async for part, position in in_turns(progress.positions.items())
+            async for part, position in cooperatively(progress.positions.items())
         ]
 
     async def _if_told(self, question: NodeCall[OneGroup, list[Row]], call: ApiCall, group: str) -> list[Row]:
@@ -179,7 +179,7 @@ class GroupRoutes(HttpRoutes):
         await cluster.of(call.caller).coordinator(group)  # refuses before the first group
         saved = await cluster.ask_coordinator(BEFORE_SEEK, OneGroup(group), call.caller)
         rows = []
-        async for topic_id, partition, offset in in_turns(saved):
+        async for topic_id, partition, offset in cooperatively(saved):
             known = cluster.services.image().topics_by_id.get(topic_id)
             if known and may_see_topic(cluster.authorizer, call.caller, known.name):
                 rows.append(OffsetBeforeSeek(known.name, partition, None if offset < 0 else offset))

@@ -8,7 +8,7 @@ from collections.abc import Mapping
 from sprawl.admin.http.declarations import ApiCall, HttpRoutes, route
 from sprawl.base.contract.calls import NoQuery
 from sprawl.base.contract.gossip import GOSSIP_STATES, PartitionRanking, PeerStatus
-from sprawl.base.runtime.turns import in_turns
+from sprawl.base.runtime.cooperative import cooperatively
 from sprawl.base.security.access import Operation
 from sprawl.broker.healing.healing import dht_candidate
 from sprawl.cluster.controller.brokers import weight_of
@@ -28,7 +28,7 @@ class OverlayRoutes(HttpRoutes):
             call.silent.update((await cluster.silent()).intersection(states.silent))
         image, duties = cluster.services.image(), await cluster.visible.duties()
         factors: Counter[int] = Counter()
-        async for topic in in_turns(list(image.topics.values())):
+        async for topic in cooperatively(list(image.topics.values())):
             factors.update(len(partition.replicas) for partition in topic.partitions if partition.replicas)
         candidates = self._candidates(image)
         shares = dht.fair_shares(factors, candidates)
@@ -58,7 +58,7 @@ class OverlayRoutes(HttpRoutes):
         candidates = self._candidates(self._cluster.services.image())
         return [
             PartitionRanking(partition.index, dht.ranking(visible.id, partition.index, candidates))
-            async for partition in in_turns(visible.partitions)
+            async for partition in cooperatively(visible.partitions)
         ]
 
     def _candidates(self, image: MetadataImage) -> list[dht.Candidate]:

@@ -58,7 +58,7 @@ class QueueMember:
     async def join(self) -> None:
         """Returns at once if the member has joined before. Raises `ClusterRefusedError`."""
         if not self._has_joined:
-            await self._cluster.of(self.caller).patiently(self._join, only_reads=True)
+            await self._cluster.of(self.caller).with_retries(self._join, only_reads=True)
 
     async def _join(self) -> None:
         async with self._beating:

@@ -32,7 +32,7 @@ from sprawl.base.contract.queues import (
     UnavailablePartition,
 )
 from sprawl.base.contract.records import MAX_RECORDS, DecodedParts
-from sprawl.base.runtime.turns import in_turns
+from sprawl.base.runtime.cooperative import cooperatively
 from sprawl.base.security.access import Operation, check_access, group, topic
 from sprawl.broker.quotas.long_requests import WorkKind
 from sprawl.broker.quotas.request_throttle import MAX_REQUEST_TIME, TimedWork
@@ -194,7 +194,7 @@ class QueueRoutes(HttpRoutes):
         check_access(self._cluster.authorizer, call.caller, Operation.READ, group(group_id))
         types = _types_of(lists)
         signer = ReceiptSigner(self._cluster.services.secrets, group_id)
-        receipts = {signed: signer.read(signed) async for signed in in_turns(types)}
+        receipts = {signed: signer.read(signed) async for signed in cooperatively(types)}
         valid = {receipt: types[signed] for signed, receipt in receipts.items() if receipt is not None}
         refusals = await self._leaders.acknowledge(call.caller, group_id, valid)
         problems = {

@@ -17,9 +17,9 @@ from sprawl.admin.http.declarations import SILENT_BROKERS, ApiCall, Caller, Enco
 from sprawl.admin.http.json_types import read_json, read_parameter
 from sprawl.admin.http.problems import Problem, problem_of, problem_of_refusal
 from sprawl.admin.operations.errors import ClusterRefusedError
-from sprawl.admin.operations.retries import patiently, refusal_of
+from sprawl.admin.operations.retries import refusal_of, with_retries
 from sprawl.base.reporting.http import HttpPage, HttpRequest
-from sprawl.base.runtime.turns import TURN, InThread, in_turns, without_thread
+from sprawl.base.runtime.cooperative import ITEMS_PER_ITERATION, InThread, cooperatively, without_thread
 from sprawl.base.schemas.exact_json import exact_number
 from sprawl.base.security.access import ANONYMOUS, Principal
 from sprawl.base.wire.client import ClientError
@@ -36,7 +36,7 @@ _DOTS: Final = {"%2E": ".", "%2E%2E": ".."}
 """Names that clients encode twice, because browsers take them for steps in the path."""
 _LOGIN_SECONDS: Final = 2.0
 """A later answer, as of a long poll, checks the login again, because the user may have been deleted."""
-_PATIENCE: Final = 5.0
+_WAIT_LIMIT_SECONDS: Final = 5.0
 """Seconds for which a read is repeated while it fails for a reason that passes by itself."""
 _AT_ONCE_BYTES: Final = 16 * 1024
 """A thread reads larger bodies: 2 MiB take 0.2 s."""
@@ -146,7 +146,9 @@ class ApiService:
             if operation.types.body is not None:
                 arguments["body"] = body
             if request.method in SAFE:  # a coordinator or leader may be about to answer
-                answer = await patiently(lambda: operation.do(call, **arguments), _PATIENCE, only_reads=True)
+                answer = await with_retries(
+                    lambda: operation.do(call, **arguments), _WAIT_LIMIT_SECONDS, only_reads=True
+                )
             else:
                 answer = await operation.do(call, **arguments)
         if not is_open and answer is not None and loop.time() - began > _LOGIN_SECONDS:
@@ -255,7 +257,10 @@ async def _page(status: int, answer: Any, headers: tuple[tuple[str, str], ...] =
     if isinstance(answer, EncodedAnswer):
         return HttpPage(status, _JSON, answer.json, headers)
     if isinstance(answer, list):
-        parts = [json_text(answer[at : at + TURN])[1:-1] async for at in in_turns(range(0, len(answer), TURN), 1)]
+        parts = [
+            json_text(answer[at : at + ITEMS_PER_ITERATION])[1:-1]
+            async for at in cooperatively(range(0, len(answer), ITEMS_PER_ITERATION), 1)
+        ]
         text = f"[{', '.join(parts)}]"
     else:
         text = json_text(answer)

@@ -25,7 +25,7 @@ from sprawl.base.contract.topic_activity import (
     TopicSums,
 )
 from sprawl.base.contract.topics import ActiveTopic, OneTopic
-from sprawl.base.runtime.turns import in_turns
+from sprawl.base.runtime.cooperative import cooperatively
 from sprawl.broker.quotas.long_requests import WorkKind
 from sprawl.server.api.topics import Only, Search, add_traits, summary_of
 
@@ -112,7 +112,7 @@ class TopicActivityRoutes(HttpRoutes):
         if sort in _IN_IMAGE:
             known = await self._collect(call.caller, [shown_health.topic.name for shown_health in shown])
         call.silent.update(known.silent)
-        return [self._row(call.caller, health, known) async for health in in_turns(shown)]
+        return [self._row(call.caller, health, known) async for health in cooperatively(shown)]
 
     def _row(self, caller: Caller, health: TopicHealth, known: TopicActivity) -> ActiveTopic:
         row = ActiveTopic(**structs.asdict(summary_of(health)), groups=list(known.groups.get(health.topic.name, ())))
@@ -145,7 +145,7 @@ class TopicActivityRoutes(HttpRoutes):
         tiers: defaultdict[str, TierSums] = defaultdict(_no_tiers)
         groups: defaultdict[str, list[str]] = defaultdict(list)
         for answer in answers.by_node.values():
-            async for part in in_turns(answer.topics):
+            async for part in cooperatively(answer.topics):
                 total = sums.setdefault(part.name, TopicSums(part.name))
                 total.bytes += part.bytes
                 total.records += part.records

@@ -37,7 +37,7 @@ from sprawl.base.contract.topics import (
     TopicSelection,
     TopicSummary,
 )
-from sprawl.base.runtime.turns import in_turns
+from sprawl.base.runtime.cooperative import cooperatively
 from sprawl.base.schemas.schema_fields import messages_of
 from sprawl.base.schemas.topic_subjects import TopicPart
 from sprawl.broker.quotas.long_requests import WorkKind
@@ -148,7 +148,7 @@ class TopicRoutes(HttpRoutes):
         placed = await _placed(self._cluster.visible.one(call.caller, topic).topic, first, first + limit)
         is_diskless = topic_settings(self._cluster.services.image(), topic).is_diskless
         rows = await describe_partitions(self._cluster.of(call.caller), placed, is_diskless=is_diskless)
-        return [_partition_details(row) async for row in in_turns(rows)]
+        return [_partition_details(row) async for row in cooperatively(rows)]
 
     @route("POST", "/v1/topics/{topic}/partitions", problems=(404, 422))
     async def add_partitions(self, call: ApiCall, topic: str, body: PartitionCount) -> TopicDetails:
@@ -190,7 +190,7 @@ async def _placed(topic: TopicImage, first: int = 0, end: int | None = None) -> 
     """Reads the layout from this node's image, which is cheaper than the requests of `layout`."""
     return [
         Placed(topic.name, topic.id, part.index, part.leader, part.leader_epoch, part.replicas, part.isr, topic.is_own)
-        async for part in in_turns(topic.partitions[first:end])
+        async for part in cooperatively(topic.partitions[first:end])
     ]
 
 

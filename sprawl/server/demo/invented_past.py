@@ -15,7 +15,7 @@ from typing import Final
 from sprawl.admin.operations.layout import Placed
 from sprawl.admin.operations.offsets import Partition
 from sprawl.intelligence.load.diary import file_name
-from sprawl.intelligence.load.meter import Carried, Span
+from sprawl.intelligence.load.meter import PartitionTraffic, Span
 from sprawl.intelligence.load.report import HOUR, MINUTE_MS, pack
 from sprawl.server.demo.shop import BATCHES_A_SECOND, RECORD_BYTES, SALE_RECORDS, USUAL_RECORDS, big_customer_records
 from sprawl_protocol.compression import Codec
@@ -55,7 +55,7 @@ def reports_of(
             extra = big_customer_records(minute - now + 1) if (partition.topic, partition.partition) == growing else 0
             size = batches * (extra + (SALE_RECORDS if is_sale else USUAL_RECORDS)) * RECORD_BYTES * _FRAMING
             size = round(size * wave * random.gauss(1, _NOISE))
-            carried[partition.topic_id, partition.partition] = Carried(
+            carried[partition.topic_id, partition.partition] = PartitionTraffic(
                 size, followers * size, batches, followers * batches
             )
         report = pack(node, minute, Span(60, None, carried))

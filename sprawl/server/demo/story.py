@@ -63,7 +63,7 @@ _SALE_BYTES: Final = 0.8 * FIRST_NODES * BATCHES_A_SECOND * SALE_RECORDS * RECOR
 _STEP_MINUTES: Final = 5
 _LEAD_MINUTES: Final = 4
 """Minutes from the last whole minute to the earliest sale: one until the first reports, three to learn and to move."""
-_PATIENCE: Final = 420.0
+_WAIT_LIMIT_SECONDS: Final = 420.0
 _WIDTH: Final = 110
 
 
@@ -90,7 +90,9 @@ class Narrator:
     def show(self, lines: Sequence[str]) -> None:
         self._write("\n".join(f"         {line}" for line in lines))
 
-    async def until(self, what: str, check: Callable[[], Awaitable[T | None]], seconds: float = _PATIENCE) -> T:
+    async def until(
+        self, what: str, check: Callable[[], Awaitable[T | None]], seconds: float = _WAIT_LIMIT_SECONDS
+    ) -> T:
         """Calls `check` once a second until its result is truthy. Raises `DemoError`."""
         deadline, last_error = self._clock() + seconds, ""
         while not (failure := self._nodes.failure()):

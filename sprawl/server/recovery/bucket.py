@@ -16,7 +16,7 @@ from uuid import UUID
 from sprawl.base.contract.buckets import Region
 from sprawl.base.contract.diagnosis import some_names
 from sprawl.base.objects.errors import ForeignBucket, NotFound
-from sprawl.base.objects.marker import Marker, read_marker, refuse_other_cluster
+from sprawl.base.objects.marker import Marker, read_marker, reject_other_cluster
 from sprawl.base.objects.store import ObjectStore
 from sprawl.base.runtime import Runtime
 from sprawl.broker.tiers.backup.backup import (
@@ -73,7 +73,7 @@ class SurvivingBucket:
     async def read(cls, store: ObjectStore, image: MetadataImage) -> SurvivingBucket:
         """Raises `StoreError`, `BadBackup`."""
         cluster_id, binding = image.cluster_id, bucket_binding(image, Region.FIRST)
-        await refuse_other_cluster(store, cluster_id)
+        await reject_other_cluster(store, cluster_id)
         marker = await read_marker(store) or Marker(cluster_id, 0)
         if binding is not None and marker.bucket_id not in ("", binding.id):
             raise ForeignBucket(f"{store.url} is bucket {marker.bucket_id}, but the survivors' bucket is {binding.id}")

@@ -24,7 +24,7 @@ from uuid import UUID
 from sprawl.base.config.log_settings import CleanerConfig
 from sprawl.base.config.topics import TopicConfig
 from sprawl.base.runtime import Buffer, Runtime
-from sprawl.base.runtime.turns import in_turns
+from sprawl.base.runtime.cooperative import cooperatively
 from sprawl.storage.cleanup.compaction import BYTES_PER_KEY, Compactor, KeyMap, Rules
 from sprawl.storage.cleanup.log_retention import WAITS_FOR_TABLE_MS, awaited_from
 from sprawl.storage.cleanup.walking import Pace, batches
@@ -223,7 +223,9 @@ class Cleaner:
     async def _filthiest(self) -> Due | None:
         self._waiting = {log: waiting for log, waiting in self._waiting.items() if not log.closed}
         self._failures = {log: count for log, count in self._failures.items() if not log.closed}
-        found = [one async for log in in_turns(self._logs()) if not log.closed and (one := self._due(log)) is not None]
+        found = [
+            one async for log in cooperatively(self._logs()) if not log.closed and (one := self._due(log)) is not None
+        ]
         return max(found, key=lambda one: (one.overdue, one.ratio), default=None)
 
     def _due(self, log: Log) -> Due | None:

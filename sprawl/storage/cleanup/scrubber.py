@@ -15,7 +15,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from sprawl.base.runtime import Clock
-from sprawl.base.runtime.turns import in_turns
+from sprawl.base.runtime.cooperative import cooperatively
 from sprawl.storage.cleanup.walking import Pace, batches
 from sprawl.storage.log.log import Log
 from sprawl.storage.log.reading import CutError
@@ -51,7 +51,7 @@ class Scrubber:
             await asyncio.Event().wait()
         while True:
             await sleep(min(_POLL_SECONDS, interval_ms / 1000))
-            async for log in in_turns(self._logs(), _AT_ONCE):
+            async for log in cooperatively(self._logs(), _AT_ONCE):
                 if self._clock.wall_ms() - log.index.scrubbed_ms() >= interval_ms:
                     await self.scrub(log)
 

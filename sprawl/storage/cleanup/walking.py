@@ -12,7 +12,7 @@ from functools import partial
 from typing import Final
 
 from sprawl.base.runtime import Buffer
-from sprawl.base.runtime.turns import InThread
+from sprawl.base.runtime.cooperative import InThread
 from sprawl.storage.files.large_batches import cost_of
 from sprawl.storage.files.segment import Segment, size_at
 from sprawl.storage.log.log import Log

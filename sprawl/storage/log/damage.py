@@ -75,19 +75,19 @@ class LogDamage:
             self.update_markers()  # a reader has found more meanwhile
         else:
             log_.warning("%s: damaged segment replaced; accepting records again", log)
-            self._mark_sound()
+            self._mark_intact()
 
     def truncated(self, end_offset: int) -> None:
         log = self._log
         if log.damaged is not None and end_offset <= log.damaged_from:
             log_.warning("%s: damaged part truncated; accepting records again from offset %d on", log, end_offset)
-            self._mark_sound()
+            self._mark_intact()
 
     def emptied(self, end_offset: int) -> None:
         if self._log.damaged is not None:
             self._log.damaged_from = max(self._log.damaged_from, end_offset)
 
-    def _mark_sound(self) -> None:
+    def _mark_intact(self) -> None:
         log = self._log
         log.damaged = None
         log.damaged_from = -1

@@ -152,11 +152,11 @@ class LogFlusher:
         end = self._tail.logged_offset
         self.write_logged()
         while self._sync.stable_offset < min(end, self._tail.logged_offset):
-            self.log.refuse_if_beyond_use()
+            self.log.reject_if_beyond_use()
             if self._tail.written_offset < min(end, self._tail.logged_offset):
                 raise ApiError(ErrorCode.KAFKA_STORAGE_ERROR, f"{self.log}: {DISK_FULL}")
             await self._sync.until_synced()
-        self.log.refuse_if_beyond_use()
+        self.log.reject_if_beyond_use()
 
     # -- to the segments --------------------------------------------------------------------------------------
 
@@ -263,11 +263,11 @@ class LogFlusher:
         If the disk was full, the latest records may have been rolled back.
         """
         self.write_pending()
-        self._refuse_if_unwritten()
+        self._reject_if_unwritten()
         await self._sync.until_synced()
-        self._refuse_if_unwritten()
+        self._reject_if_unwritten()
 
-    def _refuse_if_unwritten(self) -> None:
+    def _reject_if_unwritten(self) -> None:
         log = self.log
         if log.closed:
             raise ApiError(ErrorCode.KAFKA_STORAGE_ERROR, f"{log} was closed meanwhile")

@@ -305,7 +305,7 @@ class Log:
         error is raised if the log has records of a newer epoch, because either they are corrupt or this leader has been
         replaced.
         """
-        self.refuse_if_unfit()
+        self.reject_if_unfit()
         offset = self.log_end_offset
         if leader_epoch != (latest := self.epochs.latest):
             if leader_epoch < latest:
@@ -335,7 +335,7 @@ class Log:
         Raises `ValueError` if the batches do not fit, `ProtocolError` for an unreadable transaction marker, and
         `ApiError` like `append_batch`. The log is then unchanged.
         """
-        self.refuse_if_unfit()
+        self.reject_if_unfit()
         due, epoch = self.log_end_offset, self.last_epoch
         gap = after_gap
         for pos, header in batches:
@@ -458,10 +458,10 @@ class Log:
         """Returns True if the log has not failed, is not damaged, and is not being truncated."""
         return self.failed is None and self.damaged is None and self.truncation.running is None
 
-    def refuse_if_unfit(self) -> None:
+    def reject_if_unfit(self) -> None:
         """Raises `ApiError` if nothing can be appended now."""
         if self.failed is not None or self.closed:
-            self.refuse_if_beyond_use()
+            self.reject_if_beyond_use()
         if self.damaged is not None:
             raise ApiError(
                 ErrorCode.KAFKA_STORAGE_ERROR,
@@ -472,7 +472,7 @@ class Log:
         if self.full and not self.may_use_reserve():
             raise ApiError(ErrorCode.KAFKA_STORAGE_ERROR, f"{self}: {DISK_FULL}")
 
-    def refuse_if_beyond_use(self) -> None:
+    def reject_if_beyond_use(self) -> None:
         """Raises `ApiError` if the log has failed or is closed."""
         if self.failed is not None or self.closed:
             raise ApiError(ErrorCode.KAFKA_STORAGE_ERROR, f"{self}: {self.failed or 'the log is closed'}")

@@ -52,7 +52,7 @@ class LogStart:
         log = self._log
         start = log.log_start_offset
         while log.stored_start_offset < min(start, log.log_start_offset):
-            log.refuse_if_beyond_use()
+            log.reject_if_beyond_use()
             self.advance(log.log_start_offset)
             storing = self._storing
             assert storing is not None, "it has just begun, or runs"

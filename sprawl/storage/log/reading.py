@@ -167,7 +167,7 @@ class LogFiles:
         return segment, *self._index.place_of(segment.base_offset, offset)
 
     def _next_step(
-        self, found: Found, segment: Segment, position: int, until: int, minimum_one: bool
+        self, found: BatchesRead, segment: Segment, position: int, until: int, minimum_one: bool
     ) -> tuple[Segment, int, int, int] | None:
         """Returns the next read's position, expected offset and size, or None if there is enough or nothing is left."""
         if len(found.data):
@@ -183,7 +183,7 @@ class LogFiles:
             return segment, found.position, found.due, 0  # these batches lie before the offset
         return None
 
-    def _result(self, found: Found, offset: int, segment: Segment) -> LogRead:
+    def _result(self, found: BatchesRead, offset: int, segment: Segment) -> LogRead:
         segment.reads += 1
         if not len(found.data):
             return LogRead([], 0, offset)
@@ -370,10 +370,10 @@ class Order:
         Returns False if that needs the start of the following batch, which has not been read. Raises `DamagedError`.
         """
         if not self.due <= header.base_offset <= header.last_offset < self._segment.next_offset:
-            self._refuse(position + pos, f"{_offsets(header)} instead of {self.due}")
+            self._reject(position + pos, f"{_offsets(header)} instead of {self.due}")
         epoch = self._epochs.epoch_of(header.last_offset)
         if epoch >= 0 and header.partition_leader_epoch != epoch:
-            self._refuse(position + pos, f"leader epoch {header.partition_leader_epoch}, not {epoch}")
+            self._reject(position + pos, f"leader epoch {header.partition_leader_epoch}, not {epoch}")
         if header.base_offset > self.due:
             behind = pos + header.size
             if position + behind < self._segment.size:
@@ -381,7 +381,7 @@ class Order:
                     return False
                 following = int.from_bytes(data[behind : behind + _OFFSET_SIZE], "big")
                 if header.last_offset >= following:
-                    self._refuse(position + pos, f"{_offsets(header)} instead of {self.due}, followed by {following}")
+                    self._reject(position + pos, f"{_offsets(header)} instead of {self.due}, followed by {following}")
         self.due = header.next_offset
         return True
 
@@ -399,7 +399,7 @@ class Order:
         end, self.due = in_a_row(data, pos, end, self.due, written[0][0], until)
         return end
 
-    def _refuse(self, position: int, reason: str) -> None:
+    def _reject(self, position: int, reason: str) -> None:
         raise DamagedError(self._segment, position, reason)
 
 
@@ -408,7 +408,7 @@ def _offsets(header: BatchHeader) -> str:
 
 
 @dataclass(slots=True)
-class Found:
+class BatchesRead:
     """The whole batches from one read."""
 
     data: memoryview
@@ -423,7 +423,7 @@ class Found:
 
 def batches_in(
     order: Order, segment: Segment, data: Buffer, position: int, offset: int, until: int, room: int, minimum_one: bool
-) -> Found:
+) -> BatchesRead:
     """Returns up to `room` bytes of batches, from the one containing `offset` up to `until`.
 
     `data` was read at `position`. Each returned batch has a valid checksum and follows its predecessor, and the result
@@ -453,18 +453,18 @@ def batches_in(
             if end == 0:
                 begin = pos
             if pos + header.size - begin > room and (end or not minimum_one):
-                return Found(view[begin:end], position + begin, next_offset, 0)
+                return BatchesRead(view[begin:end], position + begin, next_offset, 0)
             end = order.admit_row(view, pos + header.size, min(len(view), begin + room), until)
             pos, next_offset = end, order.due
         else:
             pos += header.size
         due = order.due
     if end:
-        return Found(view[begin:end], position + begin, next_offset, 0)
+        return BatchesRead(view[begin:end], position + begin, next_offset, 0)
     left = len(view) - pos
     if left < HEADER_SIZE and position + pos + HEADER_SIZE <= segment.size:
         wanted = HEADER_SIZE
     elif left >= HEADER_SIZE and not wanted:
         size = size_at(view, pos)
         wanted = size if size > left else 0
-    return Found(view[:0], position + pos, offset, wanted, due)
+    return BatchesRead(view[:0], position + pos, offset, wanted, due)

@@ -141,7 +141,7 @@ class Truncation:
                 await asyncio.wait({self.running})
             else:
                 await self._log.generation.void()
-        self._log.refuse_if_beyond_use()
+        self._log.reject_if_beyond_use()
 
     async def _run(self, work: Callable[[], Awaitable[None]]) -> None:
         """Runs work to completion, even if the caller is cancelled."""
@@ -152,7 +152,7 @@ class Truncation:
     async def _between_syncs(self, work: Callable[[], Awaitable[None]]) -> None:
         async with self._state.lock:
             await self._sync.until_synced()
-            self._log.refuse_if_beyond_use()
+            self._log.reject_if_beyond_use()
             await work()
             await self._sync.until_synced()  # the notes of a damage may be gone
 
@@ -181,7 +181,7 @@ class Truncation:
             await place.segment.file.sync()
             await self._sync.until_synced()  # notes of damage are gone for good before new records come
         except (OSError, ValueError) as error:
-            log.refuse_if_beyond_use()
+            log.reject_if_beyond_use()
             raise self._half_done(error) from None
 
     async def _find(self, target: int, damaged_from: int | None) -> LogPlace:
@@ -295,7 +295,7 @@ class Truncation:
             raise ApiError(
                 ErrorCode.KAFKA_STORAGE_ERROR, f"{self._log} cannot be truncated while the index cannot be written"
             )
-        self._log.refuse_if_beyond_use()
+        self._log.reject_if_beyond_use()
 
     def _half_done(self, error: Exception) -> ApiError:
         """Fails the log, because only the next startup can complete the truncation."""

@@ -23,10 +23,10 @@ from typing import Final
 
 from sprawl.base.config.topics import Durability
 from sprawl.base.runtime import File, Runtime
+from sprawl.base.runtime.cooperative import cooperatively
 from sprawl.base.runtime.interface import is_full
 from sprawl.base.runtime.pauses import set_within
 from sprawl.base.runtime.tasks import cancel_all, restarting, side_by_side
-from sprawl.base.runtime.turns import in_turns
 from sprawl.storage.files.directories import DELETED, PartitionDirectory
 from sprawl.storage.files.disk_work import DiskWork
 from sprawl.storage.files.index import log_id
@@ -453,7 +453,7 @@ def _logs_of(entries: list[_FrameEntry]) -> list[LogFlusher]:
 async def _write_segments(wal_segment: _WalSegment) -> None:
     """Writes the logged batches of the logs that have waited longest. The end of a WAL segment writes all of them."""
     waiting = [flusher for flusher in wal_segment.logs if flusher.log.tail.logged_bytes]
-    async for flusher in in_turns(waiting[:_LOGS_OF_A_WRITE], _LOGS_AT_ONCE):
+    async for flusher in cooperatively(waiting[:_LOGS_OF_A_WRITE], _LOGS_AT_ONCE):
         wal_segment.logs[flusher] = wal_segment.logs.pop(flusher)  # to the end of the line
         flusher.write_logged()
 

@@ -64,7 +64,7 @@ async def test_slow_refresh_shows_previous_response_until_it_finishes() -> None:
 async def test_slow_refresh_is_repeated_only_after_its_response_was_shown(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr(survey, "PATIENCE", -1.0)  # every answer takes longer
+    monkeypatch.setattr(survey, "WAIT_LIMIT_SECONDS", -1.0)  # every answer takes longer
     monkeypatch.setattr(survey, "DRAWN", 0.0)
     question = Question()
     kept = CachedQuery(question, interval=0.0)

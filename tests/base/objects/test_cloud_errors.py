@@ -63,7 +63,7 @@ def test_a_refused_put_has_its_kind_and_is_not_repeated_by_the_library(
 ) -> None:
     requests = []
 
-    async def refuse(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+    async def reject(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         head = (await reader.readuntil(b"\r\n\r\n")).lower()
         requests.append(head)
         await reader.readexactly(int(head.partition(b"content-length: ")[2].split()[0]))
@@ -71,7 +71,7 @@ def test_a_refused_put_has_its_kind_and_is_not_repeated_by_the_library(
         writer.close()
 
     async def scenario(runtime: Runtime) -> None:
-        async with await asyncio.start_server(refuse, "127.0.0.1", 0) as server:
+        async with await asyncio.start_server(reject, "127.0.0.1", 0) as server:
             cloud_environment(monkeypatch, f"http://127.0.0.1:{server.sockets[0].getsockname()[1]}", tmp_path)
             backend = new_client(BucketAt("bucket", "", scheme=scheme), runtime)
             try:

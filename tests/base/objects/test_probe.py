@@ -13,7 +13,7 @@ from sprawl.base.objects.directory import Directory
 from sprawl.base.objects.errors import AccessDenied, Corrupt, NoSuchBucket, Unsupported
 from sprawl.base.objects.marker import MARKER, read_marker
 from sprawl.base.objects.opening import open_store_here
-from sprawl.base.objects.probe import check_conditions, probe, refuse_same_place
+from sprawl.base.objects.probe import check_conditions, probe, reject_same_place
 from sprawl.base.objects.store import ObjectStore, Policy
 from sprawl.base.objects.urls import BadUrl, BucketAt, DirectoryAt, parse_url
 from sprawl.base.runtime import Buffer, Runtime
@@ -113,9 +113,9 @@ def test_a_second_region_is_another_place_whatever_its_url() -> None:
         first, same, other = (
             ObjectStore(InMemory(each, runtime), runtime) for each in (bucket, bucket, Bucket("other"))
         )
-        await refuse_same_place(first, other, "x")
+        await reject_same_place(first, other, "x")
         with pytest.raises(Unsupported, match="would protect nothing"):
-            await refuse_same_place(first, same, "x")
+            await reject_same_place(first, same, "x")
         assert not bucket.objects
 
     bucket = Bucket()
@@ -166,10 +166,10 @@ def test_a_file_where_the_directory_should_be(real: RealPlace, monkeypatch: pyte
 
 def test_a_directory_without_rights(real: RealPlace, monkeypatch: pytest.MonkeyPatch) -> None:
     async def scenario(runtime: Runtime) -> None:
-        def refuse(path: str) -> None:
+        def reject(path: str) -> None:
             raise PermissionError(13, "Permission denied", path)
 
-        monkeypatch.setattr(type(runtime.files), "make_dirs", lambda _, path: refuse(path))
+        monkeypatch.setattr(type(runtime.files), "make_dirs", lambda _, path: reject(path))
         with pytest.raises(AccessDenied, match="chown"):
             await probe(directory(real, runtime), "two")
 

@@ -41,7 +41,7 @@ class Node:
 @asynccontextmanager
 async def served(node: Node) -> AsyncIterator[tuple[StatusServer, int]]:
     pages = status_pages(live=lambda: HealthStatus(True), started=node.ready, ready=node.ready, registry=node.registry)
-    server = StatusServer(RealNetwork(), pages, refuse_page=serve_to_all)
+    server = StatusServer(RealNetwork(), pages, reject_page=serve_to_all)
     port = await server.start("127.0.0.1", 0)
     try:
         yield server, port
@@ -299,7 +299,7 @@ def test_a_client_that_does_not_read_is_cut_off() -> None:
         server = StatusServer(
             node.runtime.network,
             {"/large": lambda: HttpPage(200, "text/plain", bytes(50_000_000))},
-            refuse_page=serve_to_all,
+            reject_page=serve_to_all,
         )
         await server.start("0.0.0.0", 9644)
         transport, _ = await node.runtime.network.connect(Client, "localhost", 9644)

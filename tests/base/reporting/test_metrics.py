@@ -70,7 +70,7 @@ async def test_a_table_is_read_when_it_is_rendered_and_bounded_alike() -> None:
     sizes.update(c=3, d=4)
     assert registry.render().splitlines()[4] == f'size{{topic="{OTHER}"}} 7'
     assert f'{FOLDED}{{metric="size"}} 2' in registry.render().splitlines()
-    assert await registry.render_in_turns() == registry.render()
+    assert await registry.render_cooperatively() == registry.render()
 
 
 def test_metrics_registry_asserts_correct_use() -> None:

@@ -137,10 +137,10 @@ def test_killed_worker_process_fails_pending_and_later_requests() -> None:
 
 
 def test_process_that_does_not_start_leaves_no_thread(monkeypatch: pytest.MonkeyPatch) -> None:
-    def refuse(*command: object, **options: object) -> None:
+    def reject(*command: object, **options: object) -> None:
         raise OSError(errno.EMFILE, "Too many open files")
 
-    monkeypatch.setattr("sprawl.base.runtime.real.worker.Popen", refuse)
+    monkeypatch.setattr("sprawl.base.runtime.real.worker.Popen", reject)
     before = threading.enumerate()
     with pytest.raises(OSError, match="Too many open files"):
         run(WorkerProcess.start(ECHO, 256 * MIB))

@@ -264,10 +264,10 @@ async def test_an_unknown_version_of_api_versions_is_answered_in_version_0() -> 
 
 
 async def test_a_refusal_of_the_whole_request_is_answered_where_there_is_a_field_for_it() -> None:
-    def refuse(context: RequestContext, request: Any) -> Response:
+    def reject(context: RequestContext, request: Any) -> Response:
         raise ApiError(ErrorCode.COORDINATOR_NOT_AVAILABLE, "not yet")
 
-    harness = Harness({ApiKey.HEARTBEAT: refuse}, ConnectionLimits())
+    harness = Harness({ApiKey.HEARTBEAT: reject}, ConnectionLimits())
     harness.request(1, HeartbeatRequest(), 4)
     assert harness.transport.correlation_ids() == [1]
     assert struct.pack(">h", int(ErrorCode.COORDINATOR_NOT_AVAILABLE)) in harness.transport.sent

@@ -189,8 +189,8 @@ async def test_a_certificate_names_the_principal_or_admits_only_nodes() -> None:
     opened(served)
     assert (served.principal, served.certificate_hash) == (Principal("User", "ann"), b"hash")
 
-    def refuse(_: bytes | None) -> Principal:
+    def reject(_: bytes | None) -> Principal:
         raise PrincipalRefused("no rule fits")
 
-    TlsChannel(served, refuse).connection_made(TlsTransport())  # type: ignore[arg-type]
+    TlsChannel(served, reject).connection_made(TlsTransport())  # type: ignore[arg-type]
     assert served.principal == ANONYMOUS and "no rule fits" in served.refused

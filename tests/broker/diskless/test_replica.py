@@ -22,7 +22,7 @@ def test_an_only_replica_shares_no_records_while_another_node_may_lead() -> None
             clock=log._clock,
             writer=writer,
             record_start=nothing,
-            surely_leading=lambda: is_sure,
+            holds_lease=lambda: is_sure,
             events=ReplicaEvents(),
         )
         replica.lead(image(3, (1,), (1,)))

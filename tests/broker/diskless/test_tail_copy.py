@@ -50,7 +50,7 @@ def test_a_copy_leaves_room_for_producers_while_the_store_is_slow() -> None:
             clock=log._clock,
             writer=writer,
             record_start=nothing,
-            surely_leading=lambda: True,
+            holds_lease=lambda: True,
             events=ReplicaEvents(),
         )
         standing = PartitionStanding("1-1-aa/1", Beginning(0, (), ProducerStates()), 0, 0)

@@ -64,7 +64,7 @@ KINDS = (
 )
 OFFERS = [("range",)] * 12 + [("range", "sticky")] * 3 + [("sticky",)]
 QUIET_SECONDS = 0.06
-PATIENCE = 6
+WAIT_LIMIT_SECONDS = 6
 
 
 class Pending:
@@ -313,7 +313,7 @@ def compare(addresses: list[tuple[str, int]], seed: int, steps: int) -> bool:
     for _ in range(steps):
         step = choose(rng, ours, static)
         first, second = ours.play(step), theirs.play(step)
-        for _ in range(PATIENCE):
+        for _ in range(WAIT_LIMIT_SECONDS):
             if first == second:
                 break
             time.sleep(0.3)

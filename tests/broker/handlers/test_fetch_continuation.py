@@ -26,7 +26,7 @@ class Router:
         return name
 
     def replica(self, name, topic_id, index, **_):
-        self._partitions[index].replica.refuse_if_closed()
+        self._partitions[index].replica.reject_if_closed()
         return self._partitions[index]
 
 

@@ -7,8 +7,8 @@ import random
 
 import pytest
 
+from sprawl.base.runtime.cooperative import ITEMS_PER_ITERATION
 from sprawl.base.runtime.real import RealRuntime
-from sprawl.base.runtime.turns import TURN
 from sprawl.base.security.access import AllowAll, Principal
 from sprawl.base.wire.dispatch import RequestContext, answer_of
 from sprawl.broker.partitions.fetch_sessions import FetchSessions
@@ -58,7 +58,7 @@ async def test_fetch_of_many_partitions_yields_to_other_requests(tmp_path, size,
 async def test_a_fetch_of_many_partitions_without_news_ends_in_time(tmp_path, max_wait_ms):
     async with partition(tmp_path) as led:
         fetching = fetch([led] * 2000, max_wait_ms)
-        assert await turns_of(fetching) >= 2000 // TURN
+        assert await turns_of(fetching) >= 2000 // ITEMS_PER_ITERATION
         assert len((await fetching).responses[0].partitions) == 2000
         assert not led.watchers
 

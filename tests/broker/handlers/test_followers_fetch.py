@@ -41,7 +41,7 @@ class Router:
 
     def find(self, _: str, topic_id: UUID, index: int) -> Partition:
         found = self._partitions[topic_id]
-        found.replica.refuse_unless_leading()
+        found.replica.reject_unless_leading()
         return found
 
 

@@ -3,8 +3,8 @@
 import asyncio
 import random
 
+from sprawl.base.runtime.cooperative import ITEMS_PER_ITERATION
 from sprawl.base.runtime.real import RealRuntime
-from sprawl.base.runtime.turns import TURN
 from sprawl.base.security.access import Principal
 from sprawl.base.wire.dispatch import RequestContext, answer_of
 from sprawl.broker.partitions.fetch_sessions import FetchSessions
@@ -60,11 +60,11 @@ async def test_produce_checks_an_allowed_topic_once_and_refuses_each_batch_of_an
 async def test_produce_request_with_many_batches_lets_others_run(tmp_path):
     async with partition(tmp_path) as led:
         handlers = unguarded.produce_handlers(Router([led]), Rights(("ann", "orders")), lambda: 1)
-        request = ProduceRequest(acks=1, topic_data=[batches_for("orders", 3 * TURN)])
+        request = ProduceRequest(acks=1, topic_data=[batches_for("orders", 3 * ITEMS_PER_ITERATION)])
         outcome = handlers.produce(context_of("ann"), request)
-        assert led.log.log_end_offset < TURN
+        assert led.log.log_end_offset < ITEMS_PER_ITERATION
         (orders,) = (await answer_of(outcome)).responses
-        assert [answer.base_offset for answer in orders.partition_responses] == list(range(3 * TURN))
+        assert [answer.base_offset for answer in orders.partition_responses] == list(range(3 * ITEMS_PER_ITERATION))
 
 
 class Session:

@@ -23,7 +23,7 @@ from tests import unguarded
 class Refusing:
     """A router, and the partition that it finds."""
 
-    replica = SimpleNamespace(accepting=True, surely_leads=True, write_if_alone=lambda: None)
+    replica = SimpleNamespace(accepting=True, has_leader_lease=True, write_if_alone=lambda: None)
     log = SimpleNamespace(rules=TopicConfig().append_rules)
     open_partitions = OpenPartitions()
     topic = "orders"
@@ -51,7 +51,7 @@ def unchecked(*_: Any) -> Any:
 
 async def refusal(code: ErrorCode, monkeypatch: pytest.MonkeyPatch, *, certain: bool) -> int:
     monkeypatch.setattr(produce, "check_produce", unchecked)
-    monkeypatch.setattr(Refusing.replica, "surely_leads", certain)
+    monkeypatch.setattr(Refusing.replica, "has_leader_lease", certain)
     handlers = unguarded.produce_handlers(cast(Any, Refusing(code)), AllowAll(), lambda: 0)
     data = TopicProduceData(name="orders", partition_data=[PartitionProduceData(index=0, records=b"")])
     request = ProduceRequest(acks=-1, timeout_ms=1000, topic_data=[data])

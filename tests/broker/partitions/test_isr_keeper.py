@@ -12,7 +12,7 @@ from unittest.mock import Mock
 
 import pytest
 
-from sprawl.base.runtime.turns import TURN
+from sprawl.base.runtime.cooperative import ITEMS_PER_ITERATION
 from sprawl.broker.partitions.insync import JOIN_SECONDS
 from sprawl.broker.partitions.isr_keeper import IsrKeeper
 from sprawl.broker.partitions.waiting import Commit
@@ -65,7 +65,7 @@ async def test_a_follower_joins_only_while_it_has_all_committed_records(tmp_path
         produce()
         led.replica.fetched_by(FOLLOWER, BROKER_EPOCH, 1)
         keeper = IsrKeeper(1, list, ask, lambda _: BROKER_EPOCH, lag=1000.0)
-        for each in (led.replica, *(Other() for _ in range(TURN))):
+        for each in (led.replica, *(Other() for _ in range(ITEMS_PER_ITERATION))):
             keeper.due(each)  # type: ignore[arg-type]
         running = asyncio.create_task(keeper.run())
         while led.high_watermark == 1:

@@ -374,7 +374,7 @@ async def woken(
     async with Disk(tmp_path / "data").log(**configs) as log:
         clock = TestClock()
         events = ReplicaEvents(unconfirmed=lease.waiting.append)
-        replica = unguarded.replica(log, node_id=1, clock=clock, surely_leading=lambda: lease.sure, events=events)
+        replica = unguarded.replica(log, node_id=1, clock=clock, holds_lease=lambda: lease.sure, events=events)
         led = Partition(replica, clock)
         led.lead(image(3, replicas, replicas))
         yield led, lease

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from sprawl.broker.partitions.partition import Partition
-from sprawl.broker.partitions.rejected_batches import LATECOMERS, PATIENCE, RejectedBatches
+from sprawl.broker.partitions.rejected_batches import LATECOMERS, WAIT_LIMIT_SECONDS, RejectedBatches
 from sprawl_protocol.errors import ApiError, ErrorCode
 from tests import unguarded
 from tests.broker.partitions.test_partition import TestClock, image, partition, send
@@ -45,8 +45,8 @@ def test_sequence_0_follows_the_last_one() -> None:
 def test_a_batch_that_its_producer_has_given_up_is_a_gap() -> None:
     some = RejectedBatches()
     some.observe(batch(5), TOO_FEW, 0.0)
-    assert some.reason_for_gap(batch(6), PATIENCE) is TOO_FEW
-    assert some.reason_for_gap(batch(6), PATIENCE + 0.1) is None, "that it came again does not count"
+    assert some.reason_for_gap(batch(6), WAIT_LIMIT_SECONDS) is TOO_FEW
+    assert some.reason_for_gap(batch(6), WAIT_LIMIT_SECONDS + 0.1) is None, "that it came again does not count"
 
 
 def test_a_new_leader_knows_of_no_gap_for_a_while() -> None:

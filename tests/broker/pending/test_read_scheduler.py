@@ -7,7 +7,7 @@ from itertools import pairwise
 
 import pytest
 
-from sprawl.broker.pending.read_scheduler import PASS_BYTES, PATIENCE, ReadScheduler
+from sprawl.broker.pending.read_scheduler import PASS_BYTES, WAIT_LIMIT_SECONDS, ReadScheduler
 from tools.simulated_runtime import Simulation
 
 
@@ -71,7 +71,7 @@ def test_readers_do_not_wait_for_ever_for_producers_that_never_pause_nor_go_all_
 
     with Simulation(1) as world:
         first, second, third = world.run(story(), limit=10)
-    assert [first, second - first, third - second] == pytest.approx([PATIENCE] * 3, rel=0.3)
+    assert [first, second - first, third - second] == pytest.approx([WAIT_LIMIT_SECONDS] * 3, rel=0.3)
 
 
 def test_while_records_are_expected_the_loop_is_free_between_readers() -> None:

@@ -8,8 +8,8 @@ from collections.abc import Iterator
 
 import pytest
 
+from sprawl.base.runtime.cooperative import rest
 from sprawl.base.runtime.real.runtime import RealRuntime
-from sprawl.base.runtime.turns import rest
 from sprawl.base.security.access import ANONYMOUS, Principal
 from sprawl.broker.quotas.fair_slots import FairSlots
 from sprawl.broker.quotas.long_requests import (

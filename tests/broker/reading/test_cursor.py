@@ -20,8 +20,8 @@ class OnePartition:
         self.leader = 1
         self.topic_id = UUID(int=1)
 
-    def cursor(self, patience=60.0):
-        return TopicCursor(self, [TopicClient(self, "orders", self.topic_id, {0: Leader(1)})], patience=patience)
+    def cursor(self, wait_limit=60.0):
+        return TopicCursor(self, [TopicClient(self, "orders", self.topic_id, {0: Leader(1)})], wait_limit=wait_limit)
 
     async def leaders(self, topic):
         return self.topic_id, {0: Leader(self.leader)}
@@ -53,7 +53,7 @@ async def test_reading_goes_on_at_the_new_leader(cluster):
 async def test_a_partition_without_a_leader_gets_its_error_after_the_patience(cluster):
     cluster.leader = -1
     assert await cluster.cursor().read({PLACE: 12}) == {}
-    _, data = await cluster.cursor(patience=0).read_partition(PLACE, 12)
+    _, data = await cluster.cursor(wait_limit=0).read_partition(PLACE, 12)
     assert data.error_code == ErrorCode.LEADER_NOT_AVAILABLE
 
 

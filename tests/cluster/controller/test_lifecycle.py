@@ -46,10 +46,10 @@ async def test_a_broker_whose_controller_is_slow_waits_for_its_word() -> None:
     lifecycle = lifecycle_with(SlowController(slow))
     beating = asyncio.create_task(lifecycle.run())
     await asyncio.sleep(slow + 0.9 * TIMES.lease)  # the second heartbeat is on its way, and the first is too old
-    assert not lifecycle.surely_active
+    assert not lifecycle.has_session_lease
     before = asyncio.get_running_loop().time()
-    await lifecycle.until_surely_active()
-    assert lifecycle.surely_active
+    await lifecycle.until_session_lease()
+    assert lifecycle.has_session_lease
     assert asyncio.get_running_loop().time() - before <= slow
     beating.cancel()
 
@@ -59,7 +59,7 @@ async def test_silence_gives_no_lease() -> None:
     lifecycle = lifecycle_with(SlowController(3600))
     beating = asyncio.create_task(lifecycle.run())
     await asyncio.sleep(2)
-    assert not lifecycle.surely_active
+    assert not lifecycle.has_session_lease
     beating.cancel()
 
 
@@ -70,18 +70,18 @@ async def test_a_leaving_broker_has_no_lease_until_it_knows_what_it_gave_away() 
     lifecycle = lifecycle_with(controller)
     beating = asyncio.create_task(lifecycle.run())
     await asyncio.sleep(0.45)  # the second heartbeat is on its way
-    assert lifecycle.surely_active
+    assert lifecycle.has_session_lease
 
     controller.knows_all = False
     leaving = asyncio.create_task(lifecycle.leave(60))
     await asyncio.sleep(0)
-    assert not lifecycle.surely_active
+    assert not lifecycle.has_session_lease
     await asyncio.sleep(5)
-    assert not lifecycle.surely_active
+    assert not lifecycle.has_session_lease
 
     controller.knows_all = True
     await asyncio.sleep(1)
-    assert lifecycle.surely_active
+    assert lifecycle.has_session_lease
     leaving.cancel()
     beating.cancel()
 
@@ -93,7 +93,7 @@ async def test_an_answer_to_an_earlier_heartbeat_gives_a_leaving_broker_no_lease
     await asyncio.sleep(0.05)  # the first heartbeat is on its way
     leaving = asyncio.create_task(lifecycle.leave(60))
     await asyncio.sleep(0.1)
-    assert not lifecycle.surely_active
+    assert not lifecycle.has_session_lease
     leaving.cancel()
     beating.cancel()
 

@@ -8,7 +8,7 @@ from uuid import UUID
 
 import pytest
 
-from sprawl.base.runtime.turns import finish
+from sprawl.base.runtime.cooperative import finish
 from sprawl.cluster.controller import departures
 from sprawl.cluster.controller.brokers import RAMP
 from sprawl.cluster.controller.leadership import LeadershipRules, changed

@@ -341,9 +341,9 @@ def test_leader_of_slow_replicas_stays_but_may_have_a_successor() -> None:
     world.run_slowly(30)
     world.settle(1)
     raft = world.replicas[world.leader()].raft
-    assert raft.surely_leads(world.now)
+    assert raft.has_leader_lease(world.now)
     raft.tick(world.now + 2)
-    assert (raft.role, raft.surely_leads(world.now + 2)) == (Role.LEADER, False)
+    assert (raft.role, raft.has_leader_lease(world.now + 2)) == (Role.LEADER, False)
 
 
 @pytest.mark.parametrize("other_can_lead", [True, False])

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from sprawl.features.links.writes.forward_queue import PATIENCE, BatchRefusal, ForwardQueue, QueuedBatch
+from sprawl.features.links.writes.forward_queue import WAIT_LIMIT_SECONDS, BatchRefusal, ForwardQueue, QueuedBatch
 from sprawl_protocol.errors import ErrorCode
 from sprawl_protocol.records import Record, build_batch, read_header
 
@@ -31,7 +31,7 @@ class Script:
     def confirm(self, number: int, now: float = 0) -> None:
         self.queue.confirmed(self.batches[number], now)
 
-    def refuse(self, number: int, error: ErrorCode) -> list[tuple[int, ErrorCode]]:
+    def reject(self, number: int, error: ErrorCode) -> list[tuple[int, ErrorCode]]:
         return self.codes(self.queue.refused(self.batches[number], error, error.name))
 
     def lose(self, number: int, *, was_sent: bool = True) -> list[tuple[int, ErrorCode]]:
@@ -64,10 +64,10 @@ def test_no_batch_follows_the_first_one_of_a_producer_that_the_source_may_not_kn
 def test_batches_behind_a_refused_one_go_again_in_their_order() -> None:
     script = flowing(7, 7, 7, 7, 7)
     assert script.send(3) == [1, 2, 3]
-    assert script.refuse(1, ErrorCode.NOT_ENOUGH_REPLICAS) == []
+    assert script.reject(1, ErrorCode.NOT_ENOUGH_REPLICAS) == []
     assert script.send() == []
-    assert script.refuse(2, ErrorCode.NOT_ENOUGH_REPLICAS) == []
-    assert script.refuse(3, ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER) == []
+    assert script.reject(2, ErrorCode.NOT_ENOUGH_REPLICAS) == []
+    assert script.reject(3, ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER) == []
     assert script.send() == [1]
     script.confirm(1)
     assert script.send() == [2, 3, 4]
@@ -76,7 +76,7 @@ def test_batches_behind_a_refused_one_go_again_in_their_order() -> None:
 def test_a_success_behind_a_batch_that_goes_again_lets_no_new_batch_overtake() -> None:
     script = flowing(7, 7, 7, 7, 7)
     script.send(3)
-    script.refuse(1, ErrorCode.REQUEST_TIMED_OUT)
+    script.reject(1, ErrorCode.REQUEST_TIMED_OUT)
     script.confirm(2)
     assert script.send() == []
 
@@ -84,14 +84,14 @@ def test_a_success_behind_a_batch_that_goes_again_lets_no_new_batch_overtake() -
 def test_the_producer_hears_of_a_gap_that_it_has_made() -> None:
     script = flowing(7, 7, 7)
     script.send()
-    assert script.refuse(1, ErrorCode.MESSAGE_TOO_LARGE) == [(1, ErrorCode.MESSAGE_TOO_LARGE)]
-    assert script.refuse(2, ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER) == [(2, ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER)]
+    assert script.reject(1, ErrorCode.MESSAGE_TOO_LARGE) == [(1, ErrorCode.MESSAGE_TOO_LARGE)]
+    assert script.reject(2, ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER) == [(2, ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER)]
 
 
 def test_no_waiting_batch_overtakes_one_that_its_producer_will_repeat() -> None:
     script = Script(7, 8, 7)
     script.send()
-    assert script.refuse(0, ErrorCode.CORRUPT_MESSAGE) == [
+    assert script.reject(0, ErrorCode.CORRUPT_MESSAGE) == [
         (0, ErrorCode.CORRUPT_MESSAGE),
         (2, ErrorCode.CORRUPT_MESSAGE),
     ]
@@ -125,10 +125,10 @@ def test_a_hold_lets_only_batches_go_that_the_source_may_have() -> None:
 def test_batches_wait_while_the_source_makes_progress_and_are_refused_together() -> None:
     script = Script(PLAIN, PLAIN, PLAIN)
     script.send()
-    assert script.queue.expire(2 * PATIENCE) == []
-    script.confirm(0, now=2 * PATIENCE)
-    assert script.queue.expire(3 * PATIENCE) == []
-    assert [number for number, _ in script.codes(script.queue.expire(3 * PATIENCE + 1))] == [1, 2]
+    assert script.queue.expire(2 * WAIT_LIMIT_SECONDS) == []
+    script.confirm(0, now=2 * WAIT_LIMIT_SECONDS)
+    assert script.queue.expire(3 * WAIT_LIMIT_SECONDS) == []
+    assert [number for number, _ in script.codes(script.queue.expire(3 * WAIT_LIMIT_SECONDS + 1))] == [1, 2]
 
 
 def test_no_batch_is_sent_after_its_request_has_timed_out() -> None:
@@ -148,7 +148,7 @@ def test_a_queue_is_full_until_its_batches_are_sent(monkeypatch: pytest.MonkeyPa
 def test_closing_answers_every_batch() -> None:
     script = flowing(7, 7, 7, 7)
     script.send(2)
-    script.refuse(1, ErrorCode.NOT_ENOUGH_REPLICAS)
+    script.reject(1, ErrorCode.NOT_ENOUGH_REPLICAS)
     stops = ErrorCode.NOT_LEADER_OR_FOLLOWER
     assert script.codes(script.queue.close(stops, "")) == [(1, stops), (2, ErrorCode.REQUEST_TIMED_OUT), (3, stops)]
     assert script.queue.is_empty

@@ -40,12 +40,12 @@ async def test_readers_find_each_record_with_its_fields(tmp_path: Path) -> None:
 async def test_the_writer_stores_files_that_the_converter_cannot_store(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    def refuse(path: str, data: bytes) -> None:
+    def reject(path: str, data: bytes) -> None:
         refused.append(path)
         raise PermissionError(13, "Permission denied", path)
 
     refused: list[str] = []
-    monkeypatch.setattr("sprawl.features.tables.converter.converter.write_atomic", refuse)
+    monkeypatch.setattr("sprawl.features.tables.converter.converter.write_atomic", reject)
     await written([b'{"id": 1}', b"no JSON"], tmp_path)
     assert len(refused) == 1
     assert [row["id"] for row in by_duckdb(tmp_path / "topics/orders")] == [1, None]

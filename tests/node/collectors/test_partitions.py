@@ -10,7 +10,7 @@ from uuid import UUID
 import pytest
 
 from sprawl.base.reporting.metrics import Registry
-from sprawl.base.runtime.turns import TURN, finish, finish_in_turns
+from sprawl.base.runtime.cooperative import ITEMS_PER_ITERATION, finish, finish_cooperatively
 from sprawl.broker.tiers.catalog.counters import TierCounters
 from sprawl.cluster.metadata.image import MetadataImage, PartitionImage, TopicImage
 from sprawl.node.collectors.partitions import PartitionMetrics
@@ -63,10 +63,10 @@ def test_replicas_are_offline_if_damaged_or_unopenable_but_not_while_they_are_op
 
 async def test_replicas_may_fail_to_open_while_they_are_counted() -> None:
     image = MetadataImage("cluster", topics={}, topics_by_id={})
-    unopenable = dict.fromkeys((TOPIC, index) for index in range(3 * TURN))
-    opened: list[Any] = [SimpleNamespace(replica=FOLLOWING, log=SOUND)] * 3 * TURN
+    unopenable = dict.fromkeys((TOPIC, index) for index in range(3 * ITEMS_PER_ITERATION))
+    opened: list[Any] = [SimpleNamespace(replica=FOLLOWING, log=SOUND)] * 3 * ITEMS_PER_ITERATION
     metrics = PartitionMetrics(Registry(), lambda: opened, unopenable.keys, lambda: image)
-    counting = asyncio.create_task(finish_in_turns(metrics.counting_ailments()))
+    counting = asyncio.create_task(finish_cooperatively(metrics.counting_ailments()))
     await asyncio.sleep(0)
     unopenable.popitem()
-    assert (await counting).offline in (3 * TURN, 3 * TURN - 1)
+    assert (await counting).offline in (3 * ITEMS_PER_ITERATION, 3 * ITEMS_PER_ITERATION - 1)

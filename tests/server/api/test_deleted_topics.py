@@ -55,7 +55,7 @@ async def test_topic_comes_back_after_a_restart_with_records_settings_and_offset
         assert (status, topic["id"], topic["warnings"]) == (200, row["id"], [])
         assert await next_offsets(api, name) == [7, 2]
         assert api.world.built[0].image().config(ConfigKind.TOPIC, name) == {"retention.ms": "-1"}
-        assert await session.patiently(lambda: session.offsets("billing")) == {(name, 0): 3}
+        assert await session.with_retries(lambda: session.offsets("billing")) == {(name, 0): 3}
         assert await api.get(DELETED) == []
         await api.world.produce(name, 1)
         assert await next_offsets(api, name) == [8, 2]
@@ -69,7 +69,7 @@ async def test_topic_comes_back_beside_a_new_one_of_its_name(tmp_path: Path) -> 
         await api.world.produce("orders", 7)
         await api.world.commit("billing", "orders", 5)
         start = {("orders", 0): 4}
-        await session.patiently(lambda: seek(session, "mails", start, share=True))
+        await session.with_retries(lambda: seek(session, "mails", start, share=True))
         await api.world.delete("orders")
         await api.world.create("orders")
         await api.world.produce("orders", 2)

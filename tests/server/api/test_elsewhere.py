@@ -61,7 +61,7 @@ async def test_the_second_node_asks_the_true_leaders(tmp_path: Path, routing: st
         records = [{"value": "v", "partition": partition} for partition in range(8)]
         assert (await api.ask("POST", "/v1/topics/orders/records", {"records": records}))[0] == 200
         session = Session(api.world.client, Target((), 60.0), api.world.runtime)
-        await session.patiently(lambda: seek(session, "billing", {("orders", index): 0 for index in range(8)}))
+        await session.with_retries(lambda: seek(session, "billing", {("orders", index): 0 for index in range(8)}))
         await session.close()
         assert [row["lag"] for row in await api.get("/v1/groups/billing/lag")] == [1] * 8
         status, plan = await api.ask("POST", "/v1/groups/billing/seek", {"to": "latest"})

@@ -14,7 +14,7 @@ from sprawl.base.security.access import ANONYMOUS
 from sprawl.base.wire.dispatch import RequestContext
 from sprawl.broker.partitions.client_tally import PartitionTally
 from sprawl.intelligence.feature import IntelligenceFeature
-from sprawl.intelligence.load.meter import Carried, Span
+from sprawl.intelligence.load.meter import PartitionTraffic, Span
 from sprawl.intelligence.load.present import Present
 from sprawl.intelligence.load.report import pack, parse
 from sprawl_protocol.compression import Codec
@@ -35,7 +35,9 @@ async def hotspots(api: Asked, key: bytes, reads: int = 0, origin: bytes = b"") 
     """Asks while partition 0 is far above the others. The traffic takes the place of the sample's wait."""
     services, now_ms, present = api.world.built[0], api.world.runtime.clock.wall_ms(), Present()
     topic = services.image().topics["orders"]
-    carried = {(topic.id, index): Carried(size, 0, 60) for index, size in enumerate((18_000_000, 10**6, 10**6))}
+    carried = {
+        (topic.id, index): PartitionTraffic(size, 0, 60) for index, size in enumerate((18_000_000, 10**6, 10**6))
+    }
     present.take(parse(pack(services.identity.node_id, now_ms // 60_000 - 1, Span(60, 1.0, carried))))
 
     async def traffic(_: float) -> None:

@@ -87,7 +87,7 @@ async def test_seek_is_undone_after_later_commits_and_a_restart(tmp_path: Path) 
         await api.world.commit("billing", "orders", 9)
     async with asked(tmp_path) as api:
         session = SessionWithApi(api)
-        await session.patiently(lambda: session.offsets("billing"))
+        await session.with_retries(lambda: session.offsets("billing"))
         plan = await undo_seek(session, "billing", execute=False)
         assert [(row.committed, row.target) for row in plan] == [(9, 3), (0, None)]
         assert await session.offsets("billing") == {("orders", 0): 9, ("orders", 1): 0}

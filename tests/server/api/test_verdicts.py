@@ -89,7 +89,7 @@ async def test_deleted_records_are_no_lag(tmp_path: Path) -> None:
 
 
 async def test_transaction_markers_are_no_lag(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(survey, "PATIENCE", 60.0)
+    monkeypatch.setattr(survey, "WAIT_LIMIT_SECONDS", 60.0)
     async with asked(tmp_path) as api:
         await behind(api, 10)
         partition = api.world.built[0].records.partitions.find("orders", 0)

@@ -6,7 +6,7 @@ import asyncio
 
 import pytest
 
-from sprawl.base.runtime.turns import without_thread
+from sprawl.base.runtime.cooperative import without_thread
 from sprawl.storage.cleanup.walking import Pace, whole_batches
 from sprawl_protocol.errors import ProtocolError
 from sprawl_protocol.records import Record, build_batch, headers

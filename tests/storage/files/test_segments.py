@@ -10,7 +10,7 @@ from sprawl.base.runtime.real import RealRuntime
 from sprawl.storage.files.epochs import LeaderEpochs
 from sprawl.storage.files.segment import DamagedError, base_offset_of, file_name
 from sprawl.storage.files.segments import Segments
-from sprawl.storage.log.reading import Found, Order, batches_in
+from sprawl.storage.log.reading import BatchesRead, Order, batches_in
 from sprawl_protocol.records import Record, build_batch, read_header, stamp
 from tests.storage.conftest import config
 
@@ -37,7 +37,7 @@ def segments_at(directory: Path, *bases: int) -> Segments:
 
 def in_bytes(
     directory: Path, data: bytes, offset: int, until: int = 6, room: int = 10_000, *, position: int = 0, of: bytes = ALL
-) -> Found:
+) -> BatchesRead:
     (segment,) = segments_at(directory, 0)
     segment.size, segment.next_offset = len(of), 6
     order = Order(segment, LeaderEpochs([(0, 0)]), 2 * (position // SIZE))

@@ -467,11 +467,11 @@ async def test_too_many_open_files_are_no_damage_of_the_index(disk: Disk, monkey
         pass
     before = (disk.path / INDEX_DIRECTORY / "IDENTITY").read_bytes()
 
-    def refuse(_: object, path: str) -> None:
+    def reject(_: object, path: str) -> None:
         raise as_os_error("cannot open", Exception(f"IO error: While opendir: {path}: Too many open files"))
 
     with monkeypatch.context() as patched:
-        patched.setattr(RealRuntime, "open_kv", refuse)
+        patched.setattr(RealRuntime, "open_kv", reject)
         with pytest.raises(OSError, match="Too many open files") as refused:
             await LogManager(disk.runtime, str(disk.path), SETTINGS).start()
     assert refused.value.errno == errno.EMFILE

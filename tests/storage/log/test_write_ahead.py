@@ -317,18 +317,18 @@ def test_segment_that_ends_before_its_entries_is_damage(machine):
 def test_frame_that_a_quota_cut_short_is_never_replayed(machine, monkeypatch, power_failed, missing_bytes):
     write_at = SimulatedFile.write_at
 
-    def refuse(*_):
+    def reject(*_):
         raise OSError(errno.EDQUOT, "Disk quota exceeded")
 
     def cut_short(file, offset, data):
         write_at(file, offset, data[:-missing_bytes])
-        refuse()
+        reject()
 
     async def write():
         logs = await machine.start_warm(2)
         with monkeypatch.context() as quota:
             quota.setattr(SimulatedFile, "write_at", cut_short)
-            quota.setattr(SimulatedFile, "append", refuse)
+            quota.setattr(SimulatedFile, "append", reject)
             machine.manager._write_ahead._task.cancel()  # the crash comes before the next WAL segment
             for log in logs:
                 append(log, size=200)

@@ -28,7 +28,7 @@ _PARTITIONS_AT_ONCE = 5000
 """Kafka's controller writes at most 10,000 records for one request."""
 _ADMIN_SECONDS = 300
 """librdkafka allows no more."""
-_PATIENCE = 900.0
+_WAIT_LIMIT_SECONDS = 900.0
 _LOAD_SECONDS = 900.0
 _numbers = itertools.count(1)
 
@@ -107,21 +107,21 @@ class Contender:
             self.server.stop()
         started = time.perf_counter()
         self.server.start(wait=False)
-        while time.perf_counter() - started < _PATIENCE:
+        while time.perf_counter() - started < _WAIT_LIMIT_SECONDS:
             try:
                 with SingleProducer(self._client, topic, 100) as producer:
                     producer.produce()
                 return time.perf_counter() - started
             except (OSError, RuntimeError):
                 time.sleep(0.005)
-        raise RuntimeError(f"{self.name} took no record within {_PATIENCE:.0f} s of its start")
+        raise RuntimeError(f"{self.name} took no record within {_WAIT_LIMIT_SECONDS:.0f} s of its start")
 
     def wait_for_nodes(self, count: int) -> None:
         """Returns once clients are told of so many brokers. Raises `TimeoutError`."""
-        deadline, admin = time.monotonic() + _PATIENCE, self.admin()
+        deadline, admin = time.monotonic() + _WAIT_LIMIT_SECONDS, self.admin()
         while len(admin.list_topics(timeout=30).brokers) < count:
             if time.monotonic() > deadline:
-                raise TimeoutError(f"{self.name}: less than {count} nodes after {_PATIENCE:.0f} s")
+                raise TimeoutError(f"{self.name}: less than {count} nodes after {_WAIT_LIMIT_SECONDS:.0f} s")
             time.sleep(0.1)
 
 

@@ -118,7 +118,7 @@ class BatchProducer(_Client):
     def __init__(self, topic: str, partitions: int, size: int, settings: Mapping[str, object]) -> None:
         self._refused: list[int] = []
         settings = {**settings, "delivery.report.only.error": "true"}
-        super().__init__(_PRODUCER, topic, settings, _Report(self._refuse))
+        super().__init__(_PRODUCER, topic, settings, _Report(self._reject))
         pattern = b"0123456789abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ+/"
         self._payload = ctypes.create_string_buffer((pattern * (size // len(pattern) + 1))[:size], size)
         self.chunk = min(_CHUNK, max(_CHUNK_BYTES // size, partitions))
@@ -165,7 +165,7 @@ class BatchProducer(_Client):
         while self._open:
             self._library.rd_kafka_poll(self._handle, _REPORTS_MS)
 
-    def _refuse(self, _handle: int, message: Any, _opaque: int) -> None:
+    def _reject(self, _handle: int, message: Any, _opaque: int) -> None:
         self._refused.append(message.contents.err)
 
 

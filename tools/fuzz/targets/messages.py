@@ -66,15 +66,15 @@ def _read_stream(data: bytes) -> None:
         data = data[count:]
         for frame in reader.advance(count):
             with contextlib.suppress(Hangup):  # no error fits into the answer
-                _refuse(frame, connection)
+                _reject(frame, connection)
 
 
 def _read_request(data: bytes) -> None:
     """Reads a frame without its length."""
-    _refuse(memoryview(data), _DISPATCHER.context(client_host="client", listener="PLAINTEXT", connection_id=1))
+    _reject(memoryview(data), _DISPATCHER.context(client_host="client", listener="PLAINTEXT", connection_id=1))
 
 
-def _refuse(frame: memoryview, connection: RequestContext) -> None:
+def _reject(frame: memoryview, connection: RequestContext) -> None:
     """Answers a request with an error response, and reads that."""
     pending = _DISPATCHER.dispatch(frame, connection)
     assert isinstance(pending.outcome, Response), "the handler refuses at once"

@@ -37,7 +37,7 @@ from sprawl.broker.tiers.catalog.records import RecordKind, TierRecord
 from sprawl.broker.tiers.catalog.segments import TierSegment
 from sprawl.broker.tiers.catalog.snapshot import CatalogPart, SnapshotPart, join
 from sprawl.intelligence.load import report
-from sprawl.intelligence.load.meter import Carried
+from sprawl.intelligence.load.meter import PartitionTraffic
 from sprawl.storage.files.producers import ProducerStates
 from sprawl.storage.files.transactions import TransactionIndexEntry
 from sprawl_protocol.records import Record, build_batch, read_header, stamp
@@ -183,7 +183,7 @@ def _read_event(data: bytes) -> None:
 
 
 def _sample_load(rng: Random) -> bytes:
-    carried = {(_TOPIC, index): Carried(*rng.choices(range(1000), k=4)) for index in range(rng.randrange(4))}
+    carried = {(_TOPIC, index): PartitionTraffic(*rng.choices(range(1000), k=4)) for index in range(rng.randrange(4))}
     lags = {(_TOPIC, 0): 5, (_TOPIC, 1): None}
     span: Any = SimpleNamespace(seconds=60.0, used=0.1, partitions=carried, lags=lags)
     return report.pack(1, 28_000_000, span)

@@ -117,7 +117,7 @@ MUTANTS: Final = (
     _bug(
         "clone-seeks-no-original",
         "start_clone",
-        "sprawl.node.wiring.stamps_feature:refuse_running_original",
+        "sprawl.node.wiring.stamps_feature:reject_running_original",
         "stamps.running_at is None",
         "True",
         tiered=False,

@@ -181,7 +181,7 @@ MUTANTS: Final = (
             "settings": {"sprawl.tier.delete.grace.ms": "4000"},
         },
         beside=_SLOW_SEALERS,
-        also=Mutant("", "sprawl.broker.diskless.tails:_refuse_loss", "if last > end and", "if False and"),
+        also=Mutant("", "sprawl.broker.diskless.tails:_reject_loss", "if last > end and", "if False and"),
     ),
     Mutant(
         "journal-objects-deleted-before-start-is-raised",

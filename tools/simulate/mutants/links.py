@@ -96,12 +96,12 @@ MUTANTS: Final = (
     Mutant(
         "passed-on-write-answered-without-a-lease",
         _ANSWER_CONFIRMED,
-        "elif replica.surely_leads",
+        "elif replica.has_leader_lease",
         "elif True",
         story="move",
         world={**_AMBUSHED, "ambush": "isolated_leader"},
         also=Mutant(
-            "", f"{_FORWARDER}._ready_streams", "writes.partition.replica.surely_leads", "True", also=NEVER_DESERTED
+            "", f"{_FORWARDER}._ready_streams", "writes.partition.replica.has_leader_lease", "True", also=NEVER_DESERTED
         ),
     ),
     Mutant(

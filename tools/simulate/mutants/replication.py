@@ -93,7 +93,7 @@ MUTANTS: Final = (
     Mutant(
         "ack-by-a-leader-that-woke-up",
         f"{REPLICA}._is_confirmed",
-        "self._surely_leading() and",
+        "self._holds_lease() and",
         "True and",
         kinds=(FaultKind.REJECT,),
         world=_LONG_REJECTED,
@@ -116,7 +116,7 @@ MUTANTS: Final = (
     ),
     Mutant(
         "end-of-the-log-without-a-proof",
-        "sprawl.broker.handlers.log_offsets:_refuse_unless_proven",
+        "sprawl.broker.handlers.log_offsets:_reject_unless_proven",
         "if refusal is not None:",
         "if False:",
         kinds=(FaultKind.REJECT,),

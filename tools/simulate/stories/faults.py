@@ -311,7 +311,7 @@ class FaultsStory(Story):
         await self._disturb()
         await workloads.calm_down()
         self._nemesis.heal()
-        await self._until_well()
+        await self._until_healthy()
 
     async def finish(self) -> None:
         await cancel_all(self._watching)
@@ -356,7 +356,7 @@ class FaultsStory(Story):
             endings = {member.name: member.endings[-1] for member in self._cluster.members.values() if member.endings}
             raise AssertionError(f"not well {SETTLING:g} s {when}: {reason}; {endings or ''}") from None
 
-    async def _until_well(self) -> None:
+    async def _until_healthy(self) -> None:
         await self._limping.until_returned()
         await self._until_whole("after the last fault")
         if self.plan.layout is not None:

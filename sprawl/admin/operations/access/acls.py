@@ -15,7 +15,7 @@ from sprawl.admin.operations.cluster_queries import ClusterQueries
 from sprawl.admin.operations.errors import NOT_FOUND, USAGE, ClusterRefusedError, must_all_succeed, must_succeed
 from sprawl.base.config.definitions import parses
 from sprawl.base.contract.access import ListedAcl
-from sprawl.base.runtime.turns import in_turns
+from sprawl.base.runtime.cooperative import cooperatively
 from sprawl.base.security.access import CLUSTER, Operation, ResourceType, word
 from sprawl.base.security.acl import ANY_HOST, ANY_NAME, ANY_PRINCIPAL, AclEntry, Pattern, Permission
 from sprawl_protocol.messages import (
@@ -177,7 +177,7 @@ async def entries(cluster: ClusterQueries, wanted: Iterable[Rule]) -> list[AclEn
     for rule in wanted:
         answer = await cluster.ask(_filter(DescribeAclsRequest, rule), DescribeAclsResponse)
         must_succeed("access control lists", answer)
-        async for resource in in_turns(sorted(answer.resources, key=_place_of), _RESOURCES_AT_ONCE):
+        async for resource in cooperatively(sorted(answer.resources, key=_place_of), _RESOURCES_AT_ONCE):
             for acl in sorted(resource.acls, key=lambda each: (each.principal, each.host, each.operation)):
                 entry = AclEntry(
                     ResourceType(resource.resource_type),

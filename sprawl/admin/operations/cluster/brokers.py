@@ -79,7 +79,7 @@ async def drain(cluster: ClusterQueries, brokers: Sequence[int], watch: Callable
         if not left:
             return
         await sleep(_POLL_SECONDS)
-        placed = await cluster.patiently(lambda: layout(cluster), only_reads=True)
+        placed = await cluster.with_retries(lambda: layout(cluster), only_reads=True)
 
 
 async def _obstacle(cluster: ClusterQueries, broker: int, placed: list[Placed]) -> str:
@@ -101,7 +101,7 @@ async def check_drain(cluster: ClusterQueries, leaving: Sequence[int]) -> list[P
     def width(partition: Placed) -> int:
         return targets.get((partition.topic, partition.partition), len(partition.replicas))
 
-    _refuse_if_unknown(leaving, brokers)
+    _reject_if_unknown(leaving, brokers)
     others = sum(other.broker_id not in leaving and not other.is_fenced for other in brokers)
     held = (partition for partition in placed if any(broker in partition.replicas for broker in leaving))
     widest = max(held, key=width, default=None)
@@ -136,7 +136,7 @@ async def resume(cluster: ClusterQueries, drained: Sequence[int]) -> bool:
     Returns False if all of them had their share already.
     """
     _, brokers = await registered_brokers(cluster)
-    _refuse_if_unknown(drained, brokers)
+    _reject_if_unknown(drained, brokers)
     fenced = {broker.broker_id for broker in brokers if broker.is_fenced}
     returning = [broker for broker in drained if broker in fenced or await is_drained(cluster, broker)]
     for broker in drained:
@@ -151,7 +151,7 @@ async def unregister(cluster: ClusterQueries, stopped: Sequence[int], *, execute
     Raises `ClusterRefusedError`, also if one of the brokers is active.
     """
     _, brokers = await registered_brokers(cluster)
-    _refuse_if_unknown(stopped, brokers)
+    _reject_if_unknown(stopped, brokers)
     if active := [other.broker_id for other in brokers if other.broker_id in stopped and not other.is_fenced]:
         raise ClusterRefusedError(f"broker {active[0]} is active: `broker drain {active[0]}`, then stop it", CONFLICT)
     left = [row_of(partition) for partition in await layout(cluster) if set(partition.replicas).intersection(stopped)]
@@ -161,7 +161,7 @@ async def unregister(cluster: ClusterQueries, stopped: Sequence[int], *, execute
     return left
 
 
-def _refuse_if_unknown(named: Sequence[int], brokers: list[DescribeClusterBroker]) -> None:
+def _reject_if_unknown(named: Sequence[int], brokers: list[DescribeClusterBroker]) -> None:
     ids = [broker.broker_id for broker in brokers]
     for broker in named:
         if broker not in ids:

@@ -52,7 +52,7 @@ async def read_events(
     """Returns the last events, of these kinds if any are named. With `follow`, also returns those to come."""
     position = await _place(cluster, StartPosition(tail=_SEARCHED if kinds else last))
     if position is None:
-        await _refuse_if_never(cluster)
+        await _reject_if_never(cluster)
     while position is None:
         if not follow:
             return
@@ -83,7 +83,7 @@ async def _place(cluster: ClusterQueries, begin: StartPosition) -> dict[Partitio
         return None
 
 
-async def _refuse_if_never(cluster: ClusterQueries) -> None:
+async def _reject_if_never(cluster: ClusterQueries) -> None:
     broker = (await cluster.brokers())[0]
     try:
         settings = await describe_settings(cluster, "broker", str(broker), everything=True)

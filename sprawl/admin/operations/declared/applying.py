@@ -61,7 +61,7 @@ class FilePlan:
     async def check(self) -> list[DeclaredChange]:
         """Returns all differences. Raises `ClusterRefusedError` with each step that the cluster would refuse."""
         cluster = self._cluster
-        self._present = await cluster.patiently(partial(state_for, cluster, self._files), only_reads=True)
+        self._present = await cluster.with_retries(partial(state_for, cluster, self._files), only_reads=True)
         differences = list(steps(self._files, self._present))
         await self._put_in_order([step for step in differences if not self._why_kept(step)])
         unchecked = set(map(id, self._order.awaiting_rights))
@@ -70,7 +70,7 @@ class FilePlan:
         for step in differences:
             try:
                 if not self._why_kept(step) and id(step) not in unchecked:
-                    await cluster.patiently(partial(self._take, step, only_check=True), only_reads=True)
+                    await cluster.with_retries(partial(self._take, step, only_check=True), only_reads=True)
                 changes += await self._changes(step)
             except NoAnswerError:
                 raise
@@ -91,7 +91,7 @@ class FilePlan:
     async def _put_in_order(self, taken: Sequence[PlanStep]) -> None:
         self._changes_acls = any(isinstance(step, AclStep) for step in taken)
         ask_caller = partial(restricted_caller, self._cluster, self._host)
-        caller = await self._cluster.patiently(ask_caller, only_reads=True) if self._changes_acls else None
+        caller = await self._cluster.with_retries(ask_caller, only_reads=True) if self._changes_acls else None
         self._order = in_order(taken, self._files, self._present.acls, caller)
         if caller is not None and self._order.ended_rights:
             self.lockout = (
@@ -104,23 +104,23 @@ class FilePlan:
         if self.lockout and not allow_lockout:
             raise ClusterRefusedError(f"{self.lockout}; nothing was changed", CONFLICT)
         if self._changes_acls:
-            await self._cluster.patiently(partial(check_may_change_acls, self._cluster), only_reads=True)
+            await self._cluster.with_retries(partial(check_may_change_acls, self._cluster), only_reads=True)
         for number, request in enumerate(self._order.requests):
             try:
-                await self._cluster.patiently(partial(self._send, request))
+                await self._cluster.with_retries(partial(self._send, request))
             except ClusterRefusedError as refusal:
                 reason = self._placed(request, refusal) if isinstance(request, PlanStep) else refusal
                 message = f"{reason}; the plan stopped here, and the same command goes on with it"
                 raise ClusterRefusedError(message, PARTIAL if number else refusal.exit_code) from None
         if not self.lockout:
-            await self._cluster.patiently(self._confirm, only_reads=True)
+            await self._cluster.with_retries(self._confirm, only_reads=True)
 
     async def _send(self, request: PlanStep | Sequence[AclStep]) -> None:
         if isinstance(request, PlanStep):
             try:
                 await self._take(request, only_check=False)
             except ClusterRefusedError as refusal:  # a broker may not have the new ACLs yet
-                refusal.passing |= refusal.exit_code == DENIED and request in self._order.awaiting_rights
+                refusal.retriable |= refusal.exit_code == DENIED and request in self._order.awaiting_rights
                 raise
         elif request[0].is_wanted:
             await create_entries(self._cluster, [step.entry for step in request])
@@ -132,7 +132,7 @@ class FilePlan:
         for step in steps(self._files, await state_for(self._cluster, self._files)):
             if not self._why_kept(step):
                 message = f"all steps were accepted, but {step.kind} {step.name} still differs from the files"
-                raise ClusterRefusedError(message, PARTIAL, passing=True)
+                raise ClusterRefusedError(message, PARTIAL, retriable=True)
 
     def _placed(self, step: PlanStep, refusal: ClusterRefusedError) -> str:
         place = self._files.places.get((step.kind, step.name))

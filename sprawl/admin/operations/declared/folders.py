@@ -48,7 +48,7 @@ def read_files(
     for name, content in contents.items():
         (reader.add_from_folder if name in in_folders else reader.add)(name, content)
     reader.strimzi.finish()
-    _refuse_collisions(reader.files)
+    _reject_collisions(reader.files)
     return reader.files
 
 
@@ -136,7 +136,7 @@ def _looks_ours(text: str) -> bool:
     return has_section or _STRIMZI_KIND.search(text) is not None
 
 
-def _refuse_collisions(files: DeclaringFiles) -> None:
+def _reject_collisions(files: DeclaringFiles) -> None:
     """A cluster checks each new topic alone, so it would refuse the second one only in the middle of the plan."""
     first_names: dict[str, str] = {}
     for name in files.topics:

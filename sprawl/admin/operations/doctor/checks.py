@@ -87,6 +87,6 @@ def _unknown(facts: Facts, check: DoctorCheck, reason: str) -> Finding:
     return kind.about([], reason, "check again; if this persists, read the logs of the brokers")
 
 
-def is_well(findings: Iterable[Finding], bad: Collection[Level], checks: Collection[str] = CHECKS) -> bool:
+def is_healthy(findings: Iterable[Finding], bad: Collection[Level], checks: Collection[str] = CHECKS) -> bool:
     """Returns True if none of these checks has a finding with a bad level."""
     return not any(finding.level in bad and finding.check in checks for finding in findings)

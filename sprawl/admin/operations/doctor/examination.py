@@ -16,7 +16,7 @@ from sprawl.admin.operations.cluster.quorum import last_known_voters, quorum_sta
 from sprawl.admin.operations.cluster_queries import ClusterQueries
 from sprawl.admin.operations.configs import topic_settings
 from sprawl.admin.operations.disks import disks_of
-from sprawl.admin.operations.doctor.checks import CHECKS, NOT_QUICK, diagnose, is_well
+from sprawl.admin.operations.doctor.checks import CHECKS, NOT_QUICK, diagnose, is_healthy
 from sprawl.admin.operations.doctor.facts import NO_CONTROLLER, Facts, VoterLag
 from sprawl.admin.operations.doctor.host_rules import blind_host_rules
 from sprawl.admin.operations.doctor.machines import judge_stop
@@ -62,7 +62,7 @@ async def examine(
     async def poll() -> list[Finding]:
         return diagnose(await facts_of(cluster), max_lag=max_lag)
 
-    return await _until_well(poll, bad, seconds, checks)
+    return await _until_healthy(poll, bad, seconds, checks)
 
 
 async def examine_stop(cluster: ClusterQueries, place: Subject, seconds: float) -> list[Finding]:
@@ -75,10 +75,10 @@ async def examine_stop(cluster: ClusterQueries, place: Subject, seconds: float) 
         brokers = members_of(place.type, place.name, facts.racks if place.type is SubjectType.RACK else facts.machines)
         return [judge_stop(facts, place, brokers)]
 
-    return await _until_well(poll, (Level.CRITICAL, Level.UNKNOWN), seconds, CHECKS)
+    return await _until_healthy(poll, (Level.CRITICAL, Level.UNKNOWN), seconds, CHECKS)
 
 
-async def _until_well(
+async def _until_healthy(
     poll: Callable[[], Awaitable[list[Finding]]], bad: Collection[Level], seconds: float, checks: Collection[str]
 ) -> list[Finding]:
     loop = asyncio.get_running_loop()
@@ -92,7 +92,7 @@ async def _until_well(
             if loop.time() >= deadline:
                 raise
         else:
-            if is_well(findings, bad, checks) or loop.time() >= deadline:
+            if is_healthy(findings, bad, checks) or loop.time() >= deadline:
                 return findings
         await sleep(_AGAIN_SECONDS)
 

@@ -19,7 +19,7 @@ from sprawl.admin.operations.listings import groups_by_coordinator
 from sprawl.admin.operations.offsets import EARLIEST, LATEST, Partition, by_topic, known_offsets, leaders_of
 from sprawl.base.contract.groups import ConsumedPartition, GroupDescription, MemberRow, SharedPartition, ShareGroupRow
 from sprawl.base.contract.verdicts import Verdict
-from sprawl.base.runtime.turns import in_turns
+from sprawl.base.runtime.cooperative import cooperatively
 from sprawl.broker.groups.subscription import (
     CONSUMER_PROTOCOL_TYPE,
     SUBSCRIBING,
@@ -240,7 +240,7 @@ async def group_progress(
     verdicts, unjudged = await _verdicts_on(cluster, name) if judged else ([], "")
     behind_markers = marker_ends(verdicts)
     positions = {}
-    async for part in in_turns(sorted(places)):
+    async for part in cooperatively(sorted(places)):
         place, begin, end = places[part], begins.get(part, 0), ends.get(part)
         lag, offset = place.lag, begins.get(part) if part in new else place.offset
         if group.type != SHARE and offset is not None and end is not None:
@@ -333,7 +333,7 @@ async def list_share_groups(cluster: ClusterQueries) -> list[ShareGroupRow]:
     return sorted(rows, key=lambda row: row.name)
 
 
-async def refuse_if_busy(cluster: ClusterQueries, name: str) -> int:
+async def reject_if_busy(cluster: ClusterQueries, name: str) -> int:
     """Returns the coordinator of a group. Raises `ClusterRefusedError` if the group has members."""
     coordinator = await cluster.coordinator(name)
     group = await membership(cluster, name, coordinator)
@@ -369,7 +369,7 @@ async def committed(
             groups[name] = await cluster.ask(
                 OffsetFetchRequest(group_id=name, topics=None), OffsetFetchResponse, coordinator
             )
-    _refuse_one(names, [group.error_code for group in groups.values()])
+    _reject_one(names, [group.error_code for group in groups.values()])
     return {
         name: {
             (topic.name, partition.partition_index): partition
@@ -390,7 +390,7 @@ async def share_offsets(
     groups = [DescribeShareGroupOffsetsRequestGroup(group_id=name, topics=None) for name in names]
     request = DescribeShareGroupOffsetsRequest(groups=groups)
     answer = await cluster.ask(request, DescribeShareGroupOffsetsResponse, coordinator)
-    _refuse_one(names, [group.error_code for group in answer.groups])
+    _reject_one(names, [group.error_code for group in answer.groups])
     return {
         group.group_id: {
             (topic.topic_name, partition.partition_index): partition
@@ -434,7 +434,7 @@ async def _reset_of(cluster: ClusterQueries, share_group: str) -> str | None:
         return None
 
 
-def _refuse_one(names: Sequence[str], codes: Sequence[int]) -> None:
+def _reject_one(names: Sequence[str], codes: Sequence[int]) -> None:
     if len(names) == 1 and codes[0] not in (ErrorCode.NONE, ErrorCode.GROUP_ID_NOT_FOUND):
         raise ClusterRefusedError.of(f"group {names[0]}", codes[0], None)
 

@@ -137,7 +137,7 @@ class GroupControl:
             try:
                 return await order()
             except ClusterRefusedError as problem:
-                may_pass = problem.passing or problem.exit_code == UNREACHABLE
+                may_pass = problem.retriable or problem.exit_code == UNREACHABLE
                 if not may_pass or self._cluster.now_ms() >= deadline_ms:
                     raise
             await sleep(_POLL_SECONDS)

@@ -14,7 +14,7 @@ from urllib.parse import quote
 
 from sprawl.admin.operations.cluster_queries import ClusterQueries, HttpQueries
 from sprawl.admin.operations.errors import NOT_FOUND, USAGE, ClusterRefusedError, must_all_succeed, must_succeed
-from sprawl.admin.operations.groups.groups import committed, refuse_if_busy, share_offsets
+from sprawl.admin.operations.groups.groups import committed, reject_if_busy, share_offsets
 from sprawl.admin.operations.groups.pausing import LiveMove
 from sprawl.admin.operations.offsets import EARLIEST, LATEST, Partition, by_topic, leaders_of, offsets_at
 from sprawl.base.contract.groups import OffsetBeforeSeek, PlannedOffset, PlannedStart, UndoneOffset
@@ -143,7 +143,7 @@ async def undo_seek(
     if execute and live is not None:
         await live({(row.topic, row.partition): row.target for row in rows})
     elif execute:
-        await refuse_if_busy(cluster, group)
+        await reject_if_busy(cluster, group)
         if without_offset := [part for part, offset in former.items() if offset is None]:
             results = await forget(cluster, group, without_offset)
             must_all_succeed((f"{topic}-{index}", result) for (topic, index), result in results.items())
@@ -180,7 +180,7 @@ async def seek(
     if live is not None:
         await live(offsets)
         return
-    coordinator = await refuse_if_busy(cluster, group)
+    coordinator = await reject_if_busy(cluster, group)
     results: list[tuple[str, Any]]
     if share:
         answer = await cluster.ask(_start_offsets(group, offsets), AlterShareGroupOffsetsResponse, coordinator)

@@ -217,5 +217,5 @@ async def _leader(cluster: ClusterQueries, topic: str, partition: int) -> int:
     if (topic, partition) not in leaders:
         raise ClusterRefusedError(f"{topic} has no partition {partition}", NOT_FOUND)
     if leaders[topic, partition] < 0:
-        raise ClusterRefusedError(f"{topic}-{partition} has no leader", passing=True)
+        raise ClusterRefusedError(f"{topic}-{partition} has no leader", retriable=True)
     return leaders[topic, partition]

@@ -19,7 +19,7 @@ from sprawl.admin.operations.offsets import EARLIEST, LATEST, Partition, by_topi
 from sprawl.base.config.definitions import split_list
 from sprawl.base.config.topics import WAIT_BYTES, WAIT_GROUPS
 from sprawl.base.contract.cures import UnreadWarning
-from sprawl.base.runtime.turns import in_turns
+from sprawl.base.runtime.cooperative import cooperatively
 
 _AGE: Final = "retention.ms"
 _POLICY: Final = "cleanup.policy"
@@ -103,7 +103,7 @@ class TopicReaders:
         starts, ends = await offsets_at(cluster, parts, EARLIEST), await offsets_at(cluster, parts, LATEST)
         indexes = by_topic(parts)
         warnings = []
-        async for group in in_turns(self._groups):
+        async for group in cooperatively(self._groups):
             count = 0
             for part, offset in {**dict.fromkeys(group.new(indexes), 0), **group.commits, **group.starts}.items():
                 if part in ends and offset < ends[part]:

@@ -23,7 +23,7 @@ from sprawl.admin.operations.records.record_lines import RecordLine
 from sprawl.admin.operations.records.record_reading import Reader, StartPosition, begins, refusal_for
 from sprawl.admin.operations.records.record_writing import Writer
 from sprawl.base.contract.deliveries import ReturnedLetter
-from sprawl.base.runtime.turns import InThread, without_thread
+from sprawl.base.runtime.cooperative import InThread, without_thread
 from sprawl.broker.reading.budget import ANY_SIZE, ReadBudget, size_of
 from sprawl.broker.reading.left_out import LeftOut
 from sprawl.broker.reading.reader import RecordReader
@@ -187,7 +187,7 @@ class LetterSource:
         """Returns None if the partition has no committed record there. Raises `ClusterRefusedError`, `QuotaUsedUp`."""
         reader = self._reader_of(part[0])
         name = f"{part[0]}-{part[1]}@{offset}"
-        data = await self._cluster.patiently(partial(self._fetch, reader, part, offset), only_reads=True)
+        data = await self._cluster.with_retries(partial(self._fetch, reader, part, offset), only_reads=True)
         try:
             page = [] if data is None else await reader.page(reader.batches(data, offset, offset + 1), 1, 1)
         except ProtocolError as problem:

@@ -29,7 +29,7 @@ if TYPE_CHECKING:
     from sprawl.broker.reading.quota import ReadQuota  # imports the quorum, which commands do not need
 
 _WAIT_MS: Final = 500
-_SEARCH_PATIENCE: Final = 0.25
+_SEARCH_WAIT_SECONDS: Final = 0.25
 
 
 @dataclass(frozen=True, slots=True)
@@ -47,7 +47,7 @@ async def begins(
     cluster: ClusterQueries, topic: str, partition: int | None, begin: StartPosition
 ) -> dict[Partition, int]:
     """Returns the first offset to read, by partition."""
-    return await cluster.patiently(lambda: _begins(cluster, topic, partition, begin), only_reads=True)
+    return await cluster.with_retries(lambda: _begins(cluster, topic, partition, begin), only_reads=True)
 
 
 async def _begins(
@@ -71,7 +71,7 @@ async def _begins(
 
 def search_cursor(cluster: ClusterQueries, leaders: Mapping[Partition, int], quota: ReadQuota | None) -> TopicCursor:
     """Returns a cursor that waits only a moment for a new leader, because a search can name the missing partitions."""
-    return TopicCursor(cluster, topic_clients(cluster, leaders), patience=_SEARCH_PATIENCE, quota=quota)
+    return TopicCursor(cluster, topic_clients(cluster, leaders), wait_limit=_SEARCH_WAIT_SECONDS, quota=quota)
 
 
 class Reader:
@@ -98,12 +98,12 @@ class Reader:
         """Reads up to the present ends, or without an end if it should follow."""
         if not follow:
             ends = partial(offsets_at, self._cluster, self.position, LATEST)
-            self._ends = await self._cluster.patiently(ends, only_reads=True)
+            self._ends = await self._cluster.with_retries(ends, only_reads=True)
         cluster = self._cluster
         find_leaders = partial(leaders_of, cluster, {topic for topic, _ in self.position})
-        topics = topic_clients(cluster, await cluster.patiently(find_leaders, only_reads=True))
+        topics = topic_clients(cluster, await cluster.with_retries(find_leaders, only_reads=True))
         cursor = TopicCursor(
-            cluster, topics, patience=cluster.timeout_ms / 1000, committed=self._committed, unless=(NoAnswerError,)
+            cluster, topics, wait_limit=cluster.timeout_ms / 1000, committed=self._committed, unless=(NoAnswerError,)
         )
         while wanted := {part: at for part, at in self.position.items() if follow or at < self._ends[part]}:
             if self._stopped:

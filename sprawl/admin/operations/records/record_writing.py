@@ -15,10 +15,10 @@ from typing import Final
 
 from sprawl.admin.operations.cluster_queries import ClusterQueries
 from sprawl.admin.operations.errors import NOT_FOUND, PARTIAL, ClusterRefusedError, must_succeed
-from sprawl.admin.operations.offsets import Partition, PatientQueries
+from sprawl.admin.operations.offsets import Partition, RetryingQueries
 from sprawl.admin.operations.records.record_lines import RecordLine
 from sprawl.base.client.topic_client import Leader, TopicClient
-from sprawl.base.runtime.turns import InThread, without_thread
+from sprawl.base.runtime.cooperative import InThread, without_thread
 from sprawl_protocol.compression import Codec
 from sprawl_protocol.errors import ErrorCode
 from sprawl_protocol.keys import partition_of
@@ -59,7 +59,7 @@ class Writer:
         meanwhile."""
         self._cluster = cluster
         known = {partition: Leader(node) for (_, partition), node in (leaders or {}).items()}
-        self._client = TopicClient(PatientQueries(cluster), topic, leaders=known)
+        self._client = TopicClient(RetryingQueries(cluster), topic, leaders=known)
         self._codec = codec
         self._in_thread = in_thread
         self._turn = int.from_bytes(cluster.random_bytes(4))
@@ -115,7 +115,7 @@ class Writer:
         """Adds each batch to `written` as soon as the leader has it, because a later one may fail."""
         seconds = self._cluster.timeout_ms / 1000
         for places, batch in batches:
-            response = await self._client.produce(partition, batch, seconds=seconds, patience=seconds)
+            response = await self._client.produce(partition, batch, seconds=seconds, wait_limit=seconds)
             must_succeed(f"{self._client.name}-{partition}", response)
             written.append(Written(partition, response.base_offset, places))
 

@@ -25,7 +25,7 @@ from sprawl.base.contract.topics import (
     TopicDescription,
     TopicFacts,
 )
-from sprawl.base.runtime.turns import in_turns
+from sprawl.base.runtime.cooperative import cooperatively
 from sprawl.base.wire.client import ClientError
 from sprawl_protocol.messages import DescribeConfigsRequest, DescribeConfigsResource, DescribeConfigsResponse
 
@@ -63,7 +63,7 @@ async def describe_partitions(
     starts, ends = await asyncio.gather(*(known_offsets(cluster, leaders(placed), at) for at in (EARLIEST, LATEST)))
     tiered = await known_offsets(cluster, leaders(placed), LATEST_TIERED) if is_diskless else {}
     rows = []
-    async for partition in in_turns(placed):
+    async for partition in cooperatively(placed):
         key = partition.topic, partition.partition
         row = DescribedPartition(
             id=partition.partition,

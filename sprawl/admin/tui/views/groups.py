@@ -25,7 +25,7 @@ from sprawl.admin.operations.groups.groups import (
     group_progress,
     list_share_groups,
     membership,
-    refuse_if_busy,
+    reject_if_busy,
 )
 from sprawl.admin.operations.groups.pausing import (
     LIVE_EFFECT,
@@ -523,7 +523,7 @@ def _pause_changes(group_of: Callable[[Row], str]) -> Sequence[Change]:
 async def _delete(access: ClusterAccess, row: Row, _: str) -> Plan:
     """Raises `ClusterRefusedError` if the group has members."""
     group, share = row.key, row.source.type == SHARE
-    await refuse_if_busy(access.session, group)
+    await reject_if_busy(access.session, group)
     partitions = (await describe_group(access.session, group)).partitions
     topics = sorted({partition.topic for partition in partitions})
     more = f" and {len(topics) - _NAMED} more" if len(topics) > _NAMED else ""

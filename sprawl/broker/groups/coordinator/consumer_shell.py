@@ -147,8 +147,8 @@ class ConsumerGroupShell(HeartbeatGroups[ConsumerGroup]):
 
     def _new_group(self, group_id: str) -> tuple[ConsumerGroup, Iterable[GroupsRecord]]:
         """Raises `ApiError` if the group is a share group or a streams group."""
-        self._shard.refuse(ShareGroup, group_id, ErrorCode.GROUP_ID_NOT_FOUND)
-        self._shard.refuse(StreamsGroup, group_id, ErrorCode.GROUP_ID_NOT_FOUND)
+        self._shard.reject(ShareGroup, group_id, ErrorCode.GROUP_ID_NOT_FOUND)
+        self._shard.reject(StreamsGroup, group_id, ErrorCode.GROUP_ID_NOT_FOUND)
         classic = self._shard.find(ClassicGroup, group_id)
         replaced = [GroupRecord(group_id, None)] if classic is not None and classic.stored is not None else ()
         return self._shard.new(ConsumerGroup, group_id), replaced

@@ -19,7 +19,7 @@ from uuid import UUID
 
 from sprawl.base.contract.fields import with_fields
 from sprawl.base.runtime import Runtime
-from sprawl.base.runtime.turns import in_turns
+from sprawl.base.runtime.cooperative import cooperatively
 from sprawl.broker.coordinators.writer import CoordinatorWriter
 from sprawl.broker.groups.classic.classic import ClassicGroup
 from sprawl.broker.groups.consumer.group import ConsumerGroup
@@ -179,7 +179,7 @@ class GroupCoordinatorShard:
         return self._shard.replay(record.key, record.value, record.producer.producer_id)
 
     async def loaded(self) -> None:
-        async for group in in_turns(self._shard.loaded(self._now()), _STEP_GROUPS):
+        async for group in cooperatively(self._shard.loaded(self._now()), _STEP_GROUPS):
             match group:
                 case ClassicGroup():
                     self._carry_out(group, group.rebalance_if_unfit(self._now()))
@@ -218,13 +218,13 @@ class GroupCoordinatorShard:
             if present.is_empty:
                 await self._write_found(lambda: self._shard.dissolution_of(group_id))  # a member may come meanwhile
             elif isinstance(present, StreamsGroup):
-                self._shard.refuse(StreamsGroup, group_id, ErrorCode.INCONSISTENT_GROUP_PROTOCOL)
+                self._shard.reject(StreamsGroup, group_id, ErrorCode.INCONSISTENT_GROUP_PROTOCOL)
             elif (answer := await self.consumers.join(group_id, request)) is not None:
                 return answer
         if request.member_id != NO_MEMBER and self._shard.find(ClassicGroup, group_id) is None:
             message = f"group {group_id!r} does not exist: join without a member id"
             return JoinAnswer(ErrorCode.UNKNOWN_MEMBER_ID, message, request.member_id)
-        self._shard.refuse(ShareGroup, group_id, ErrorCode.INCONSISTENT_GROUP_PROTOCOL)
+        self._shard.reject(ShareGroup, group_id, ErrorCode.INCONSISTENT_GROUP_PROTOCOL)
         group = self._shard.group_or_new(group_id, self._now())
         return await self._submit(JoinAnswer, group, lambda ticket: group.join(ticket, request, self._now()))
 
@@ -311,7 +311,7 @@ class GroupCoordinatorShard:
     def _check_commit(
         self, group_id: str, committer: Committer, offsets: Offsets, missing: ErrorCode, *, transactional: bool
     ) -> None:
-        self._shard.refuse(ShareGroup, group_id, ErrorCode.GROUP_ID_NOT_FOUND)
+        self._shard.reject(ShareGroup, group_id, ErrorCode.GROUP_ID_NOT_FOUND)
         member_id, instance_id, epoch = committer.member_id, committer.instance_id, committer.generation
         knows_epochs = committer.knows_epochs
         group = self._shard.groups.get(group_id)
@@ -408,7 +408,7 @@ class GroupCoordinatorShard:
 
     async def start_added_partitions(self) -> None:
         """Writes the positions of all groups in partitions that were added lately. Raises `ApiError`."""
-        async for group_id in in_turns(self._starts.groups(self._image(), self._now()), _STEP_GROUPS):
+        async for group_id in cooperatively(self._starts.groups(self._image(), self._now()), _STEP_GROUPS):
             await self._store_starts(group_id)
 
     async def _store_starts(self, group_id: str) -> None:

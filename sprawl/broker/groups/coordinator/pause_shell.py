@@ -19,7 +19,7 @@ from sprawl.base.contract.client_facts import LONGEST_NAME
 from sprawl.base.contract.fields import with_fields
 from sprawl.base.contract.pauses import GroupPause, PauseOptions, PauseStatus
 from sprawl.base.runtime import Clock
-from sprawl.base.runtime.turns import in_turns
+from sprawl.base.runtime.cooperative import cooperatively
 from sprawl.broker.groups.classic.classic import ClassicGroup
 from sprawl.broker.groups.coordinator.pauses import has_resumed, holders, why_no_pause
 from sprawl.broker.groups.coordinator.shard import AnyGroup, Shard
@@ -161,14 +161,14 @@ class GroupPauseShell:
 
         if group_id in self._shard.pauses:
             starts = self.starts(group_id)
-            unheld = {partition: None async for partition in in_turns(partitions) if starts.needs_hold(partition)}
+            unheld = {partition: None async for partition in cooperatively(partitions) if starts.needs_hold(partition)}
             await self._write_in_batches(find, list(unheld))
 
     async def _release_starts(self, group_id: str, timers: ResetTimers) -> None:
         starts, now = self.starts(group_id), self._clock.monotonic()
         due = [
             partition
-            async for partition in in_turns(starts.partitions(SaveReason.PAUSED_START))
+            async for partition in cooperatively(starts.partitions(SaveReason.PAUSED_START))
             if starts.is_obsolete(partition)
             or timers.has_expired(partition, now, can_reset=starts.can_reset(partition))
         ]

@@ -14,7 +14,7 @@ from uuid import UUID
 
 from sprawl.base.client.topic_client import check
 from sprawl.base.config.topics import WAIT_FREE_PART, WAIT_GROUPS
-from sprawl.base.runtime.turns import in_turns
+from sprawl.base.runtime.cooperative import cooperatively
 from sprawl.base.wire.client import ClientError
 from sprawl.broker.events.event_log import STOPS_WAITING
 from sprawl.broker.internal_topics.common_topic import NodeChannel
@@ -64,13 +64,16 @@ class RetentionWaits:
             await sleep(_POLL_SECONDS)
 
     async def poll(self) -> None:
-        former, self._waiting = self._waiting, [partition async for partition in in_turns(self._named_partitions())]
+        former, self._waiting = (
+            self._waiting,
+            [partition async for partition in cooperatively(self._named_partitions())],
+        )
         for partition in set(former).difference(self._waiting):
             partition.log.waits_from = 0  # for the next setting, which may name other groups
         groups = {group for partition in self._waiting for group in partition.config.sprawl_retention_wait_groups}
         self._check_disk()
         self._positions = {group: await self._positions_of(group) for group in sorted(groups)}
-        async for partition in in_turns(self._waiting):
+        async for partition in cooperatively(self._waiting):
             place, config = (partition.topic_id, partition.index), partition.config
             offsets = [self._positions.get(group, {}).get(place, 0) for group in config.sprawl_retention_wait_groups]
             gives_way = self._is_filling and not config.remote_storage_enable

@@ -174,7 +174,7 @@ class Shard:
         """Returns a group of a newer protocol that has no records yet."""
         return kind.of(kind.state_type(group_id), self._settings[kind])
 
-    def refuse(self, kind: type[AnyGroup], group_id: str, code: ErrorCode) -> None:
+    def reject(self, kind: type[AnyGroup], group_id: str, code: ErrorCode) -> None:
         """Raises `ApiError` if the group is of this kind, because all kinds of groups share their names."""
         group = self.groups.get(group_id)
         if isinstance(group, kind):

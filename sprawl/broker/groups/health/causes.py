@@ -423,9 +423,9 @@ class TopicCase:
         limit = latest.member.poll_seconds
         if self._is_catching_up() and self.now - latest.ended > 2 * limit:
             return None
-        by_process = Counter(stay.connection for stay in stays if stay.is_surely_slow)
+        by_process = Counter(stay.connection for stay in stays if stay.is_proven_slow)
         repeats = len(stays) >= REPEATED and max(by_process.values(), default=0) > 1
-        is_evident = len(stays) > 1 or (latest.is_surely_slow and latest.has_left)
+        is_evident = len(stays) > 1 or (latest.is_proven_slow and latest.has_left)
         stands = any(part.still_for(self.now) >= max(STILL_SECONDS, 0.9 * limit) for part in self.behind)
         if not repeats and not (is_evident and stands):
             return None

@@ -24,7 +24,7 @@ from msgspec import Struct
 
 from sprawl.base.client.topic_client import EARLIEST, LATEST, Leader, offsets_of
 from sprawl.base.contract.fields import with_fields
-from sprawl.base.runtime.turns import in_turns
+from sprawl.base.runtime.cooperative import cooperatively
 from sprawl.base.wire.client import ClientError
 from sprawl.broker.groups.coordinator.coordinator import GroupCoordinator, GroupListing
 from sprawl.broker.groups.health.resting import OFFSETS_PER_POLL, RestingGroups, TopicEnds
@@ -38,9 +38,9 @@ from sprawl_protocol.errors import ApiError
 
 _REQUEST_TIMEOUT_S: Final = 4.0
 """Seconds that another node has for its answer."""
-_GROUPS_PER_TURN: Final = 50
+_GROUPS_PER_ITERATION: Final = 50
 """Groups read before the event loop runs other tasks."""
-_TOPICS_PER_TURN: Final = 16
+_TOPICS_PER_ITERATION: Final = 16
 
 PartitionKey = tuple[str, int]
 
@@ -99,7 +99,7 @@ class FinishedRecords:
         """Returns the reads with their offsets behind the records that are known to be finished."""
         until = {}
         moved = list(reads)
-        async for place, read in in_turns(enumerate(reads)):
+        async for place, read in cooperatively(enumerate(reads)):
             if not read.finished:
                 continue
             counted = read.offset + read.finished
@@ -135,7 +135,7 @@ class ConsumerLag:
     async def measure_changes(self) -> LagMeasurement:
         """Lets unused groups rest. For one caller, who keeps the earlier measurements."""
         unused: dict[str, GroupOffsets] = {}
-        async for group in in_turns(self._coordinator.each_group()[0], _GROUPS_PER_TURN):
+        async for group in cooperatively(self._coordinator.each_group()[0], _GROUPS_PER_ITERATION):
             with contextlib.suppress(ApiError):  # moved away, or deleted, meanwhile
                 if not group.members and (offsets := await self._coordinator.offsets(group.group_id, stable=False)):
                     unused[group.group_id] = offsets
@@ -148,7 +148,7 @@ class ConsumerLag:
         ends = await self.ends(key for of_topic in keys.values() for key in of_topic)
         topics = {name: TopicEnds(known[name].id, tuple(map(ends.get, keys[name]))) for name in names}
         measured = await self.measure(self._resting.choose(unused, topics, self._now()))
-        behind = {read.group async for read in in_turns(measured.reads) if read.offset != measured.ends[read.key]}
+        behind = {read.group async for read in cooperatively(measured.reads) if read.offset != measured.ends[read.key]}
         self._resting.mark_measured(behind.union(measured.unknown))
         return replace(measured, ends={**ends, **measured.ends})
 
@@ -158,7 +158,7 @@ class ConsumerLag:
         share_groups: list[str] = []
         reads: list[NextRead] = []
         new: list[tuple[str, PartitionKey, int | None]] = []
-        async for group in in_turns(self._coordinator.each_group()[0], _GROUPS_PER_TURN):
+        async for group in cooperatively(self._coordinator.each_group()[0], _GROUPS_PER_ITERATION):
             with contextlib.suppress(ApiError):  # moved away, or deleted, meanwhile
                 members.append((group.group_id, group.members))
                 if group.group_id in resting:
@@ -167,14 +167,16 @@ class ConsumerLag:
                     share_groups.append(group.group_id)
                     continue
                 offsets = await self._coordinator.offsets(group.group_id, stable=False)
-                async for topic in in_turns(offsets.topics(), _TOPICS_PER_TURN):
+                async for topic in cooperatively(offsets.topics(), _TOPICS_PER_ITERATION):
                     for partition in offsets.partitions(topic):
                         commit = offsets.get(topic, partition)
                         assert commit is not None, "no other task has run since the partitions were listed"
                         reads.append(
                             NextRead(group.group_id, topic, partition, commit.offset, 0, True, commit.committed_ms)
                         )
-                new += [(group.group_id, key, EARLIEST) async for key in in_turns(self._without_commit(group, offsets))]
+                new += [
+                    (group.group_id, key, EARLIEST) async for key in cooperatively(self._without_commit(group, offsets))
+                ]
         progress = await asyncio.gather(*map(self._share_progress, share_groups))
         for group_id, states in zip(share_groups, progress, strict=True):
             for key, state in states:
@@ -185,19 +187,19 @@ class ConsumerLag:
                 else:  # no member has read from the partition yet
                     new.append((group_id, key, self._begins_at(group_id)))
         ends = await self.ends(dict.fromkeys([*(read.key for read in reads), *(key for _, key, _ in new)]))
-        lagging = [read.key async for read in in_turns(reads) if read.offset < ends.get(read.key, 0)]
+        lagging = [read.key async for read in cooperatively(reads) if read.offset < ends.get(read.key, 0)]
         from_start = (key for _, key, begins in new if begins == EARLIEST and key in ends)
         starts = await self._offsets(dict.fromkeys([*lagging, *from_start]), EARLIEST)
         places: Mapping[int | None, Mapping[PartitionKey, int]] = {EARLIEST: starts, LATEST: ends}
         unknown: defaultdict[str, set[PartitionKey]] = defaultdict(set)
-        async for group_id, (topic, partition), begins in in_turns(new):
+        async for group_id, (topic, partition), begins in cooperatively(new):
             offset = places.get(begins, {}).get((topic, partition))
             if offset is None:
                 unknown[group_id].add((topic, partition))
             else:
                 reads.append(NextRead(group_id, topic, partition, offset, begun=False))
         known, topics = [], self._cluster.image.topics
-        async for read in in_turns(reads):
+        async for read in cooperatively(reads):
             if read.key in ends:
                 known.append(read)
             elif read.topic in topics:  # offsets of a deleted topic are about to be deleted, too
@@ -223,7 +225,7 @@ class ConsumerLag:
         if group is None or not group.members or group.group_type == ShareGroup.group_type:
             return []
         offsets = await self._coordinator.offsets(group_id, stable=False)
-        return [key async for key in in_turns(self._without_commit(group, offsets))]
+        return [key async for key in cooperatively(self._without_commit(group, offsets))]
 
     def _without_commit(self, group: GroupListing, offsets: GroupOffsets) -> Iterator[PartitionKey]:
         """Returns the partitions that the group reads or will read, but has committed nothing for.
@@ -253,7 +255,7 @@ class ConsumerLag:
             latest = await self.measure(self._resting.quiet)
         topics = self._cluster.image.topics
         lags: dict[tuple[UUID, int], int] = {}
-        async for read in in_turns(latest.reads):
+        async for read in cooperatively(latest.reads):
             topic = topics.get(read.topic)
             if topic is not None and read.begun and read.group not in self._resting.quiet:
                 key = topic.id, read.partition
@@ -273,7 +275,7 @@ class ConsumerLag:
         offsets: dict[PartitionKey, int] = {}
         elsewhere: dict[PartitionKey, Leader] = {}
         topics = self._cluster.image.topics
-        async for topic, index in in_turns(keys):
+        async for topic, index in cooperatively(keys):
             partition = self._find(topic, index)
             known = topics.get(topic)
             if partition is not None and partition.leading:

@@ -164,7 +164,7 @@ class GroupJudge:
         since = max(committed_at - _TWO_POLLS_SECONDS, facts.now - REPEATED * RESTART_SECONDS)
         has_commit = any(lag.committed is not None for lag in facts.partitions.get(topic, ()))
         failures = [stay for stay in self.stays.restarts(since) if has_commit or not stay.has_left]
-        failures += [stay for stay in self.stays.slow(facts.now) if stay.is_surely_slow and stay.ended >= since]
+        failures += [stay for stay in self.stays.slow(facts.now) if stay.is_proven_slow and stay.ended >= since]
         return len(failures) + len(self.stays.lost_sessions(since)) >= REPEATED
 
     def _record_run(self, topic: str, memory: _TopicMemory, facts: GroupFacts) -> None:

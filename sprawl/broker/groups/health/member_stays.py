@@ -38,7 +38,7 @@ class MemberStay:
     """True if the same process has joined again."""
 
     @property
-    def is_surely_slow(self) -> bool:
+    def is_proven_slow(self) -> bool:
         has_rejoined = self.has_left and self.has_returned
         return self.blames_poll or (has_rejoined and self.ended - self.began >= 0.9 * self.member.poll_seconds)
 
@@ -46,7 +46,7 @@ class MemberStay:
     def is_slow(self) -> bool:
         """Returns True if the stay seems to have ended by `max.poll.interval.ms`."""
         limit = self.member.poll_seconds
-        return self.is_surely_slow or (self.has_left and 0.9 * limit <= self.ended - self.began <= 1.5 * limit)
+        return self.is_proven_slow or (self.has_left and 0.9 * limit <= self.ended - self.began <= 1.5 * limit)
 
     @property
     def has_lost_session(self) -> bool:
@@ -59,7 +59,7 @@ class MemberStay:
 
     def departure(self, now: float, wall_ms: int) -> GroupMemberChange:
         kind = MemberChangeKind.LEFT if self.has_left else MemberChangeKind.TIMED_OUT
-        return self.change(MemberChangeKind.STOPPED_POLLING if self.is_surely_slow else kind, now, wall_ms)
+        return self.change(MemberChangeKind.STOPPED_POLLING if self.is_proven_slow else kind, now, wall_ms)
 
     def change(self, kind: MemberChangeKind, now: float, wall_ms: int) -> GroupMemberChange:
         seconds_ago = now - (self.began if kind is MemberChangeKind.JOINED else self.ended)
@@ -125,7 +125,7 @@ class MemberStays:
         chain: list[MemberStay] = []
         for stay in self._past:
             follows = stay.follows(chain[-1]) if chain else stay.began >= since
-            has_lived_on = stay.is_surely_slow or stay.has_lost_session
+            has_lived_on = stay.is_proven_slow or stay.has_lost_session
             if follows and stay.ended - stay.began <= _SHORT_SECONDS and not has_lived_on:
                 chain.append(stay)
         return chain

@@ -22,7 +22,7 @@ from sprawl.base.contract.tiers import AUDIT_SEGMENTS, SuspectSegments, TierFind
 from sprawl.base.objects.errors import StoreError
 from sprawl.base.objects.probe import check_conditions
 from sprawl.base.objects.streaming import list_old_versions
-from sprawl.base.runtime.turns import in_turns
+from sprawl.base.runtime.cooperative import cooperatively
 from sprawl.broker.tiers.audit.audit import AuditDepth, BucketAudit
 from sprawl.broker.tiers.audit.checks import check_content
 from sprawl.broker.tiers.backup.backup import BadBackup
@@ -153,11 +153,11 @@ class BucketAuditor:
         """A leader that does not respond gets its suspects again after the next audit."""
         names = [
             name
-            async for finding in in_turns(findings)
+            async for finding in cooperatively(findings)
             if finding.kind in _REPAIRABLE and (name := SegmentName.parse(finding.object))
         ]
         by_leader = defaultdict[int, list[tuple[UUID, int, int, str]]](list)
-        async for name in in_turns(names[:_MAX_SUSPECTS]):
+        async for name in cooperatively(names[:_MAX_SUSPECTS]):
             if (state := self._quorum.image.partition(*name.key)) is not None and state.leader >= 0:
                 by_leader[state.leader].append((*name.key, name.base_offset, name.id))
         for leader, segments in by_leader.items():
@@ -181,7 +181,7 @@ class BucketAuditor:
         while await self._has_suspects.wait():
             self._has_suspects.clear()
             suspects, self._suspects, led = self._suspects, {}, set(self._led())
-            async for name in in_turns(suspects):
+            async for name in cooperatively(suspects):
                 entry = self._bucket.catalogs[name.key].at_or_after(name.base_offset) if name.key in led else None
                 if entry is not None:
                     await self._read(name.key, entry.segment, only_id=name.id)
@@ -193,7 +193,7 @@ class BucketAuditor:
             now_ms, retries, unread = self._clock.wall_ms(), unread, {}
             for key in self._led():
                 chain = (entry.segment for entry in self._bucket.catalogs[key].chain)
-                due = [entry async for entry in in_turns(chain) if is_due(entry.id, since_ms, now_ms, interval_ms)]
+                due = [entry async for entry in cooperatively(chain) if is_due(entry.id, since_ms, now_ms, interval_ms)]
                 for entry in dict.fromkeys([*retries.get(key, ()), *due]):
                     unread.setdefault(key, []).extend(await self._read(key, entry))
             since_ms = now_ms

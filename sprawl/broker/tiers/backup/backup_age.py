@@ -17,7 +17,7 @@ from uuid import UUID
 
 from sprawl.base.contract.loads import NodeBackup
 from sprawl.base.runtime import Clock
-from sprawl.base.runtime.turns import in_turns
+from sprawl.base.runtime.cooperative import cooperatively
 from sprawl.broker.partitions.partition import Partition
 from sprawl.broker.tiers.catalog.catalogs import Catalogs
 from sprawl.cluster.metadata.cluster_state import STATE_TOPICS
@@ -95,7 +95,7 @@ class BackupAges:
     async def poll(self) -> None:
         began, led = self._clock.monotonic(), dict[Partition, tuple[int, ArrivalTimes]]()
         oldest, unknown, left_out, covered = (0.0, _OWN_STATE), "", set[str](), set[UUID]()
-        async for partition in in_turns(self._partitions()):
+        async for partition in cooperatively(self._partitions()):
             if not partition.leading or partition.topic in STATE_TOPICS:
                 continue
             end, now = partition.log.log_end_offset, self._clock.monotonic()

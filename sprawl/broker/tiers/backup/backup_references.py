@@ -14,7 +14,7 @@ from sprawl.base.objects.contract import Content
 from sprawl.base.objects.errors import Corrupt, NotFound
 from sprawl.base.objects.store import ObjectStore
 from sprawl.base.runtime import Clock
-from sprawl.base.runtime.turns import in_turns
+from sprawl.base.runtime.cooperative import cooperatively
 from sprawl.broker.tiers.backup.backup import HAS_PAGES, TIER, BadBackup, Section, TierBody, section_key
 from sprawl.broker.tiers.backup.backup_reading import body_of
 from sprawl.broker.tiers.catalog.pages import CatalogReader
@@ -22,7 +22,7 @@ from sprawl.broker.tiers.catalog.segments import SegmentName, TierSegment
 from sprawl.broker.tiers.catalog.topic import TierTopic
 from sprawl.cluster.metadata.image import TopicIdPartition
 
-_NAMES_A_TURN: Final = 16
+_NAMES_PER_ITERATION: Final = 16
 _FRESH: Final = 5.0
 """Seconds for which a section is remembered, because many partitions share one."""
 
@@ -51,7 +51,7 @@ class BackupReferences:
         """Raises `StoreError`, and `ApiError` if the tier's topic is gone."""
         referenced = []
         sections: dict[TopicIdPartition, _ReadSection] = {}
-        async for name in in_turns(names, _NAMES_A_TURN):
+        async for name in cooperatively(names, _NAMES_PER_ITERATION):
             if name.key not in sections:
                 sections[name.key] = await self._section(name.key)
             pages = sections[name.key].pages.get(name.key, ())

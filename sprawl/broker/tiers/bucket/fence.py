@@ -33,7 +33,7 @@ from sprawl.base.objects.errors import (
     StoreUnavailable,
 )
 from sprawl.base.objects.marker import MARKER, Marker, can_change_silently, marker_etag, read_marker, write_marker
-from sprawl.base.objects.probe import probe, refuse_same_place
+from sprawl.base.objects.probe import probe, reject_same_place
 from sprawl.base.objects.store import ObjectStore
 from sprawl.base.runtime import Runtime
 from sprawl.base.runtime.pauses import set_within
@@ -241,7 +241,7 @@ class BucketFence:
         await self.store.list(limit=1)  # the errors of a listing have a cause: credentials, bucket or clock
         await self._accept(self.expected(), await read_marker(self.store))
         if self._first is not None:
-            await refuse_same_place(self._first.store, self.store, self._runtime.token_bytes(8).hex())
+            await reject_same_place(self._first.store, self.store, self._runtime.token_bytes(8).hex())
         await probe(self.store, self._runtime.token_bytes(8).hex())
         await self._check_marker()
         await self._check_directory()

@@ -25,7 +25,7 @@ from sprawl.base.contract.tiers import KeptObjects
 from sprawl.base.objects.errors import Corrupt, NotFound, StoreError
 from sprawl.base.objects.marker import Marker
 from sprawl.base.objects.store import ObjectStore
-from sprawl.base.runtime.turns import in_turns
+from sprawl.base.runtime.cooperative import cooperatively
 from sprawl.broker.diskless import objects as journals
 from sprawl.broker.tiers.backup.backup import BEFORE_RECOVERY
 from sprawl.broker.tiers.catalog import segments
@@ -105,7 +105,9 @@ class FormerObjects:
         """Returns those objects of segments and journals that must stay. Raises `StoreError`."""
         ids = {key: id_ for key in keys if (id_ := _id_in(key)) is not None}
         kept = await self.kept(set(ids.values()))
-        return {key async for key in in_turns(ids) if ids[key] in kept and not await self._is_in_inherited_page(key)}
+        return {
+            key async for key in cooperatively(ids) if ids[key] in kept and not await self._is_in_inherited_page(key)
+        }
 
     async def summary(self, names: Mapping[UUID, str], is_used: IsUsed, *, whole: bool) -> list[KeptObjects]:
         """Lists the bucket, and the offsets of inherited pages only if `whole`. `names`: of the known topics.

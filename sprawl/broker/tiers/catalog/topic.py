@@ -56,10 +56,10 @@ class TierTopic:
     longest_wait: Final = 2 * _WAIT_MS / 1000
     """Seconds in which a healthy cluster reads the topic to its end once more."""
 
-    def __init__(self, dependencies: TopicDependencies, catalogs: Catalogs, surely_leading: Callable[[], bool]) -> None:
-        """`surely_leading`: see `Replica`. A leader that was replaced without noticing reads its own outdated log to
+    def __init__(self, dependencies: TopicDependencies, catalogs: Catalogs, holds_lease: Callable[[], bool]) -> None:
+        """`holds_lease`: see `Replica`. A leader that was replaced without noticing reads its own outdated log to
         its end. It would take all newer segments and journals for orphans, and delete them."""
-        self._surely_leading = surely_leading
+        self._holds_lease = holds_lease
         self._dependencies = dependencies
         self._writer = TopicClient(NodeChannel(dependencies, "tier writing", _TIMEOUT), TIER_TOPIC)
         """Has a connection of its own, because a write would wait for the answer to a fetch."""
@@ -161,7 +161,7 @@ class TierTopic:
     def leads(self, index: int) -> bool:
         """The same for a partition of the topic itself."""
         topic = self._quorum.image.topics.get(TIER_TOPIC)
-        return topic is not None and topic.partitions[index].leader == self._quorum.node_id and self._surely_leading()
+        return topic is not None and topic.partitions[index].leader == self._quorum.node_id and self._holds_lease()
 
     def image_changed(self) -> None:
         self._changed.set()
@@ -236,11 +236,11 @@ class TierTopic:
         try:
             self._take(data, leader_epoch)
         except (ApiError, ProtocolError) as problem:
-            passing = isinstance(problem, ApiError) and problem.code.retriable  # as while the leader changes
-            if not passing or data.error_code == ErrorCode.KAFKA_STORAGE_ERROR:
+            retriable = isinstance(problem, ApiError) and problem.code.retriable  # as while the leader changes
+            if not retriable or data.error_code == ErrorCode.KAFKA_STORAGE_ERROR:
                 self._loaded.add(index)  # or damage would make all nodes unavailable, also for other topics
             known = self._problems.get(index) == str(problem)
-            log.log(logging.DEBUG if passing or known else logging.ERROR, "%s; retrying", problem)
+            log.log(logging.DEBUG if retriable or known else logging.ERROR, "%s; retrying", problem)
             self._problems[index] = str(problem)
             return False
         self._problems.pop(index, None)
@@ -276,7 +276,7 @@ class TierTopic:
             self._loaded.add(index)
             if index in self._catching_up:
                 log.warning("%s-%d: waiting for the snapshot that replaces its deleted records", TIER_TOPIC, index)
-            elif self._established.get(index) == leader_epoch and self._surely_leading():
+            elif self._established.get(index) == leader_epoch and self._holds_lease():
                 self._read_to_end[index] = self._clock.monotonic()
 
     def _apply(self, index: int, offset: int, key: bytes, value: bytes) -> None:

@@ -23,7 +23,7 @@ from sprawl.base.contract.tiers import TrashReason
 from sprawl.base.objects.deletion import delete_objects
 from sprawl.base.objects.probe import TRIALS
 from sprawl.base.objects.streaming import list_all
-from sprawl.base.runtime.turns import in_turns
+from sprawl.base.runtime.cooperative import cooperatively
 from sprawl.broker.tiers.bucket.bucket import TierBucket
 from sprawl.broker.tiers.bucket.trash import trashed_names
 from sprawl.broker.tiers.catalog.catalog import SegmentState
@@ -62,12 +62,12 @@ class OrphanedObjects:
     async def clean_up(self) -> None:
         """Raises `StoreError`, `ApiError`."""
         began_ms = self._clock.agreed_ms()
-        trashed = {name + LOG async for name in in_turns(await trashed_names(self._store))}
+        trashed = {name + LOG async for name in cooperatively(await trashed_names(self._store))}
         async for objects in list_outside(self._store, self.resting_pages):
             listed = self._clock.monotonic()
             limit = self._clock.expiry_ms() - self._grace_ms
             old = [each.key for each in objects if each.modified_ms < limit and each.key not in trashed]
-            unknown = [key async for key in in_turns(old) if await self._is_unknown(SegmentName.parse(key))]
+            unknown = [key async for key in cooperatively(old) if await self._is_unknown(SegmentName.parse(key))]
             kept = await self._bucket.former.kept_of(unknown)
             if orphans := [key for key in unknown if key not in kept]:
                 await self._delete_unknown(orphans, listed)

@@ -15,7 +15,7 @@ from uuid import UUID
 from sprawl.base.config.topics import FOREVER, TopicConfig
 from sprawl.base.contract.tiers import TrashReason
 from sprawl.base.objects.errors import StoreError
-from sprawl.base.runtime.turns import in_turns
+from sprawl.base.runtime.cooperative import cooperatively
 from sprawl.broker.partitions.partition import Partition
 from sprawl.broker.tiers.bucket.bucket import TierBucket
 from sprawl.broker.tiers.bucket.trash import TrashMarker, read_trash_markers, trashed_names
@@ -73,7 +73,7 @@ class TrashKeeper:
     async def _scan(self) -> None:
         led = {
             (partition.topic_id, partition.index): partition
-            async for partition in in_turns(self._partitions())
+            async for partition in cooperatively(self._partitions())
             if partition.leading
         }
         terms = {(key, partition.leader_epoch) for key, partition in led.items() if key in self._bucket.catalogs}
@@ -83,7 +83,7 @@ class TrashKeeper:
             self._next_listing = self._clock.monotonic() + self._listing_seconds
         sizes = Counter[UUID]()
         over: list[TrashMarker] = []
-        async for name, note in in_turns(list(self._trash.notes.items())):
+        async for name, note in cooperatively(list(self._trash.notes.items())):
             if not self._keeps(note.key, led):
                 self._trash.forget(name)
                 continue
@@ -107,12 +107,12 @@ class TrashKeeper:
     async def _list(self, led: Container[TopicIdPartition]) -> None:
         unread = [
             name
-            async for name in in_turns(await trashed_names(self._bucket.store))
+            async for name in cooperatively(await trashed_names(self._bucket.store))
             if name not in self._trash.notes
             and (parsed := parse_object_name(name + LOG))
             and self._keeps(parsed[:2], led)
         ]
-        async for note in in_turns(await read_trash_markers(self._bucket.store, unread)):
+        async for note in cooperatively(await read_trash_markers(self._bucket.store, unread)):
             self._trash.remember(note)
 
     def _is_over(self, note: TrashMarker, partition: Partition | None) -> bool:

@@ -16,7 +16,7 @@ from sprawl.base.objects.errors import Corrupt
 from sprawl.base.objects.store import ObjectStore
 from sprawl.base.objects.streaming import stream
 from sprawl.base.runtime import Buffer
-from sprawl.base.runtime.turns import without_thread
+from sprawl.base.runtime.cooperative import without_thread
 from sprawl.broker.diskless.tails import load
 from sprawl.broker.tiers.backup.backup import CLUSTER, NODE, BackedSegment, BackedTopic
 from sprawl.broker.tiers.backup.backup_history import left_out_key, log_key

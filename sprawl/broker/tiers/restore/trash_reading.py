@@ -13,8 +13,8 @@ from sprawl.base.contract.tiers import TrashedRecords
 from sprawl.base.objects.store import ObjectStore
 from sprawl.base.objects.streaming import stream
 from sprawl.base.runtime import Buffer
+from sprawl.base.runtime.cooperative import without_thread
 from sprawl.base.runtime.durations import moment_text
-from sprawl.base.runtime.turns import without_thread
 from sprawl.broker.tiers.backup.backup_reading import owner_of
 from sprawl.broker.tiers.bucket.trash import TrashMarker, read_trash_markers, trashed_names
 from sprawl.broker.tiers.catalog.segments import LOG

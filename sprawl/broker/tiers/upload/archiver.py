@@ -32,9 +32,9 @@ from typing import Any, Final
 from sprawl.base.config.topics import TopicConfig
 from sprawl.base.contract.tiers import TrashReason
 from sprawl.base.objects.errors import StoreError
+from sprawl.base.runtime.cooperative import cooperatively
 from sprawl.base.runtime.pauses import pause_after
 from sprawl.base.runtime.tasks import cancel_all, side_by_side
-from sprawl.base.runtime.turns import in_turns
 from sprawl.base.wire.client import ClientError
 from sprawl.broker.partitions.partition import Partition
 from sprawl.broker.tiers.backup.backup_age import BackupAges
@@ -69,7 +69,7 @@ _PAGES_AT_ONCE: Final = 4
 _PAGES_A_ROUND: Final = 8
 _DELETING_AT_ONCE: Final = 4
 """Partitions at a time, so that uploads have most of the store's request slots."""
-_DELETED_A_TURN: Final = 100
+_DELETED_PER_ITERATION: Final = 100
 """Segments, after which other partitions get their turn."""
 _PART_OF_AGE: Final = 0.9
 """Part of `sprawl.tier.backup.age.ms` after which an upload begins. The rest is for the upload itself."""
@@ -197,8 +197,8 @@ class Archiver:
             pause = pause_after(self._failures, _MIN_PAUSE, _MAX_PAUSE, self._bucket.runtime.rng)
             self._not_before = self._clock.monotonic() + pause
             self._bucket.counters.copy_errors += 1
-            passing = self._failures == 1 and isinstance(problem, ApiError) and problem.code.retriable
-            level = logging.INFO if passing else logging.WARNING  # as of leaders that are just being chosen
+            retriable = self._failures == 1 and isinstance(problem, ApiError) and problem.code.retriable
+            level = logging.INFO if retriable else logging.WARNING  # as of leaders that are just being chosen
             log.log(
                 level, "%s: tier failed; retrying in %.1f s: %s", self.partition, pause, str(problem) or repr(problem)
             )
@@ -383,7 +383,7 @@ class Archiver:
         due = [entry for entry in self._catalog.unfinished if self._is_due(entry, now_ms)]
         deleted = 0
         for entry in due:
-            if deleted >= _DELETED_A_TURN or not self._leads(epoch):
+            if deleted >= _DELETED_PER_ITERATION or not self._leads(epoch):
                 return
             if (members := await self._bucket.released_segments(self._key, entry)) is not None:
                 for member in members:
@@ -665,7 +665,7 @@ class Archivers:
         self._is_stopping = True
         await cancel_all([*self._rounds.values(), *self._deletions.values()])
         self.poll()
-        sizes = {archiver: archiver.waiting_bytes async for archiver in in_turns(list(self._archivers.values()))}
+        sizes = {archiver: archiver.waiting_bytes async for archiver in cooperatively(list(self._archivers.values()))}
         stored = {archiver: list[TierSegment]() for archiver in sorted(sizes, key=sizes.__getitem__) if sizes[archiver]}
         await _each_within(_STOP_UPLOAD_SECONDS, stored, Archiver.store_rest)
         lacking = [str(archiver.partition) for archiver, segments in stored.items() if archiver.lacks_after(segments)]

@@ -202,10 +202,10 @@ class Backups:
         partitions: Callable[[], PartitionManager],
         groups: GroupRecords,
         interval: float,
-        surely_leading: Callable[[], bool],
+        holds_lease: Callable[[], bool],
         ages: BackupAges | None,
     ) -> None:
-        """`interval`: seconds between two rounds. `surely_leading`: see `Replica`. `ages` is None for a second
+        """`interval`: seconds between two rounds. `holds_lease`: see `Replica`. `ages` is None for a second
         region, which gets segments later."""
         self._ages = ages
         target = None if ages is None else ages.target_seconds
@@ -227,7 +227,7 @@ class Backups:
         self._partitions = partitions
         self._groups = groups
         self._interval = interval
-        self._surely_leading = surely_leading
+        self._holds_lease = holds_lease
         self._sure_ms = self._runtime.clock.agreed_ms()
         """Time of the last round in which no successor could have committed records without this node."""
         self._put: dict[str, _Put] = {}
@@ -339,7 +339,7 @@ class Backups:
             yield from self._groups_due(offsets.id, there)
         me = image.brokers.get(self._bucket.node_id)
         if me is not None and me.active:  # last, because a restore uses only offsets that are older than this section
-            if self._surely_leading():
+            if self._holds_lease():
                 self._sure_ms = self._runtime.clock.agreed_ms()
             node, last = self._node(), self._put.get(self._own_section)
             # A new statement normally comes first, but not while uploads are stuck.

@@ -11,7 +11,7 @@ from collections.abc import Callable
 from typing import Final
 
 from sprawl.base.contract.tiers import COMPACTED_UNTIL, CompactedQuery
-from sprawl.base.runtime.turns import in_turns
+from sprawl.base.runtime.cooperative import cooperatively
 from sprawl.broker.partitions.manager import PartitionManager
 from sprawl.broker.partitions.partition import Partition
 from sprawl.cluster.calls.node_calls import NodeCalls
@@ -42,7 +42,7 @@ class CompactedReplicas:
 
     async def answer(self, query: CompactedQuery) -> list[int]:
         offsets = []
-        async for topic_id, index, epoch in in_turns(query.partitions):
+        async for topic_id, index, epoch in cooperatively(query.partitions):
             partition = self._partitions().find_by_id(topic_id, index)
             offsets.append(0 if partition is None or partition.leader_epoch != epoch else _compacted_until(partition))
         return offsets
@@ -57,7 +57,7 @@ class CompactedReplicas:
         """Reads the leader's offset first. A follower that loses its disk after its answer then copies a clean log."""
         own = {
             (partition, partition.leader_epoch): _compacted_until(partition)
-            async for partition in in_turns(self._partitions())
+            async for partition in cooperatively(self._partitions())
             if partition.leading and partition.config.compacts and partition.config.remote_storage_enable
         }
         self._until = {term: self._until.get(term, 0) for term in own}

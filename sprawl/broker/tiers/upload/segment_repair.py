@@ -100,9 +100,9 @@ class TierSegmentRepair:
         segment = entry.segment
         offsets = {"start": segment.base_offset, "end": entry.end_offset}
         anew = replace(segment, end_offset=entry.end_offset, manifest_crc32c=-1)
-        producers, manifest_is_sound = await self._producers(partition, entry)
+        producers, manifest_is_intact = await self._producers(partition, entry)
         sources = [self._from_replicas]
-        if not manifest_is_sound:
+        if not manifest_is_intact:
             sources.append(self._from_object)
         why: Exception | None = None
         for source in sources:

@@ -52,7 +52,7 @@ class HomeOrders:
         if not order.force:
             problems |= why_ids_meet(await self.low_ids(), topics)
         if not order.plan:
-            refuse_any(problems, "promoted")
+            reject_any(problems, "promoted")
             problems = await promotion.promote(self._quorum.proposed, topics)
             self.refusals |= {(order.link_name, topic): reason for topic, reason in problems.items()}
             if order.force:
@@ -75,7 +75,7 @@ class HomeOrders:
         returning = TopicReturn(order.link_name, self._leaders(order, returning=True))
         problems = await returning.problems(image, topics)
         if not order.plan:
-            refuse_any(problems, "returned")
+            reject_any(problems, "returned")
             problems = await returning.return_all(self._quorum.proposed, topics)
         return _rows(problems)
 
@@ -116,7 +116,7 @@ class HomeOrders:
         return TopicLeaders(order, self._controller, self._ask_leader, self._clock, returning=returning)
 
 
-def refuse_any(problems: Mapping[str, str], done: str) -> None:
+def reject_any(problems: Mapping[str, str], done: str) -> None:
     """Raises `ApiError` if a topic has a problem."""
     if refused := next((f"{topic}: {reason}" for topic, reason in problems.items() if reason), ""):
         raise ApiError(ErrorCode.POLICY_VIOLATION, f"Nothing was {done}. {refused}")

@@ -36,8 +36,8 @@ from sprawl.base.contract.link_findings import (
     RecordRange,
     unchecked,
 )
+from sprawl.base.runtime.cooperative import cooperatively
 from sprawl.base.runtime.tasks import cancel_all
-from sprawl.base.runtime.turns import in_turns
 from sprawl.base.wire.client import ClientError
 from sprawl.cluster.controller.topic_changes import DecisionContext
 from sprawl.cluster.metadata.image import INTERNAL_TOPICS, METADATA_TOPIC, ConfigKind
@@ -183,14 +183,14 @@ class SourceInventory:
         comparison = self._comparison
         wanted = {
             topic.name or "": topic
-            async for topic in in_turns(topics)
+            async for topic in cooperatively(topics)
             if is_followed(self._source.settings, topic.name or "") or comparison.is_linked(topic)
         }
         described: dict[str, SourceSettings | ErrorCode] = {}
         for request in settings_requests(sorted(wanted), None):
             described |= await self._source.read(request, read_settings)
         findings: list[LinkFinding] = []
-        async for name in in_turns(sorted(wanted), 32):
+        async for name in cooperatively(sorted(wanted), 32):
             findings += comparison.of_source_topic(wanted[name], described.get(name))
         findings += comparison.settings.findings()
         here = await self._source.in_thread(lambda: list(comparison.of_topics_here(_names(answer.topics))))
@@ -217,7 +217,7 @@ class SourceInventory:
     # -- records ----------------------------------------------------------------------------------------------------
 
     async def _observe_partitions(self, topics: Sequence[MetadataResponseTopic]) -> None:
-        async for topic in in_turns(topics):
+        async for topic in cooperatively(topics):
             if not self._comparison.is_linked(topic):
                 continue
             self._result.topics += 1
@@ -258,7 +258,7 @@ class SourceInventory:
         offsets = starts.there, source_ends, starts.here, ends, written_back
         by_topic = defaultdict[str, dict[int, PartitionBounds]](dict)
         unknown = []
-        async for place in in_turns(sorted(there)):
+        async for place in cooperatively(sorted(there)):
             if all(place in known for known in offsets):
                 bounds = self.bounds[place] = PartitionBounds(*(known[place] for known in offsets))
                 by_topic[place[0]][place[1]] = bounds
@@ -266,7 +266,7 @@ class SourceInventory:
             else:
                 unknown.append(place)
         findings: list[LinkFinding] = []
-        async for name in in_turns(by_topic, 32):
+        async for name in cooperatively(by_topic, 32):
             findings += self._comparison.of_partitions(name, by_topic[name])
         if unknown:
             partitions = some_names([f"{name}-{index}" for name, index in unknown])

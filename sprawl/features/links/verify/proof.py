@@ -23,7 +23,7 @@ from sprawl.base.contract.link_findings import (
     unchecked,
 )
 from sprawl.base.runtime import Clock
-from sprawl.base.runtime.turns import in_turns
+from sprawl.base.runtime.cooperative import cooperatively
 from sprawl.base.wire.client import ClientError
 from sprawl.cluster.controller.controller import Controller
 from sprawl.cluster.metadata.image import MetadataImage
@@ -105,7 +105,7 @@ class RecordProof:
             elif offset >= known.start:
                 again.append(RangeComparison(RecordRange(*place, offset, offset + 1), compacted=False))
         needed = [self._comparison(at) for at in suspects if self._equal_ends.get((at.topic, at.partition)) != at.end]
-        optional = [self._comparison(at) async for at in in_turns(last)]
+        optional = [self._comparison(at) async for at in cooperatively(last)]
         comparisons = [*again, *needed, *optional]
         reading, findings = await self._read(source, comparisons)
         await self._controller.commit(lambda context: self._changes(context.image, comparisons, reading, gone))
@@ -132,7 +132,7 @@ class RecordProof:
         progress = results.progress_of(image, self._link, self._clock.wall_ms())
         topics = {offsets.topic for offsets in inventory.unread}
         unread = []
-        async for offsets in in_turns(inventory.unread):
+        async for offsets in cooperatively(inventory.unread):
             topic = image.topics.get(offsets.topic)
             reached = 0 if topic is None else progress.get((topic.id, offsets.partition), 0)
             start = min(max(reached, offsets.start), offsets.end)

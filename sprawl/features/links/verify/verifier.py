@@ -25,8 +25,8 @@ from sprawl.base.contract.link_findings import (
     by_weight,
 )
 from sprawl.base.runtime import Runtime
+from sprawl.base.runtime.cooperative import InThread
 from sprawl.base.runtime.tasks import cancel_all
-from sprawl.base.runtime.turns import InThread
 from sprawl.cluster.controller.controller import Controller
 from sprawl.cluster.metadata.image import ConfigKind, MetadataImage
 from sprawl.cluster.metadata.link_settings import LinkSettings, link_settings, stored_link

@@ -262,7 +262,7 @@ class BackWriter:
         if not end or await self._has_copy(written, end - 1):
             return True
         here = written.partition.log.log_end_offset
-        if end > here and not written.partition.replica.surely_leads:  # another node may lead by now, and have more
+        if end > here and not written.partition.replica.has_leader_lease:  # another node may lead by now, and have more
             written.problem = f"it ends at offset {end} there, and at {here} here"
             return False
         written.left_behind = await self._left_behind(written, end)
@@ -317,7 +317,7 @@ class BackWriter:
         )
         if answers[place].error_code == ErrorCode.OFFSET_OUT_OF_RANGE:
             return iter(())
-        _refuse(answers[place].error_code)
+        _reject(answers[place].error_code)
         batches = linked_batches(whole_batches(memoryview(answers[place].records or b"")))
         return (batch for batch in batches if batch.header.next_offset > offset)
 
@@ -393,7 +393,7 @@ class BackWriter:
             return
         request = DescribeProducersRequest(topics=[TopicPartitionIndexes(name=name, partition_indexes=[index])])
         answer = (await self._source.ask(request, DescribeProducersResponse, written.broker)).topics[0].partitions[0]
-        _refuse(answer.error_code)
+        _reject(answer.error_code)
         if not await self._source.ends_at(written.place, written.broker, end):
             raise ApiError(ErrorCode.NOT_ENOUGH_REPLICAS, "the former source has not committed its last records yet")
         if written.end == end:
@@ -475,7 +475,7 @@ async def _batch_here(partition: Partition, offset: int) -> LinkedBatch | None:
     return next(await _batches_here(partition, offset, offset + 1, 1), None)
 
 
-def _refuse(code: int) -> None:
+def _reject(code: int) -> None:
     """Raises `ApiError` for an error of the former source."""
     if code:
         error = error_code(code)

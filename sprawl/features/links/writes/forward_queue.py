@@ -24,7 +24,7 @@ from typing import Final, Generic, TypeVar
 from sprawl_protocol.errors import ErrorCode
 from sprawl_protocol.records import BatchHeader
 
-PATIENCE: Final = 5.0
+WAIT_LIMIT_SECONDS: Final = 5.0
 """Seconds for which batches wait while the source takes none. After that, their producer must repeat them."""
 NOT_TAKEN: Final = frozenset(
     {
@@ -169,7 +169,7 @@ class ForwardQueue(Generic[B]):
             return [_give_back(batch, reason)]
         refusals = [BatchRefusal(batch, error, reason)]
         if error.retriable and batch.is_idempotent:  # later batches must not overtake the producer's next attempt
-            refusals += self.refuse_waiting(error, reason, lambda later: later.producer == batch.producer)
+            refusals += self.reject_waiting(error, reason, lambda later: later.producer == batch.producer)
         return refusals
 
     def lost(self, batch: B, reason: str, *, was_sent: bool) -> list[BatchRefusal[B]]:
@@ -179,7 +179,7 @@ class ForwardQueue(Generic[B]):
             batch.may_be_there |= was_sent
             return self._repeat(batch, reason)
         self._end_attempt(batch)
-        behind = self.refuse_waiting(ErrorCode.LEADER_NOT_AVAILABLE, reason, lambda later: not later.is_idempotent)
+        behind = self.reject_waiting(ErrorCode.LEADER_NOT_AVAILABLE, reason, lambda later: not later.is_idempotent)
         return [_give_back(batch, reason), *behind]
 
     def _repeat(self, batch: B, reason: str) -> list[BatchRefusal[B]]:
@@ -200,11 +200,11 @@ class ForwardQueue(Generic[B]):
         """Refuses all waiting batches if the first one has waited too long, so that its producer repeats them all."""
         if not self.waiting:
             return []
-        is_stuck = not self.in_flight and now > self.progress_at + PATIENCE
+        is_stuck = not self.in_flight and now > self.progress_at + WAIT_LIMIT_SECONDS
         if not is_stuck and now <= self.waiting[0].deadline:
             return []
         reason = f"the source does not take records now: {self.problem or 'it is slow, or its leader is not known yet'}"
-        return self.refuse_waiting(ErrorCode.LEADER_NOT_AVAILABLE, reason)
+        return self.reject_waiting(ErrorCode.LEADER_NOT_AVAILABLE, reason)
 
     def close(self, code: ErrorCode, reason: str) -> list[BatchRefusal[B]]:
         """Refuses all batches. No answer may follow."""
@@ -212,9 +212,9 @@ class ForwardQueue(Generic[B]):
         refusals += [_give_back(batch, reason) for batch in self.in_flight]
         self._to_repeat.clear()
         self.in_flight.clear()
-        return refusals + self.refuse_waiting(code, reason)
+        return refusals + self.reject_waiting(code, reason)
 
-    def refuse_waiting(
+    def reject_waiting(
         self, code: ErrorCode, reason: str, applies: Callable[[B], bool] = lambda _: True
     ) -> list[BatchRefusal[B]]:
         refusals = [BatchRefusal(batch, code, reason) for batch in self.waiting if applies(batch)]

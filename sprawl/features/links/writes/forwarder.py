@@ -170,23 +170,23 @@ class WriteForwarder:
                         self._fill(channel, streams, tasks)
                     await set_within(self._due, _CHECK_EVERY if self._mirrors or self._channels else None)
         finally:
-            self._refuse_all()
+            self._reject_all()
 
     def close(self) -> None:
         """Ends all holds. The controller changes no home any more if the settings of the link have changed."""
-        self._refuse_all()
+        self._reject_all()
         for writes in self._held:
             writes.partition.replica.hold_producers(False)
         self._held.clear()
         self._mirrors.clear()
 
-    def _refuse_all(self) -> None:
+    def _reject_all(self) -> None:
         for channel in self._channels.values():
             channel.producer.close()
         self._channels.clear()
         self._latest_channels.clear()
         for writes in list(self._mirrors.values()):
-            writes.refuse_all("the link stops: retry")
+            writes.reject_all("the link stops: retry")
         self._observe_answers()
 
     def _end_holds(self) -> bool:
@@ -203,8 +203,8 @@ class WriteForwarder:
             if not queue.waiting:
                 del self._waiting[stream]
             elif not writes.partition.leading:
-                writes.refuse(queue.refuse_waiting(ErrorCode.NOT_LEADER_OR_FOLLOWER, "this node no longer leads it"))
-            elif stream.may_send() and writes.partition.replica.surely_leads:
+                writes.reject(queue.reject_waiting(ErrorCode.NOT_LEADER_OR_FOLLOWER, "this node no longer leads it"))
+            elif stream.may_send() and writes.partition.replica.has_leader_lease:
                 broker = self._follower.broker_of(writes.key)
                 if broker is None:
                     continue
@@ -275,7 +275,7 @@ class WriteForwarder:
         except ClientError as problem:
             for writes, (stream, batch) in chosen.items():
                 self._follower.locate_again(writes.key)
-                writes.refuse(stream.queue.lost(batch, str(problem), was_sent=not problem.not_done))
+                writes.reject(stream.queue.lost(batch, str(problem), was_sent=not problem.not_done))
         else:
             for writes, (stream, batch) in chosen.items():
                 self._take(stream, batch, answers[writes.place])
@@ -294,7 +294,7 @@ class WriteForwarder:
             if error in NOT_TAKEN:
                 self._follower.locate_again(writes.key)
             reason = f"the source answers {error.name}: {answer.error_message or 'without a reason'}"
-            writes.refuse(stream.queue.refused(batch, error, reason))
+            writes.reject(stream.queue.refused(batch, error, reason))
             return
         stream.queue.confirmed(batch, self._clock.monotonic())
         batch.answer.base_offset = answer.base_offset
@@ -320,7 +320,7 @@ class WriteForwarder:
             for sender, queue in list(writes.queues.items()):
                 if not queue.is_empty:
                     self._allow_for_channel(queue, now)
-                    writes.refuse(queue.expire(now))
+                    writes.reject(queue.expire(now))
                 elif now > queue.progress_at + _IDLE_QUEUE_SECONDS:
                     del writes.queues[sender]
                     self._latest_channels.pop(queue, None)

@@ -111,7 +111,7 @@ class MirrorWrites:
             queue.knows(producer_id) for queue in self.queues.values()
         )
 
-    def refuse(self, refusals: Iterable[BatchRefusal[ForwardedBatch]]) -> None:
+    def reject(self, refusals: Iterable[BatchRefusal[ForwardedBatch]]) -> None:
         for refusal in refusals:
             header = refusal.batch.header
             error = ApiError(refusal.code, f"{self.partition}: {refusal.reason}")
@@ -127,8 +127,8 @@ class MirrorWrites:
         while self.confirmed:
             if not replica.leads_in(self.confirmed[0].leader_epoch):
                 why = "a new leader epoch began before the source had answered: retry"
-                self.refuse([BatchRefusal(self.confirmed.popleft(), ErrorCode.NOT_LEADER_OR_FOLLOWER, why)])
-            elif replica.surely_leads:
+                self.reject([BatchRefusal(self.confirmed.popleft(), ErrorCode.NOT_LEADER_OR_FOLLOWER, why)])
+            elif replica.has_leader_lease:
                 self.confirmed.popleft().answer.settle(None)
             else:
                 return
@@ -157,8 +157,8 @@ class MirrorWrites:
         self.held_in = None
         return False
 
-    def refuse_all(self, reason: str) -> None:
+    def reject_all(self, reason: str) -> None:
         while self.confirmed:
-            self.refuse([BatchRefusal(self.confirmed.popleft(), ErrorCode.REQUEST_TIMED_OUT, reason)])
+            self.reject([BatchRefusal(self.confirmed.popleft(), ErrorCode.REQUEST_TIMED_OUT, reason)])
         for queue in list(self.queues.values()):
-            self.refuse(queue.close(ErrorCode.NOT_LEADER_OR_FOLLOWER, reason))
+            self.reject(queue.close(ErrorCode.NOT_LEADER_OR_FOLLOWER, reason))

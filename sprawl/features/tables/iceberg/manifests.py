@@ -14,7 +14,7 @@ from typing import Any, Final
 
 import fastavro
 
-from sprawl.base.runtime.turns import in_turns
+from sprawl.base.runtime.cooperative import cooperatively
 from sprawl.features.tables.conversion import DataFile
 from sprawl.features.tables.table_columns import PARTITION_ID
 
@@ -144,7 +144,7 @@ async def read_manifest(data: bytes) -> list[ManifestEntry]:
     """Returns the files that a manifest of this program has."""
     found = []
     each: Any
-    async for each in in_turns(fastavro.reader(io.BytesIO(data)), _TURN):
+    async for each in cooperatively(fastavro.reader(io.BytesIO(data)), _TURN):
         file = each["data_file"]
         described = DataFile(
             file["record_count"],
@@ -194,7 +194,7 @@ def read_manifest_list(data: bytes) -> list[dict[str, Any]]:
 async def _written(schema: Any, records: Iterable[Any], described: Mapping[str, str]) -> bytes:
     out = io.BytesIO()
     writer = fastavro.write.Writer(out, schema, metadata=dict(described), codec="deflate")
-    async for each in in_turns(records, _TURN):
+    async for each in cooperatively(records, _TURN):
         writer.write(each)
     writer.flush()
     return out.getvalue()

@@ -7,7 +7,7 @@ from asyncio.tasks import sleep
 from collections.abc import Mapping
 from typing import Any, Final
 
-from sprawl.base.runtime.turns import TURN, in_turns
+from sprawl.base.runtime.cooperative import ITEMS_PER_ITERATION, cooperatively
 
 _SNAPSHOTS: Final = ', "snapshots": ['
 """Begins the last part of the metadata. Text in other parts cannot look so, because its quotes have backslashes."""
@@ -20,7 +20,7 @@ def joined(others: Mapping[str, Any], snapshots: list[str]) -> str:
 
 async def encoded(metadata: Mapping[str, Any]) -> str:
     others = {name: each for name, each in metadata.items() if name != "snapshots"}
-    return joined(others, [json.dumps(each) async for each in in_turns(metadata["snapshots"])])
+    return joined(others, [json.dumps(each) async for each in cooperatively(metadata["snapshots"])])
 
 
 async def decoded(data: bytes) -> dict[str, Any]:
@@ -33,6 +33,6 @@ async def decoded(data: bytes) -> dict[str, Any]:
         found, place = decoder.raw_decode(tail, place)
         snapshots.append(found)
         place += 2 if tail[place] == "," else 0
-        if len(snapshots) % TURN == 0:
+        if len(snapshots) % ITEMS_PER_ITERATION == 0:
             await sleep(0)
     return {**json.loads(f"{head}}}"), "snapshots": snapshots}

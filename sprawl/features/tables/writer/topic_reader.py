@@ -96,7 +96,7 @@ class TopicReader:
         self._partition_bytes = partition_bytes
         self.topic = topic
         self._client = TopicClient(cluster, topic)
-        self._cursor = TopicCursor(cluster, [self._client], patience=inf)
+        self._cursor = TopicCursor(cluster, [self._client], wait_limit=inf)
         self._checked: dict[int, int] = {}
         """Leader epochs for which the positions since `open` were checked. Later ones come from the same leaders."""
 

@@ -93,7 +93,7 @@ def test_segments_are_uploaded_although_old_ones_cannot_be_deleted(monkeypatch: 
     with Simulation(1) as world:
         node = world.node("broker")
 
-        async def refuse(*_: object) -> None:
+        async def reject(*_: object) -> None:
             raise AccessDenied("the store allows no deletion")
 
         async def story() -> None:
@@ -105,7 +105,7 @@ def test_segments_are_uploaded_although_old_ones_cannot_be_deleted(monkeypatch: 
                 archiver = archiver_of(tier, tier.topic, node.runtime, counters, grace_ms=0)
                 unfinished = TierSegment("ab" * 16, 0, 1, 1, 0, ((0, 0),))
                 await tier.in_tier.write(RecordKind.COPY_STARTED, KEY, tier.partition.leader_epoch, segment=unfinished)
-                monkeypatch.setattr(type(tier.store), "delete_many", refuse)
+                monkeypatch.setattr(type(tier.store), "delete_many", reject)
                 await archiver.round()
                 assert archiver.has_objects_to_delete
                 await archiver.delete_objects()

@@ -17,7 +17,7 @@ R = TypeVar("R")
 InThread = Callable[[Callable[[], Any]], Awaitable[Any]]
 """`Runtime.in_thread`, or `without_thread`."""
 
-TURN: Final = 256
+ITEMS_PER_ITERATION: Final = 256
 """Items per turn: a millisecond or two for most loops."""
 _REST_SECONDS: Final = 0.00005
 _is_interrupted: Final[ContextVar[Callable[[], bool]]] = ContextVar("is_interrupted", default=lambda: False)
@@ -50,7 +50,7 @@ def run_interruptibly(work: Callable[[], R], is_interrupted: Callable[[], bool])
         _is_interrupted.reset(token)
 
 
-async def in_turns(items: Iterable[T], size: int = TURN) -> AsyncIterator[T]:
+async def cooperatively(items: Iterable[T], size: int = ITEMS_PER_ITERATION) -> AsyncIterator[T]:
     """Yields the items, and lets other tasks run after every `size` of them.
 
     Other tasks must not change what `items` iterates over: pass a copy, or an image.
@@ -61,7 +61,7 @@ async def in_turns(items: Iterable[T], size: int = TURN) -> AsyncIterator[T]:
             await sleep(0)
 
 
-async def finish_in_turns(work: Generator[None, None, R]) -> R:
+async def finish_cooperatively(work: Generator[None, None, R]) -> R:
     """Runs a generator to its end and returns its result. Other tasks run wherever it yields."""
     while True:
         try:

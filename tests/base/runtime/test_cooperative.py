@@ -3,7 +3,7 @@
 import asyncio
 
 from sprawl.base.reporting.metrics import Registry
-from sprawl.base.runtime.turns import TURN, finish, finish_in_turns, in_turns
+from sprawl.base.runtime.cooperative import ITEMS_PER_ITERATION, cooperatively, finish, finish_cooperatively
 
 
 async def turns_of(work):
@@ -25,9 +25,9 @@ async def turns_of(work):
 
 async def test_other_tasks_run_within_a_long_loop():
     async def items():
-        return [each async for each in in_turns(range(10 * TURN))]
+        return [each async for each in cooperatively(range(10 * ITEMS_PER_ITERATION))]
 
-    assert await turns_of(items()) == (list(range(10 * TURN)), 10)
+    assert await turns_of(items()) == (list(range(10 * ITEMS_PER_ITERATION)), 10)
 
 
 async def test_a_generator_pauses_where_it_yields():
@@ -37,13 +37,13 @@ async def test_a_generator_pauses_where_it_yields():
         return "done"
 
     assert finish(work()) == "done"
-    assert await turns_of(finish_in_turns(work())) == ("done", 2)
+    assert await turns_of(finish_cooperatively(work())) == ("done", 2)
 
 
 async def test_metrics_of_thousands_of_partitions_are_rendered_in_turns():
     registry = Registry(max_series=10)
     registry.table("size", "Sizes.", ("topic",), lambda: (((str(n),), 1) for n in range(5010)))
-    text, turns = await turns_of(registry.render_in_turns())
+    text, turns = await turns_of(registry.render_cooperatively())
     assert text == registry.render()
     assert 'size{topic="other"} 5000' in text
     assert turns >= 5
