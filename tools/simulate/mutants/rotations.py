@@ -31,7 +31,12 @@ MUTANTS: Final = (
         "set()",
         world={"workloads": (), "nodes": 3, "crashes": 0.0},
     ),
-    _of_secret("links-keep-old-secret", f"{_FEATURE}._records", "self.link_secrets().resealed(settings)", "{}"),
+    _of_secret(
+        "links-keep-old-secret",
+        "sprawl.features.links.feature:LinksFeature.resealing_records",
+        "self._secrets().resealed(stored_link(image, name))",
+        "{}",
+    ),
     _of_addresses("moved-node-tells-nobody", f"{_SEARCH}.run", "has_moved or is_lasting", "False"),
     _of_addresses(
         "only-one-address-is-tried",

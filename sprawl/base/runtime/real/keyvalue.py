@@ -201,8 +201,8 @@ _TABLE: Final = "state"
 class SqliteState(SmallState):
     """Small state over SQLite (sqlitedict): JSON by name, durable when set, readable with any SQLite tool.
 
-    In: JSON values. Out: the same. Never pickle, and never sqlitedict's `synchronous=OFF`, which would lose what was
-    set before a power failure. Opening and setting block for a sync: cold path only.
+    It uses neither pickle nor sqlitedict's `synchronous=OFF`, which could lose writes in a power failure. Opening and
+    setting block on an fsync, so use it only on cold paths.
 
     What is there can be set again on a disk without any room: both the pages and SQLite's journal, which stays, are
     written over in place. A voter on a full disk can so keep its vote.
