@@ -151,7 +151,7 @@ class BundleContents:
             self._file("cluster.json", lambda: describe_cluster(session)),
             self._file("quorum.json", lambda: describe_quorum(session)),
             self._file("topics.json", self._topics),
-            *(self._node(each) for each in brokers),
+            *(self._node(broker) for broker in brokers),
         )
         await asyncio.gather(
             self._file("groups.json", partial(self._persistently, lambda: group_lags(session))),

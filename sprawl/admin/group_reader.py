@@ -85,8 +85,8 @@ class GroupReader:
             beating = asyncio.ensure_future(self._beat(place, reader))
             try:
                 async with aclosing(reader.records(follow=True)) as records:
-                    async for each in records:
-                        yield each
+                    async for record in records:
+                        yield record
                 await beating  # without partitions: until a member joins or leaves
             except BaseException:
                 beating.cancel()
@@ -121,7 +121,9 @@ class GroupReader:
 
     async def _shares(self, joined: JoinGroupResponse) -> dict[str, Partitions]:
         """Assigns partitions to all members, because the group chose this one as its leader."""
-        subscriptions = {each.member_id: topics_of(bytes(each.metadata)) or frozenset() for each in joined.members}
+        subscriptions = {
+            member.member_id: topics_of(bytes(member.metadata)) or frozenset() for member in joined.members
+        }
         there = sorted(await leaders_of(self._session, frozenset().union(*subscriptions.values())))
         return ranges(subscriptions, there)
 

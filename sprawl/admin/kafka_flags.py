@@ -129,7 +129,9 @@ class CommandShape:
     def takes_value(self, word: str) -> bool:
         """Returns True if the next word is the value of this option, or of the last one in `-Fc 5`."""
         letters = [f"-{letter}" for letter in word[1:]] if word.startswith("-") else []
-        return bool(letters) and [self.options.get(each) for each in letters] == [False] * (len(letters) - 1) + [True]
+        return bool(letters) and [self.options.get(letter) for letter in letters] == [False] * (len(letters) - 1) + [
+            True
+        ]
 
 
 def own_verb(noun: str, words: Sequence[str]) -> list[str]:
@@ -198,11 +200,11 @@ def _quota_command(given: Mapping[str, Sequence[str]], kinds: Sequence[str]) -> 
         return "quota list"
     names += ["*"] * (len(kinds) - len(names))
     changes = [part for value in given.get("--add-config", ()) for part in split_settings(value)]
-    if any(each.startswith("SCRAM-") for each in changes):
+    if any(change.startswith("SCRAM-") for change in changes):
         return shlex.join(["user", "create", names[0]])
     whom = [part for kind, name in zip(kinds, names, strict=False) for part in (_QUOTA_OPTIONS[kind], name)]
     gone = [part for value in given.get("--delete-config", ()) for part in value.split(",")]
-    words = [*(f"--set={each}" for each in changes), *(f"--unset={each}" for each in gone)]
+    words = [*(f"--set={change}" for change in changes), *(f"--unset={each}" for each in gone)]
     return shlex.join(["quota", "alter" if words else "list", *whom, *words])
 
 

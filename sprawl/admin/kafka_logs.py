@@ -321,18 +321,18 @@ def scan_directories(
     """
     found: dict[tuple[str, int], KafkaPartition] = {}
     passed_over: list[str] = []
-    for directory in dict.fromkeys(each.resolve() for each in directories):
+    for directory in dict.fromkeys(directory.resolve() for directory in directories):
         if not directory.is_dir():
             raise ClusterRefusedError(f"{directory} is no directory", NOT_FOUND)
         try:
             scanned = _scan_directory(directory, topics, partitions)
         except OSError as problem:
             raise ClusterRefusedError(f"{directory} cannot be read: {problem}") from None
-        for each in scanned.partitions:
-            other = found.setdefault((each.topic, each.partition), each)
-            if other.path != each.path:
+        for partition in scanned.partitions:
+            other = found.setdefault((partition.topic, partition.partition), partition)
+            if other.path != partition.path:
                 raise ClusterRefusedError(
-                    f"{each} is in {other.path} and in {each.path}: name the one to import", CONFLICT
+                    f"{partition} is in {other.path} and in {partition.path}: name the one to import", CONFLICT
                 )
         passed_over += scanned.passed_over
     missing = [
@@ -390,8 +390,8 @@ def _scan_directory(directory: Path, topics: frozenset[str], partitions: frozens
 
 def _segments(path: Path) -> tuple[Path, ...]:
     files = [each for each in path.iterdir() if each.is_file()]
-    there = {each for each in files if _SEGMENT.fullmatch(each.name)}
-    indexed = {each.with_suffix(".log") for each in files if _INDEX.fullmatch(each.name)}
+    there = {file for file in files if _SEGMENT.fullmatch(file.name)}
+    indexed = {file.with_suffix(".log") for file in files if _INDEX.fullmatch(file.name)}
     return tuple(sorted(there | {each for each in indexed if there and each > min(there)}))
 
 

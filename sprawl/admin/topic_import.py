@@ -78,13 +78,13 @@ class Source:
 def examined(partitions: tuple[KafkaPartition, ...], request: ImportRequest, read: ShimOutput) -> list[Source]:
     """Reads and checks every byte. Raises `ClusterRefusedError`."""
     try:
-        sources = [Source(each, examine(each, read)) for each in partitions]
+        sources = [Source(partition, examine(partition, read)) for partition in partitions]
     except (OSError, KafkaLogError) as problem:
         raise ClusterRefusedError(str(problem)) from None
-    damages = [each.found.damage for each in sources if each.found.damage is not None]
+    damages = [source.found.damage for source in sources if source.found.damage is not None]
     if damages and not request.accept_loss:
         told = "; ".join(damages)
-        clean = all(each.kafka.clean for each in sources)
+        clean = all(source.kafka.clean for source in sources)
         advice = "" if clean else " (the broker was not stopped in order: start it once more, and stop it)"
         raise ClusterRefusedError(
             f"{told}{advice}. Nothing was imported. --accept-loss imports the records before the damage"
@@ -126,18 +126,18 @@ async def _checked(
     except ClusterRefusedError as refusal:
         if refusal.exit_code != NOT_FOUND:
             raise
-        last = max(each.index for each in sources)
+        last = max(source.index for source in sources)
         count = last + 1 if request.count is None else request.count
         if count <= last:
             told = f"partition {last} needs a topic with more than {count} partitions"
             raise ClusterRefusedError(told, CONFLICT) from None
         if execute:
             await create_topic(session, NewTopic(topic, count, request.replicas, request.settings))
-        return [(each, 0) for each in sources]
-    missing = [each.index for each in sources if (topic, each.index) not in leaders]
+        return [(source, 0) for source in sources]
+    missing = [source.index for source in sources if (topic, source.index) not in leaders]
     if missing:
         raise ClusterRefusedError(f"{topic} has {len(leaders)} partitions, and none of number {missing[0]}", CONFLICT)
-    return [(each, await _begun(session, topic, each, request)) for each in sources]
+    return [(source, await _begun(session, topic, source, request)) for source in sources]
 
 
 async def _begun(session: Session, topic: str, source: Source, request: ImportRequest) -> int:

@@ -143,7 +143,7 @@ class LoadMonitor:
         await sleep(max(0.0, self._until_poll() - _LAGS_SECONDS))
         lags = await self._lags()
         await sleep(self._until_poll())
-        watched = (each for each in self._partitions() if each.topic != LOAD_TOPIC)
+        watched = (partition for partition in self._partitions() if partition.topic != LOAD_TOPIC)
         now, now_ms, cpu_seconds = self._clock.monotonic(), self._clock.wall_ms(), self._cpu_seconds()
         latest = await finish_cooperatively(self._reporter.sampling(now, now_ms, watched, cpu_seconds, lags))
         if latest is not None:
@@ -161,7 +161,7 @@ class LoadMonitor:
         if self._local_reports.begun:
             await self._hand_over()
         reports = list(self._waiting)
-        await self._topic.write([(str(self._quorum.node_id), each) for each in reports])
+        await self._topic.write([(str(self._quorum.node_id), report) for report in reports])
         for _ in reports:
             self._waiting.popleft()
 
@@ -200,7 +200,7 @@ class LoadMonitor:
         key = str(self._quorum.node_id)
         async for data in self._local_reports.read(0):
             for at_ms, reports in hours(data):
-                await self._topic.write([(key, each) for each in reports], at_ms)
+                await self._topic.write([(key, report) for report in reports], at_ms)
         self._local_reports.remove()
 
     # -- the active controller --------------------------------------------------------------------------------

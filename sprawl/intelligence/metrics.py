@@ -39,9 +39,9 @@ def measure_forecast(
         outlook = load_monitor.outlook()
         rows = [] if outlook is None else hottest(outlook, image(), HOTTEST)
         return [
-            ((each.topic, str(each.partition), quantile), ahead[_WATCHED])
-            for each in rows
-            for quantile, ahead in (("0.5", each.median), ("0.9", each.upper))
+            ((row.topic, str(row.partition), quantile), ahead[_WATCHED])
+            for row in rows
+            for quantile, ahead in (("0.5", row.median), ("0.9", row.upper))
         ]
 
     registry.table("sprawl_forecast_by", "1 for the source of forecasts: model, baseline or now.", ("by",), foreseen_by)

@@ -178,7 +178,7 @@ class BrokerNode:
             self._routes,
             closed=True,
             unauthenticated=UNAUTHENTICATED,
-            controller_listeners=[each.name for each in config.controller_endpoints],
+            controller_listeners=[endpoint.name for endpoint in config.controller_endpoints],
         )
         self._frames = ReusedMemory(config.sprawl_memory_bytes // 4)
         self._listeners = Listeners(config, runtime, self._dispatcher, lambda: self.certificates, self._frames)
@@ -492,7 +492,7 @@ class BrokerNode:
         with suppress(TimeoutError):
             async with asyncio.timeout(HANDOVER_SECONDS):
                 await services.records.partitions.hand_over(
-                    [(each.topic_id, each.index) for each in services.records.partitions]
+                    [(partition.topic_id, partition.index) for partition in services.records.partitions]
                 )
         await services.records.lifecycle.leave(self._config.drain_seconds)
 
@@ -654,9 +654,9 @@ class BrokerNode:
 
         async def load() -> Digest:
             sizes = {
-                (each.topic_id, each.index): each.log.size_bytes
-                async for each in cooperatively(services.records.partitions)
-                if each.leading
+                (partition.topic_id, partition.index): partition.log.size_bytes
+                async for partition in cooperatively(services.records.partitions)
+                if partition.leading
             }
             digest = meter.measure(
                 runtime.clock.monotonic(), self._counts(), _free_bytes(runtime, config.data_dir), sizes.items()

@@ -165,5 +165,7 @@ class RecoveryGuard:
             with suppress(ClientError, TimeoutError):  # the handshake does all
                 await asyncio.wait_for(peers.identity_at(*address), _ANSWER_SECONDS)
 
-        recent = (each for each in self._own().recoveries if self._clock.wall_ms() < each.time_ms + _SEARCH_MS)
+        recent = (
+            recovery for recovery in self._own().recoveries if self._clock.wall_ms() < recovery.time_ms + _SEARCH_MS
+        )
         await asyncio.gather(*map(call, sorted({address for recovery in recent for address in recovery.addresses})))

@@ -100,7 +100,7 @@ def topic_import(
         offsets = offsets_in(directories)
     except ClusterRefusedError as problem:
         fail_by(problem)
-    places = {(each.kafka.topic, each.index): (to or each.kafka.topic, each.index) for each in sources}
+    places = {(source.kafka.topic, source.index): (to or source.kafka.topic, source.index) for source in sources}
 
     async def work(session: Session) -> tuple[list[ImportedPartition], list[str]]:
         """Returns a row for each partition, and the groups that continue in this cluster."""
@@ -113,7 +113,7 @@ def topic_import(
         taken = {old: new for old, new in places.items() if new[0] not in left_out}
         return rows, await commit_offsets(session, offsets, taken, execute=yes)
 
-    with byte_progress("importing" if yes else "comparing", sum(each.found.bytes for each in sources)) as update:
+    with byte_progress("importing" if yes else "comparing", sum(source.found.bytes for source in sources)) as update:
         rows, groups = run(target(bootstrap, timeout), work, once=True)
     show_rows(rows, output)
     if groups:

@@ -232,6 +232,6 @@ def _tell(verdict: SchemaComparison, good: str, output: Output | None) -> None:
     elif verdict.compatible:
         click.echo(good)
     else:
-        click.echo("\n".join(["not compatible:", *(f"- {each}" for each in verdict.reasons)]), err=True)
+        click.echo("\n".join(["not compatible:", *(f"- {reason}" for reason in verdict.reasons)]), err=True)
     if not verdict.compatible:
         raise CommandExit(UNHEALTHY)

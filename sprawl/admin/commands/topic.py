@@ -338,7 +338,7 @@ def topic_redrive(
 
     Example: `sprawl-admin topic redrive dlq.orders 0@17 0@19 --yes`
     """
-    wanted = [_place(each) for each in places or ()]
+    wanted = [_place(place) for place in places or ()]
 
     async def work(session: Session) -> tuple[list[ReturnedLetter], int]:
         if wanted:

@@ -100,6 +100,8 @@ async def _described(session: Session, kind: str, name: str, *, everything: bool
 
 
 def _line(one: DescribeConfigsResourceResult) -> str:
-    synonyms = ", ".join(f"{_SOURCES.get(each.source, 'UNKNOWN')}:{each.name}={each.value}" for each in one.synonyms)
+    synonyms = ", ".join(
+        f"{_SOURCES.get(synonym.source, 'UNKNOWN')}:{synonym.name}={synonym.value}" for synonym in one.synonyms
+    )
     value = "null" if one.value is None else one.value
     return f"  {one.name}={value} sensitive={str(one.is_sensitive).lower()} synonyms={{{synonyms}}}"

@@ -474,13 +474,13 @@ class BrokerConfig(
     @property
     def controller_endpoints(self) -> tuple[ListenerEndpoint, ...]:
         """The listeners for clients with `bootstrap.controllers`."""
-        return tuple(each for each in self.controller_listeners if isinstance(each, ListenerEndpoint))
+        return tuple(listener for listener in self.controller_listeners if isinstance(listener, ListenerEndpoint))
 
     @cached_property
     def controller_listeners(self) -> tuple[ListenerEndpoint | ConfigError, ...]:
         """Has the problem in place of a listener that stays closed, because the node can serve clients without it."""
         names = {name.upper() for name in self.controller_listener_names}
-        return tuple(self._controller_listener(each) for each in self.listeners if name_of(each) in names)
+        return tuple(self._controller_listener(listener) for listener in self.listeners if name_of(listener) in names)
 
     def _controller_listener(self, text: str) -> ListenerEndpoint | ConfigError:
         name, protocols = name_of(text), self.listener_security_protocol_map
@@ -491,7 +491,7 @@ class BrokerConfig(
         try:
             (found,) = endpoints_of(
                 [text],
-                [each for each in self.advertised_listeners or () if name_of(each) == name],
+                [listener for listener in self.advertised_listeners or () if name_of(listener) == name],
                 protocols,
                 insecure=self.sprawl_insecure,
                 knows_clients=self.knows_clients_of,
@@ -514,12 +514,12 @@ class BrokerConfig(
     @cached_property
     def logins(self) -> Mapping[str, ListenerLogins]:
         """Returns the login settings of each SASL listener, by its name. Raises `ConfigError`."""
-        return {each.name: self._logins_on(each) for each in self.all_endpoints if each.uses_sasl}
+        return {endpoint.name: self._logins_on(endpoint) for endpoint in self.all_endpoints if endpoint.uses_sasl}
 
     @cached_property
     def openid(self) -> OpenIdRules | None:
         """Returns the rules for logins with an identity provider; None: there is none. Raises `ConfigError`."""
-        known = (each.bearer for each in self.logins.values() if each.bearer is not None)
+        known = (login.bearer for login in self.logins.values() if login.bearer is not None)
         return openid_rules(self, self, known, insecure=self.sprawl_insecure)
 
     def _logins_on(self, endpoint: ListenerEndpoint) -> ListenerLogins:
@@ -540,13 +540,13 @@ class BrokerConfig(
     @cached_property
     def any_node_listeners(self) -> frozenset[str]:
         """Returns the names of the listeners with `sprawl.routing=any`. Raises `ConfigError`."""
-        names = (each.name for each in self.all_endpoints)
+        names = (endpoint.name for endpoint in self.all_endpoints)
         return frozenset(name for name in names if self.for_listener(name).sprawl_routing is Routing.ANY)
 
     @cached_property
     def listener_limits(self) -> Mapping[str, ListenerLimits]:
         """Returns the limits of each listener that has its own, by its name. Raises `ConfigError`."""
-        found = {each.name: self._limits_on(each) for each in self.all_endpoints}
+        found = {endpoint.name: self._limits_on(endpoint) for endpoint in self.all_endpoints}
         return {name: limits for name, limits in found.items() if limits is not None}
 
     def _limits_on(self, endpoint: ListenerEndpoint) -> ListenerLimits | None:
@@ -589,7 +589,7 @@ class BrokerConfig(
     @property
     def exposed(self) -> tuple[str, ...]:
         """Returns the listeners that other machines reach and that lack protection, each with what it lacks."""
-        reached = [each for each in self.all_endpoints if not is_loopback(each.host)]
+        reached = [endpoint for endpoint in self.all_endpoints if not is_loopback(endpoint.host)]
         found = {each.name: lack_of(each, self.knows_clients_of(each)) for each in reached}
         for http in self.http_listeners:
             encrypted = http.encrypted or (bool(self.sprawl_http_trusted_proxies) and not self.sprawl_insecure)
@@ -600,7 +600,9 @@ class BrokerConfig(
 
     @property
     def uses_tls(self) -> bool:
-        return any(each.encrypted for each in self.all_endpoints) or any(each.encrypted for each in self.http_listeners)
+        return any(endpoint.encrypted for endpoint in self.all_endpoints) or any(
+            listener.encrypted for listener in self.http_listeners
+        )
 
     @property
     def http_needs_login(self) -> bool:
@@ -612,9 +614,9 @@ class BrokerConfig(
         """Returns True if other machines reach an HTTP address, or if every Kafka client has to log in.
 
         An identity provider does not close the registry's own address, because serializers cannot log in there."""
-        if not self.sprawl_insecure and not all(is_loopback(each.host) for each in self.http_listeners):
+        if not self.sprawl_insecure and not all(is_loopback(listener.host) for listener in self.http_listeners):
             return True
-        return all(self.knows_clients_of(each) for each in self.endpoints)
+        return all(self.knows_clients_of(endpoint) for endpoint in self.endpoints)
 
     @property
     def http_path_prefix(self) -> str:

@@ -133,7 +133,7 @@ class AlertSilence:
 
 def silenced_until(silences: Iterable[AlertSilence], name: str, subject: str, now_ms: int) -> int | None:
     """Returns the end of the longest silence that covers the alert; None if it is not silenced."""
-    ends = [each.until_ms for each in silences if each.name == name and each.subject in ("", subject)]
+    ends = [silence.until_ms for silence in silences if silence.name == name and silence.subject in ("", subject)]
     last = max(ends, default=0)
     return last if last > now_ms else None
 

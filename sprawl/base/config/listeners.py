@@ -168,7 +168,9 @@ def has_logins(listeners: str, protocol_map: str, client_auth: str) -> bool:
     """Returns True if the clients of some listener log in. Takes the settings as a running broker describes them."""
     by_name = _protocols(protocol_map, "")
     protocols = {by_name.get(name_of(listener), "") for listener in split_list(listeners)}
-    return any(each.startswith("SASL") or (each == "SSL" and client_auth == "required") for each in protocols)
+    return any(
+        protocol.startswith("SASL") or (protocol == "SSL" and client_auth == "required") for protocol in protocols
+    )
 
 
 def lack_of(endpoint: ListenerEndpoint, knows_clients: bool) -> str:

@@ -102,10 +102,10 @@ async def _all(work: Iterable[Awaitable[R]]) -> list[R]:
     """Ends when all have ended, and then raises the first error."""
     results = await asyncio.gather(*work, return_exceptions=True)
     found = list[R]()
-    for each in results:
-        if isinstance(each, BaseException):
-            raise each
-        found.append(each)
+    for result in results:
+        if isinstance(result, BaseException):
+            raise result
+        found.append(result)
     return found
 
 

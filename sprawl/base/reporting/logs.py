@@ -39,7 +39,7 @@ def configure(level: str, stream: TextIO | None = None) -> logging.Handler:
 
 def newest_lines() -> list[str]:
     """Returns the newest entries of this process's log, the oldest first. Empty before `configure`."""
-    kept = [each for each in logging.getLogger().handlers if isinstance(each, _KeepingHandler)]
+    kept = [handler for handler in logging.getLogger().handlers if isinstance(handler, _KeepingHandler)]
     return list(kept[0].entries) if kept else []
 
 

@@ -103,7 +103,7 @@ class Clock(ABC):
         self.past = None
         offsets = sorted((self.offset_ms, *others))
         middle = offsets[len(offsets) // 2]  # belongs to the majority, if there is one
-        agreeing = sum(abs(each - middle) <= AGREEMENT_MS for each in offsets)
+        agreeing = sum(abs(offset - middle) <= AGREEMENT_MS for offset in offsets)
         self._majority_ms = middle if 2 * agreeing > len(offsets) else None
         self._disputed = self._majority_ms is None
         return self._majority_ms

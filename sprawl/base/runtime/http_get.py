@@ -56,7 +56,7 @@ async def http_request(
             *([h11.Data(data=body)] if body else []),
             h11.EndOfMessage(),
         )
-        transport.write(b"".join(reader.http.send(each) or b"" for each in events))
+        transport.write(b"".join(reader.http.send(event) or b"" for event in events))
         return await reader.answer
     finally:
         transport.abort()

@@ -166,7 +166,7 @@ def _show_time(digits: int, number: int) -> str | int:
 
 def _read_time(digits: int, given: str) -> int:
     found = _TIME.fullmatch(given)
-    hours, minutes, seconds = (int(each or 0) for each in found.groups()[:3]) if found else (24, 0, 0)
+    hours, minutes, seconds = (int(group or 0) for group in found.groups()[:3]) if found else (24, 0, 0)
     if found is None or hours > 23 or minutes > 59 or seconds > 59:
         raise ValueError(f"{given!r} is no time such as 12:30:00.250")
     return (hours * 3600 + minutes * 60 + seconds) * int(10**digits) + _fraction(digits, found[4])

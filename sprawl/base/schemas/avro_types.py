@@ -195,7 +195,7 @@ class AvroUnion:
         elif self._plain:
             raise problem
         else:
-            names = ", ".join(each.name for each in self.branches)
+            names = ", ".join(branch.name for branch in self.branches)
             fits = "several" if fitting else "none"
             example = self.branches[-1].name
             raise SchemaError(f'{given!r} fits {fits} of {names}: name one, such as {{"{example}": ...}}')
@@ -208,7 +208,7 @@ class AvroUnion:
     @property
     def _plain(self) -> bool:
         """True if the value alone says which branch it belongs to: there is one besides null."""
-        return sum(each.name != "null" for each in self.branches) <= 1
+        return sum(branch.name != "null" for branch in self.branches) <= 1
 
     def _named(self, given: Any) -> int | None:
         """Returns the number of the branch that the value names."""

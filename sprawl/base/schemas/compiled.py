@@ -101,15 +101,15 @@ class CompiledSchemas:
         begun: set[str] = set()
 
         async def add(of: Schema, depth: int) -> None:
-            for each in of.references:
-                if each.name in begun:
+            for reference in of.references:
+                if reference.name in begun:
                     continue
                 if len(begun) >= _MAX_REFERENCES or depth >= _DEEPEST:
                     raise SchemaError(f"its schema refers to too many others: {len(begun):,}, {depth} deep")
-                begun.add(each.name)
-                further = await self._registry.by_subject(each.subject, each.version)
+                begun.add(reference.name)
+                further = await self._registry.by_subject(reference.subject, reference.version)
                 await add(further, depth + 1)
-                found[each.name] = further.text
+                found[reference.name] = further.text
 
         await add(schema, 0)
         return found

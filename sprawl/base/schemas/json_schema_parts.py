@@ -25,7 +25,7 @@ def parts_of(schema: Any, root: Any, others: Mapping[str, Any]) -> Iterator[Json
         if "$ref" in part:
             left.append(_referred(part["$ref"], root, others))
         choices = part.get("oneOf") or part.get("anyOf") or ()
-        choices = [each for each in choices if not isinstance(each, dict) or each.get("type") != "null"]
+        choices = [choice for choice in choices if not isinstance(choice, dict) or choice.get("type") != "null"]
         left += [(each, root) for each in (*part.get("allOf", ()), *(choices if len(choices) == 1 else ()))]
 
 

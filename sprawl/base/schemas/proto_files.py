@@ -99,10 +99,10 @@ class ProtoFiles:
 
 def all_messages(scope: str, messages: Iterable[DescriptorProto]) -> Iterator[tuple[str, DescriptorProto]]:
     """Yields all messages by their full names."""
-    for each in messages:
-        name = f"{scope}.{each.name}".lstrip(".")
-        yield name, each
-        yield from all_messages(name, each.nested_type)
+    for message in messages:
+        name = f"{scope}.{message.name}".lstrip(".")
+        yield name, message
+        yield from all_messages(name, message.nested_type)
 
 
 def _places(name: str, scope: str) -> Iterator[str]:

@@ -317,13 +317,13 @@ def _split(tokens: list[str]) -> Iterator[list[str]]:
     """Yields the options between commas."""
     option: list[str] = []
     depth = 0
-    for each in tokens:
-        depth += (each in _BRACKETS) - (each in _BRACKETS.values())
-        if each == "," and not depth:
+    for token in tokens:
+        depth += (token in _BRACKETS) - (token in _BRACKETS.values())
+        if token == "," and not depth:
             yield option
             option = []
         else:
-            option.append(each)
+            option.append(token)
     if option:
         yield option
 

@@ -119,8 +119,8 @@ class ProtobufCodec:
         if kind.full_name == "confluent.type.Decimal":
             yield value
             return
-        for each in kind.fields:
-            inner, inner_kind = value.get(each.name), each.message_type
+        for field in kind.fields:
+            inner, inner_kind = value.get(field.name), field.message_type
             if inner_kind is not None and inner_kind.GetOptions().map_entry:
                 inner = list(inner.values()) if isinstance(inner, dict) else inner
                 inner_kind = inner_kind.fields_by_name["value"].message_type
@@ -133,7 +133,7 @@ class ProtobufCodec:
         for indexes, kind in self.messages.items():
             if name in ("", kind.name, kind.full_name):
                 return indexes, kind
-        known = ", ".join(each.full_name for each in self.messages.values())
+        known = ", ".join(message.full_name for message in self.messages.values())
         raise SchemaError(f"the Protobuf schema has no message {name}; it has {known}")
 
 

@@ -129,7 +129,7 @@ class _FilterParser:
             options.append(self._all())
         if len(options) == 1:
             return options[0]
-        return RecordFilter(lambda record: any(each.matches(record) for each in options))
+        return RecordFilter(lambda record: any(option.matches(record) for option in options))
 
     def _all(self) -> RecordFilter:
         parts = [self._one()]
@@ -137,7 +137,7 @@ class _FilterParser:
             parts.append(self._one())
         if len(parts) == 1:
             return parts[0]
-        needle = max((each.needle for each in parts), key=len)
+        needle = max((part.needle for part in parts), key=len)
         key = max((part.key for part in parts), key=len)
         return RecordFilter(lambda record: all(part.matches(record) for part in parts), needle, key)
 
@@ -331,12 +331,12 @@ def _text(value: Any) -> str:
 
 def _numbers(*values: Any) -> tuple[Any, ...] | None:
     """Returns None if one of the values is no number."""
-    if any(isinstance(each, bool) or not isinstance(each, (int, float, str)) for each in values):
+    if any(isinstance(value, bool) or not isinstance(value, (int, float, str)) for value in values):
         return None
-    if not any(isinstance(each, str) for each in values):
+    if not any(isinstance(value, str) for value in values):
         return values
     try:
-        found = tuple(Decimal(str(each)) for each in values if len(str(each)) <= _LONGEST_NUMBER)
+        found = tuple(Decimal(str(value)) for value in values if len(str(value)) <= _LONGEST_NUMBER)
     except InvalidOperation:
         return None
     return found if len(found) == len(values) and all(each.is_finite() for each in found) else None

@@ -46,7 +46,7 @@ def messages_of(schema: Schema, references: Mapping[str, str]) -> dict[str, tupl
                 with needs_extra("Protobuf"):
                     from sprawl.base.schemas.protobuf import ProtobufCodec
                 messages = ProtobufCodec(schema.text, references).messages.values()
-                return {each.full_name: tuple(found.of_protobuf(each, ())) for each in messages}
+                return {message.full_name: tuple(found.of_protobuf(message, ())) for message in messages}
     except (ValueError, KeyError, TypeError, AttributeError, RecursionError) as problem:
         raise SchemaError(f"its fields cannot be read: {problem!r}") from None
     return {}
@@ -64,16 +64,16 @@ class _FieldLister:
     def of_avro(self, record: AvroType, around: tuple[str, ...]) -> Iterator[SchemaField]:
         if not isinstance(record, AvroRecord) or not self._opens(around, record.name):
             return
-        for each in record.fields:
-            branches = each.type.branches if isinstance(each.type, AvroUnion) else [each.type]
+        for field in record.fields:
+            branches = field.type.branches if isinstance(field.type, AvroUnion) else [field.type]
             others = [branch for branch in branches if branch.name != "null"]
-            optional, type_ = len(others) < len(branches), others[0] if len(others) == 1 else each.type
+            optional, type_ = len(others) < len(branches), others[0] if len(others) == 1 else field.type
             logical = type_.logical if isinstance(type_, AvroPrimitive) else ""
             name = "string" if logical or isinstance(type_, AvroFixed) else type_.name  # both are text in JSON
             choices = tuple(type_.symbols) if isinstance(type_, AvroEnum) else ()
             fields = tuple(self.of_avro(type_, (*around, record.name)))
-            start = "null" if optional else None if each.default else _start(name, choices, fields)
-            yield SchemaField(each.name, _kind(name, choices), optional, choices, each.doc or logical, start, fields)
+            start = "null" if optional else None if field.default else _start(name, choices, fields)
+            yield SchemaField(field.name, _kind(name, choices), optional, choices, field.doc or logical, start, fields)
 
     def of_json(
         self, parts: Sequence[JsonSchemaPart], others: Mapping[str, Any], around: tuple[int, ...]
@@ -97,13 +97,15 @@ class _FieldLister:
     def of_protobuf(self, message: Descriptor, around: tuple[str, ...]) -> Iterator[SchemaField]:
         if message.file.package == "google.protobuf" or not self._opens(around, message.full_name):
             return  # Google's types have a JSON of their own
-        for each in message.fields:
-            inner, enum = (None, None) if isinstance(each.default_value, list) else (each.message_type, each.enum_type)
+        for field in message.fields:
+            inner, enum = (
+                (None, None) if isinstance(field.default_value, list) else (field.message_type, field.enum_type)
+            )
             choices = () if enum is None else tuple(value.name for value in enum.values)
             fields = () if inner is None else tuple(self.of_protobuf(inner, (*around, message.full_name)))
             is_time = inner is not None and inner.full_name == "google.protobuf.Timestamp"
-            kind = _kind(str if is_time else type(each.default_value), choices)
-            yield SchemaField(each.name, kind, True, choices, fields=fields)
+            kind = _kind(str if is_time else type(field.default_value), choices)
+            yield SchemaField(field.name, kind, True, choices, fields=fields)
 
 
 def _kind(type_name: str | type[Any], choices: Sequence[str]) -> FieldKind:
@@ -114,5 +116,5 @@ def _start(type_name: str, choices: Sequence[str], fields: Sequence[SchemaField]
     """Returns an empty value for a field that must have one."""
     if choices:
         return json.dumps(choices[0])
-    parts = [f"{json.dumps(each.name)}:{each.start}" for each in fields if each.start is not None]
+    parts = [f"{json.dumps(field.name)}:{field.start}" for field in fields if field.start is not None]
     return _EMPTY.get(_kind(type_name, ())) or ("[]" if type_name == "array" else f"{{{','.join(parts)}}}")

@@ -47,10 +47,10 @@ def registry_settings(given: Mapping[str, str]) -> RegistrySettings | None:
     places = [each.strip() for each in own.get("url", "").split(",") if each.strip()]
     if not places:
         return None
-    urls = [_url(each) for each in places]
-    user = next((each for each in urls if each.username is not None), None)
+    urls = [_url(place) for place in places]
+    user = next((url for url in urls if url.username is not None), None)
     headers = _login(own, None if user is None else f"{unquote(user.username or '')}:{unquote(user.password or '')}")
-    bare = tuple(each._replace(netloc=each.netloc.rpartition("@")[2]) for each in urls)
+    bare = tuple(url._replace(netloc=url.netloc.rpartition("@")[2]) for url in urls)
     return RegistrySettings(bare, tuple(headers.items()), _tls(own))
 
 

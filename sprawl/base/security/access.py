@@ -232,7 +232,9 @@ def check_topics_visible(authorizer: Authorizer, requester: Requester, names: It
 def authorized_operations(authorizer: Authorizer, requester: Requester, resource: Resource) -> int:
     """Returns the allowed operations as the bit field of KIP-430: bit n stands for operation n."""
     operations = OPERATIONS_ON[resource.type]
-    return bits(each for each in operations if authorizer.authorize(requester, each, resource, quiet=True))
+    return bits(
+        operation for operation in operations if authorizer.authorize(requester, operation, resource, quiet=True)
+    )
 
 
 def bits(operations: Iterable[Operation]) -> int:

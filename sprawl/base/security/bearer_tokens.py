@@ -70,7 +70,7 @@ def token_in(message: bytes) -> tuple[str, str]:
     """Returns the authorization id, which may be empty, and the token. Raises `LoginRefused`."""
     header, *fields = message.decode("utf-8", "replace").split("\x01")
     client = _HEADER.fullmatch(header)
-    tokens = [found[1] for each in fields if (found := _BEARER.fullmatch(each))]
+    tokens = [found[1] for field in fields if (found := _BEARER.fullmatch(field))]
     if client is None or len(tokens) != 1 or fields[-2:] != ["", ""]:
         raise LoginRefused("Login refused: the OAUTHBEARER message is invalid.")
     return (client[1] or "").replace("=2C", ",").replace("=3D", "="), tokens[0]
@@ -105,9 +105,9 @@ def _key_for(header: Mapping[str, Any], keys: KeySet) -> KeySet | Key:
     algorithm = str(header.get("alg"))
     kind = _KEY_TYPES.get(algorithm[:2])
     fitting = [
-        each
-        for each in keys
-        if each.key_type == kind and each.get("use") in (None, "sig") and each.get("alg") in (None, algorithm)
+        key
+        for key in keys
+        if key.key_type == kind and key.get("use") in (None, "sig") and key.get("alg") in (None, algorithm)
     ]
     return fitting[0] if len(fitting) == 1 else keys
 

@@ -59,7 +59,7 @@ class KeyStore:
 
 
 def pem_of(certificates: tuple[x509.Certificate, ...]) -> bytes:
-    return b"".join(each.public_bytes(Encoding.PEM) for each in certificates)
+    return b"".join(certificate.public_bytes(Encoding.PEM) for certificate in certificates)
 
 
 def trust(context: ssl.SSLContext, certificates: tuple[x509.Certificate, ...]) -> None:
@@ -76,7 +76,7 @@ def read_key_store(store: bytes, password: str | None = None, *, kind: str = "")
         if found.key is None or found.cert is None:
             raise KeyStoreError("has no private key with a certificate")
         key = found.key
-        chain = (found.cert.certificate, *(each.certificate for each in found.additional_certs))
+        chain = (found.cert.certificate, *(cert.certificate for cert in found.additional_certs))
     else:
         blocks = _pem_blocks(store)
         keys = [block for label, block in blocks if label.endswith("PRIVATE KEY")]
@@ -93,7 +93,7 @@ def read_key_store(store: bytes, password: str | None = None, *, kind: str = "")
 
 def _path(certificate: x509.Certificate, others: Iterable[x509.Certificate]) -> Iterator[x509.Certificate]:
     """Yields a certificate, its issuer's and so on. Clients must not get other certificates of a key store."""
-    left = [each for each in others if each != certificate]
+    left = [other for other in others if other != certificate]
     while True:
         yield certificate
         issuer = next((each for each in left if each.subject == certificate.issuer), None)
@@ -118,7 +118,7 @@ def read_trust_store(store: bytes, password: str | None = None, *, kind: str = "
         return _certificates(_pem_blocks(store))
     found = _pkcs12(store, password)
     own = () if found.cert is None else (found.cert.certificate,)
-    certificates = (*own, *(each.certificate for each in found.additional_certs))
+    certificates = (*own, *(cert.certificate for cert in found.additional_certs))
     if not certificates:
         raise KeyStoreError("has no certificates")
     return certificates

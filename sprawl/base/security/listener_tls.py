@@ -294,20 +294,20 @@ class ListenerTls:
                 trust(context, stores.trusted)
         except ssl.SSLError as problem:
             raise self._error("ssl.keystore.location", f"OpenSSL refuses it: {_reason(problem)}.") from None
-        versions = {each for each in self._config.ssl_enabled_protocols or _VERSIONS if each in _VERSIONS}
+        versions = {protocol for protocol in self._config.ssl_enabled_protocols or _VERSIONS if protocol in _VERSIONS}
         if self._config.ssl_cipher_suites:
             versions &= self._choose_suites(context, self._config.ssl_cipher_suites)
             if not versions:
                 raise self._error("ssl.cipher.suites", "has no suite for a version in ssl.enabled.protocols.")
-        enabled = sorted(_VERSIONS[each] for each in versions)
+        enabled = sorted(_VERSIONS[version] for version in versions)
         context.minimum_version, context.maximum_version = enabled[0], enabled[-1]
         context.verify_mode = _VERIFY[self._client_auth]
         return context
 
     def _choose_suites(self, context: ssl.SSLContext, names: Sequence[str]) -> set[str]:
         """Returns the versions of TLS that have a suite. Raises `ConfigError`."""
-        new = [each for each in names if each.startswith("TLS_") and "_WITH_" not in each]
-        old = [_openssl_name(each) for each in names if each not in new]
+        new = [name for name in names if name.startswith("TLS_") and "_WITH_" not in name]
+        old = [_openssl_name(name) for name in names if name not in new]
         try:
             if old:
                 context.set_ciphers(":".join(old))
@@ -359,11 +359,11 @@ def certificate_hash(certificate: bytes) -> bytes:
 
 def _invalid(certificates: Sequence[x509.Certificate], now: datetime) -> str:
     """Returns the reason why clients refuse one of these certificates now; empty if they do not."""
-    for each in certificates:
-        if each.not_valid_after_utc <= now:
-            return f"the certificate of {each.subject.rfc4514_string()} expired at {each.not_valid_after_utc}"
-        if each.not_valid_before_utc > now:
-            return f"the certificate of {each.subject.rfc4514_string()} is not valid before {each.not_valid_before_utc}"
+    for certificate in certificates:
+        if certificate.not_valid_after_utc <= now:
+            return f"the certificate of {certificate.subject.rfc4514_string()} expired at {certificate.not_valid_after_utc}"
+        if certificate.not_valid_before_utc > now:
+            return f"the certificate of {certificate.subject.rfc4514_string()} is not valid before {certificate.not_valid_before_utc}"
     return ""
 
 
@@ -395,7 +395,7 @@ def _names(certificate: x509.Certificate) -> Set[str]:
         names = certificate.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
     except x509.ExtensionNotFound:
         return frozenset()
-    return {str(getattr(each, "value", each)) for each in names}
+    return {str(getattr(name, "value", name)) for name in names}
 
 
 def _openssl_name(suite: str) -> str:

@@ -223,7 +223,7 @@ class TokenPasswords:
 
     def find(self, tokens: Mapping[str, DelegationToken], sought: bytes) -> DelegationToken | None:
         """Returns the token with this HMAC, by which requests name it."""
-        self._known = {each: self._known.get(each) or self.hmac_of(each) for each in tokens}
+        self._known = {token: self._known.get(token) or self.hmac_of(token) for token in tokens}
         found = next((each for each, known in self._known.items() if hmac.compare_digest(known, sought)), None)
         return None if found is None else tokens[found]
 

@@ -141,7 +141,10 @@ class Certificates:
     def seconds_left(self) -> dict[str, float]:
         """Returns the time until each listener's certificate, or a CA that it depends on, expires."""
         now = self._runtime.clock.wall_ms() / 1000
-        return {each.name: end_of(each.first_to_expire(self._started_at)).timestamp() - now for each in self._listeners}
+        return {
+            listener.name: end_of(listener.first_to_expire(self._started_at)).timestamp() - now
+            for listener in self._listeners
+        }
 
     def limiting_authorities(self) -> dict[str, str]:
         """Returns the name of the CA that expires first, for listeners whose own certificate outlasts it."""

@@ -90,7 +90,7 @@ class JournalHeader:
 
     def pack(self, parts: Iterable[str] | None = None) -> bytes:
         """`parts`: the packed ones, if there are so many that they are packed in turns."""
-        packed = ",".join(each.pack() for each in self.parts) if parts is None else ",".join(parts)
+        packed = ",".join(part.pack() for part in self.parts) if parts is None else ",".join(parts)
         fields = {"version": 1, "journal": self.journal, "number": self.number}
         fields |= {"seal": True} if self.seal else {"stored": self.stored}
         raw = f'{json.dumps(fields, separators=(",", ":"))[:-1]},"parts":[{packed}]}}'.encode()

@@ -103,7 +103,7 @@ class BrokerHandlers(ApiHandlers):
 
     @api(ApiKey.ALTER_PARTITION, callers=Callers.NODES)
     async def alter_partition(self, context: RequestContext, request: AlterPartitionRequest) -> AlterPartitionResponse:
-        requested = [(topic, each) for topic in request.topics for each in topic.partitions]
+        requested = [(topic, partition) for topic in request.topics for partition in topic.partitions]
         changes = [
             IsrChange(
                 topic.topic_id,

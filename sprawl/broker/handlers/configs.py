@@ -238,7 +238,7 @@ class ConfigHandlers(ApiHandlers):
     ) -> tuple[dict[int, ApiError], dict[int, W]]:
         """Returns the resources that are rejected immediately, and the alterations of the rest, by request index."""
         resources: Sequence[Any] = request.resources
-        times = Counter((each.resource_type, each.resource_name) for each in resources)
+        times = Counter((resource.resource_type, resource.resource_name) for resource in resources)
         refusals: dict[int, ApiError] = {}
         alterations: dict[int, W] = {}
         for place, resource in enumerate(resources):

@@ -97,7 +97,7 @@ def _answer(change: QuotaChange, result: ApiError | None) -> AlterClientQuotasRe
 
 
 def _check_filter(components: Sequence[ComponentData]) -> None:
-    kinds = [each.entity_type for each in components]
+    kinds = [component.entity_type for component in components]
     for component in components:
         if kinds.count(component.entity_type) > 1:
             raise _invalid(f"Entity type {component.entity_type!r} is named twice; name it once.")

@@ -50,9 +50,9 @@ class ReassignmentHandlers(ApiHandlers):
         outcomes = iter(
             await self._controller.reassign(
                 [
-                    Reassignment(topic.name, each.partition_index, each.replicas, may_change)
+                    Reassignment(topic.name, partition.partition_index, partition.replicas, may_change)
                     for topic in request.topics
-                    for each in topic.partitions
+                    for partition in topic.partitions
                 ]
             )
         )

@@ -96,9 +96,9 @@ LogEnds = Callable[[Iterable[tuple[str, int]]], Awaitable[Mapping[tuple[str, int
 
 def _moved_offsets(request: Any, answer: Any) -> Iterator[str]:
     targets = {
-        (topic.topic_name, each.partition_index): each.start_offset
+        (topic.topic_name, partition.partition_index): partition.start_offset
         for topic in request.topics
-        for each in topic.partitions
+        for partition in topic.partitions
     }
     for response in answer.responses:
         for partition in response.partitions:

@@ -166,8 +166,8 @@ class KeyedLog:
         source, offset = self._partition(partition), await self.established(partition)
         while offset < source.high_watermark:
             records, offset = await self.read(partition, offset)
-            for each in records:
-                yield each
+            for record in records:
+                yield record
 
     async def read(
         self, partition: int, offset: int, max_bytes: int = _READ_BYTES, read_batch: BatchReader = records_of

@@ -46,7 +46,7 @@ def fit_replicas(
     own = list(topics)
     homes = [node for node in nodes if node.weight > 0]
     at_home = {home.id for home in homes}
-    held = Counter(node for topic in own for each in topic.partitions for node in each.replicas)
+    held = Counter(node for topic in own for partition in topic.partitions for node in partition.replicas)
     for topic in own:
         for partition in topic.partitions:
             if not partition.replicas or Copying.of(partition).under_way:

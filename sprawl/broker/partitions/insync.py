@@ -106,7 +106,9 @@ class InSync:
         """Sets the replicas. A new follower counts as caught up now."""
         self.joining = ()
         self.followers = {
-            each: self.followers.get(each) or FollowerState(last_caught_up=now) for each in replicas if each != self._me
+            replica: self.followers.get(replica) or FollowerState(last_caught_up=now)
+            for replica in replicas
+            if replica != self._me
         }
 
     def lost(self, followers: Iterable[int]) -> None:
@@ -129,12 +131,12 @@ class InSync:
 
     def begun_everywhere(self, my_start: int) -> int:
         """Returns the lowest log start offset of all replicas."""
-        return min([my_start, *(each.start for each in self.followers.values())])
+        return min([my_start, *(follower.start for follower in self.followers.values())])
 
     def low_watermark(self, my_start: int) -> int:
         """Returns the lowest log start offset of the replicas that may lead next."""
         members = {*self.isr, *(self.pending or ())} & self.followers.keys()
-        return min([my_start, *(self.followers[each].start for each in members)])
+        return min([my_start, *(self.followers[member].start for member in members)])
 
     def committed(self, my_durable_offset: int) -> int:
         """Returns the lowest log end offset of the ISR, or 0 if a member has not fetched yet."""
@@ -206,7 +208,7 @@ class InSync:
         """
         if self.pending is not None:
             return None
-        kept = [each for each in self.isr if each == self._me or self._keeps_up(each, leader_end, lag, now)]
+        kept = [replica for replica in self.isr if replica == self._me or self._keeps_up(replica, leader_end, lag, now)]
         minimum = max(high_watermark, epoch_start)
         joined = [
             each
@@ -224,12 +226,12 @@ class InSync:
         if self.pending is not None or self.eligible:
             return None
         rest = []
-        for each in self.isr:
-            if each == self._me:
+        for replica in self.isr:
+            if replica == self._me:
                 if not leader_is_full:
-                    rest.append(each)
+                    rest.append(replica)
                 continue
-            state = self.followers.get(each)
+            state = self.followers.get(replica)
             if state is None or state.end_offset == NOT_FETCHED:
                 return None
             behind = state.end_offset < leader_end
@@ -237,7 +239,7 @@ class InSync:
                 continue
             if behind and leader_is_full:
                 return None
-            rest.append(each)
+            rest.append(replica)
         return tuple(rest) if max(min_isr, 1) <= len(rest) < len(self.isr) else None
 
     @property

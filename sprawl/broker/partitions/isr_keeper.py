@@ -123,10 +123,10 @@ class IsrKeeper:
             self._news.clear()
             self._due.clear()
             found = []
-            async for each in cooperatively(candidates):
-                if self._wanted(each) is not None:
-                    found.append(each)
-                self._mark_incomplete(each)
+            async for candidate in cooperatively(candidates):
+                if self._wanted(candidate) is not None:
+                    found.append(candidate)
+                self._mark_incomplete(candidate)
             self._unanswered = {each: None for each in found if each in self._unanswered}
             while found:
                 some, found = found[:_AT_ONCE], found[_AT_ONCE:]
@@ -171,11 +171,14 @@ class IsrKeeper:
             insync, topic_id, index = replica.insync, replica.log.topic_id, replica.log.partition
             if insync is None:
                 continue
-            epochs = {each: my_epoch if each == self._node_id else insync.followers[each].broker_epoch for each in isr}
+            epochs = {
+                replica: my_epoch if replica == self._node_id else insync.followers[replica].broker_epoch
+                for replica in isr
+            }
             data = AlterPartitionRequestPartitionData(
                 partition_index=index,
                 leader_epoch=replica.leader_epoch,
-                new_isr_with_epochs=[BrokerState(broker_id=each, broker_epoch=epochs[each]) for each in isr],
+                new_isr_with_epochs=[BrokerState(broker_id=replica, broker_epoch=epochs[replica]) for replica in isr],
                 partition_epoch=insync.partition_epoch,
             )
             topic = topics.setdefault(topic_id, AlterPartitionRequestTopicData(topic_id=topic_id))

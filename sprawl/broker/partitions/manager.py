@@ -322,12 +322,12 @@ class PartitionManager:
         topics = [image.topics[name] for name in changed if name in image.topics]
         for topic in topics:
             self._deleted.pop(topic.id, None)  # it may have been undeleted
-        diskless = {each.name for each in topics if self._config_of(image, each.name).diskless_enable}
+        diskless = {topic.name for topic in topics if self._config_of(image, topic.name).diskless_enable}
         known = None if settings_changed or grown else before
         partitions = (
-            (each, partition)
-            for each in topics
-            for partition in (each.partitions if each.name in diskless else _changed_partitions(known, image, each))
+            (topic, partition)
+            for topic in topics
+            for partition in (topic.partitions if topic.name in diskless else _changed_partitions(known, image, topic))
         )
         async for topic, partition in cooperatively(partitions):
             if topic.name in diskless:

@@ -68,7 +68,7 @@ class Repair:
             for partition in self._partitions():
                 if partition.log.damaged is not None and partition.replica.alone:
                     partition.log.damage.update_markers(only_replica_in=partition.leader_epoch)
-            for last in [each for each in self._partitions() if _is_last(each)]:
+            for last in [partition for partition in self._partitions() if _is_last(partition)]:
                 await self._patching.patch(last)
             done = await self._report() and await self._mend()
             await set_within(self._due, None if done else _PAUSE)
@@ -167,23 +167,23 @@ class DirectoryReports:
         return self._accepted(answer)
 
     def _states(self) -> Iterator[tuple[TopicIdPartition, str, UUID]]:
-        for each in self._partitions():
-            replica, key = each.replica, (each.topic_id, each.index)
-            if is_unreported_damage(each):
-                yield key, str(each), LOST
-            elif replica.offline and each.log.damaged is None:
-                yield key, str(each), self._directory
+        for partition in self._partitions():
+            replica, key = partition.replica, (partition.topic_id, partition.index)
+            if is_unreported_damage(partition):
+                yield key, str(partition), LOST
+            elif replica.offline and partition.log.damaged is None:
+                yield key, str(partition), self._directory
         for topic_id, index in self._unopenable():
             yield (topic_id, index), f"{topic_id}-{index}", self._offline
 
     def _accepted(self, answer: AssignReplicasToDirsResponse) -> bool:
         refused = [(LOST, answer.error_code)] if answer.error_code else []
         refused += [
-            (at.id, each.error_code)
+            (at.id, partition.error_code)
             for at in answer.directories
             for topic in at.topics
-            for each in topic.partitions
-            if each.error_code
+            for partition in topic.partitions
+            if partition.error_code
         ]
         if (OFFLINE, ErrorCode.LOG_DIR_NOT_FOUND) in refused:
             self._offline = LOST  # a controller of an earlier release does not know the state OFFLINE

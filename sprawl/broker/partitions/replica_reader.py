@@ -42,7 +42,7 @@ class ReplicaReader:
         """
         image = self._image()
         known = image.partition(partition.topic_id, partition.index)
-        others = [] if known is None else [each for each in known.replicas if each != self._node_id]
+        others = [] if known is None else [replica for replica in known.replicas if replica != self._node_id]
         for node_id in others:
             broker = image.brokers.get(node_id)
             if broker is None or not broker.active:
@@ -80,7 +80,9 @@ class ReplicaReader:
         if data is None or code is not ErrorCode.NONE:
             raise ApiError(code, f"node {node_id} answers {code.name}")
         found = _checked(bytes(data.records or b""), offset)
-        aborted = [(each.first_offset, each.producer_id) for each in data.aborted_transactions or ()]
+        aborted = [
+            (transaction.first_offset, transaction.producer_id) for transaction in data.aborted_transactions or ()
+        ]
         if committed and aborted:
             found.buffers = [without_aborted(found.buffers[0], aborted)]
             found.size = len(found.buffers[0])

@@ -172,7 +172,7 @@ class WaitingRoom:
         for before_offset, waiting in self.deletions:
             if before_offset <= low_watermark:
                 _wake(waiting)
-        self.deletions = [each for each in self.deletions if not each[1].done()]
+        self.deletions = [deletion for deletion in self.deletions if not deletion[1].done()]
 
     def rejected(self, first_offset: int, reason: ApiError) -> None:
         """Fails the commits of the records that were rolled back, from `first_offset` onward."""

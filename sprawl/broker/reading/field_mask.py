@@ -41,7 +41,7 @@ class FieldMask:
             if hidden and parts[part] is not None:
                 text = HIDDEN if () in hidden else _text(fields.field(part), hidden)
                 parts[part] = text.encode(errors="replace")
-                headers = [each for each in headers if each[0] != part.header]
+                headers = [header for header in headers if header[0] != part.header]
         return MaskedRecord(record.offset, record.timestamp, parts["key"], parts["value"], headers, fields.problems)
 
     def _hides_header(self, name: str) -> bool:

@@ -291,7 +291,7 @@ class RegistryChanges:
             and same_metadata(given.metadata, schema.metadata, schema.version)
             and (not references or self._numbered(subject, schema.references) == references)
         ]
-        same = next((each for each in candidates if each.text == given.text), None)
+        same = next((candidate for candidate in candidates if candidate.text == given.text), None)
         for is_match in (parsed.equals, parsed.resembles) if loosely else (parsed.equals,):
             same = same or next((schema for schema in candidates if self._matches(schema, is_match)), None)
         return same
@@ -408,7 +408,7 @@ class RegistryChanges:
                 raise refusals.referenced(subject, version.version)
             if permanent and not version.deleted:
                 raise refusals.subject_not_deleted(subject)
-        numbers = [each.version for each in versions]
+        numbers = [version.version for version in versions]
         if not permanent:
             key = StoredKey(StoredKind.DELETE_SUBJECT, subject)
             return RegistryChange(numbers, [SchemaRecord(key, {"subject": subject, "version": numbers[-1]})])
@@ -507,12 +507,12 @@ class RegistryChanges:
     def _clearance(self, subject: str | None) -> list[SchemaRecord]:
         """Removes softly deleted schemas, so that imported ones can have their ids. Raises `RegistryRefusal`."""
         schemas = list(self._state.matching(subject))
-        if any(not each.deleted for each in schemas):
+        if any(not schema.deleted for schema in schemas):
             raise refusals.not_permitted("Cannot import since found existing subjects")
         for schema in schemas:
             if self._state.referring(schema):
                 raise refusals.referenced(schema.subject, schema.version)
-        return [SchemaRecord(each.key, None) for each in schemas]
+        return [SchemaRecord(schema.key, None) for schema in schemas]
 
     def delete_mode(self, subject: str | None, *, recursive: bool) -> RegistryChange:
         """Answers with the former mode. Raises `RegistryRefusal`."""
@@ -521,9 +521,9 @@ class RegistryChanges:
             raise refusals.no_subject(subject)
         name = SubjectName.of(subject or "")
         within = [
-            each
-            for each in modes
-            if each is not None and each != subject and name.is_context and SubjectName.of(each).context == name.context
+            mode
+            for mode in modes
+            if mode is not None and mode != subject and name.is_context and SubjectName.of(mode).context == name.context
         ]
         records = [SchemaRecord(StoredKey(StoredKind.MODE, name), None) for name in [subject, *within * recursive]]
         former = modes.get(subject) or (self._state.mode(None) if subject is None else None)

@@ -97,14 +97,14 @@ class SchemaLog:
         return self._topic_id(), self._topic.leader_epoch(_ONLY)
 
     def _apply(self, records: Iterable[KeyedRecord]) -> None:
-        for each in records:
-            if each.producer is None:
-                self._apply_one(each)
-            elif each.marker is None:
-                self._open.setdefault(each.producer, []).append(each)
+        for record in records:
+            if record.producer is None:
+                self._apply_one(record)
+            elif record.marker is None:
+                self._open.setdefault(record.producer, []).append(record)
             else:
-                for one in self._open.pop(each.producer, []):
-                    if each.marker.commit:
+                for one in self._open.pop(record.producer, []):
+                    if record.marker.commit:
                         self._apply_one(one)
 
     def _apply_one(self, record: KeyedRecord) -> None:

@@ -208,8 +208,8 @@ class RegistryState:
 
 def _targets(schema: RegisteredSchema) -> Iterator[tuple[str, int]]:
     name = SubjectName.of(schema.subject)
-    for each in schema.references:
-        yield name.reference(each.subject), each.version
+    for reference in schema.references:
+        yield name.reference(reference.subject), reference.version
 
 
 def highest_schema_id(batches: bytes) -> int:

@@ -162,7 +162,7 @@ def counted(state: PartitionState) -> PartitionState:
     It stays unknown while the leader has only chosen where to begin, which is an update of an unknown start offset."""
     if state.finished_records != UNKNOWN_OFFSET or state.start_offset == UNKNOWN_OFFSET:
         return state
-    finished = sum(each.end - max(each.first, state.start_offset) for each in state.batches if each.state.is_final)
+    finished = sum(batch.end - max(batch.first, state.start_offset) for batch in state.batches if batch.state.is_final)
     return replace(state, finished_records=finished)
 
 
@@ -204,7 +204,7 @@ def merge_batches(batches: Iterable[RecordStateBatch], start_offset: int) -> tup
     The state with more deliveries wins, and of two such states the later one. So a write that arrives twice or late
     changes nothing.
     """
-    wanted = [each for each in batches if each.end > start_offset]
+    wanted = [batch for batch in batches if batch.end > start_offset]
     if not wanted:
         return ()
     merged: OffsetRanges[tuple[int, int] | None] = OffsetRanges(max(start_offset, min(each.first for each in wanted)))
@@ -247,10 +247,10 @@ def structs_of(batches: Iterable[RecordStateBatch]) -> list[Any]:
 def batches_of(structs: Iterable[BatchStruct]) -> tuple[RecordStateBatch, ...]:
     """Raises `ValueError` for an unknown delivery state."""
     return tuple(
-        each
-        if isinstance(each, RecordStateBatch)
+        struct
+        if isinstance(struct, RecordStateBatch)
         else RecordStateBatch(
-            each.first_offset, each.last_offset + 1, RecordState(each.delivery_state), each.delivery_count
+            struct.first_offset, struct.last_offset + 1, RecordState(struct.delivery_state), struct.delivery_count
         )
-        for each in structs
+        for struct in structs
     )

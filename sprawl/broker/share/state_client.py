@@ -112,7 +112,9 @@ class ShareStateClient:
         self, group_id: str, partitions: Iterable[TopicIdPartition]
     ) -> dict[TopicIdPartition, ApiError | None]:
         """Returns the result for each share partition."""
-        asked = {each: DeleteShareGroupStateRequestPartitionData(partition=each[1]) for each in partitions}
+        asked = {
+            partition: DeleteShareGroupStateRequestPartitionData(partition=partition[1]) for partition in partitions
+        }
         if self._topic.leader_of("") is None:
             return dict.fromkeys(asked)  # no state was ever stored
         return _errors(await self._ask_all(DeleteShareGroupStateRequest, group_id, asked))
@@ -122,8 +124,8 @@ class ShareStateClient:
     ) -> dict[TopicIdPartition, PartitionState | ApiError]:
         """Returns states without their batches. The start offset of a share partition without state is -1."""
         if self._topic.leader_of("") is None:
-            return {each: PartitionState(0, -1) for each in partitions}
-        asked = {each: ReadStatePartition(partition=each[1], leader_epoch=-1) for each in partitions}
+            return {partition: PartitionState(0, -1) for partition in partitions}
+        asked = {partition: ReadStatePartition(partition=partition[1], leader_epoch=-1) for partition in partitions}
         results = await self._ask_all(ReadShareGroupStateSummaryRequest, group_id, asked)
         return {
             each: found
@@ -191,7 +193,9 @@ class ShareStateClient:
             code = problem.code if isinstance(problem, ApiError) else ErrorCode.COORDINATOR_NOT_AVAILABLE
             return dict.fromkeys(asked, ApiError(code, f"share coordinator on node {leader}: {problem}"))
         found = {
-            (topic.topic_id, each.partition): _result(each) for topic in response.results for each in topic.partitions
+            (topic.topic_id, partition.partition): _result(partition)
+            for topic in response.results
+            for partition in topic.partitions
         }
         return {each: found.get(each, missing) for each in asked}
 

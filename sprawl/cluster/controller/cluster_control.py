@@ -185,7 +185,7 @@ class ClusterControl:
     def _leadership_changed(self, in_charge: bool) -> None:
         if in_charge:
             image = self._quorum.image
-            alive = [each.id for each in image.brokers.values() if not each.fenced]
+            alive = [broker.id for broker in image.brokers.values() if not broker.fenced]
             self.heartbeats.begin(alive, self._clock.monotonic(), image.offset)
 
     def _mark_deposed(self, step: Step) -> None:

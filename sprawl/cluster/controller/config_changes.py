@@ -224,7 +224,7 @@ def _check_broker(image: MetadataImage, inherited: BrokerConfig, name: str, want
 
 def _check_lets_clients_in(after: BrokerConfig, wanted: Mapping[str, str]) -> None:
     """Otherwise no client could connect to take the change back."""
-    limits = [after.max_connections, *(each.max_connections for each in after.listener_limits.values())]
+    limits = [after.max_connections, *(limit.max_connections for limit in after.listener_limits.values())]
     if 0 in limits and any(key.endswith("max.connections") for key in wanted):
         raise ApiError(ErrorCode.INVALID_CONFIG, "max.connections must be at least 1, or no client could connect.")
     if after.max_connections_per_ip == 0 and not after.max_connections_per_ip_overrides and _PER_ADDRESS in wanted:
@@ -237,7 +237,7 @@ def _check_lets_clients_in(after: BrokerConfig, wanted: Mapping[str, str]) -> No
 def _check_wins(after: BrokerConfig, changed: Set[str]) -> None:
     """Refuses a setting that has no effect because another one with the same meaning has a finer unit."""
     for definition in TOPIC_DEFINITIONS.values():
-        given = [each.name for each in definition.synonyms if each.name in after.given]
+        given = [synonym.name for synonym in definition.synonyms if synonym.name in after.given]
         overruled = changed & set(given[1:])
         if overruled and given[0] not in changed:
             raise ApiError(

@@ -210,7 +210,7 @@ def _entry(
 ) -> ConfigEntry:
     if definition.sensitive:
         value = None
-        origins = [ConfigOrigin(each.name, None, each.source) for each in origins]
+        origins = [ConfigOrigin(origin.name, None, origin.source) for origin in origins]
     return ConfigEntry(
         name=definition.name,
         value=value,

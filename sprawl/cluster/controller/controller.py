@@ -205,7 +205,7 @@ class Controller:
 
     def _with_leaders(self, image: MetadataImage, changes: list[MetadataRecord]) -> list[MetadataRecord]:
         """Adds changes of leaders that follow from changed settings, so that both take effect together."""
-        if not any(isinstance(each, ConfigRecord) and each.name in LEADERSHIP_SETTINGS for each in changes):
+        if not any(isinstance(change, ConfigRecord) and change.name in LEADERSHIP_SETTINGS for change in changes):
             return changes
         after = apply(image, changes, offset=image.offset + len(changes))
         return changes + leadership.rules_changed(
@@ -360,7 +360,7 @@ class Controller:
 
 
 def _new_partitions(records: Sequence[MetadataRecord]) -> int:
-    return sum(isinstance(each, PartitionRecord) for each in records)
+    return sum(isinstance(record, PartitionRecord) for record in records)
 
 
 class PeriodicTasks:

@@ -125,7 +125,7 @@ class AnyController:
         if self._quorum.leading:
             return await self._controller.create_topics(topics)
         request = CreateTopicsRequest(
-            topics=[_creatable(each) for each in topics], timeout_ms=int(_CHANGE_TIMEOUT * 1000)
+            topics=[_creatable(topic) for topic in topics], timeout_ms=int(_CHANGE_TIMEOUT * 1000)
         )
         try:
             answer = await self._client.ask(request, expect=CreateTopicsResponse, timeout=_CHANGE_TIMEOUT)
@@ -133,16 +133,16 @@ class AnyController:
             failed = ApiError(ErrorCode.REQUEST_TIMED_OUT, f"The controller does not answer: {problem}")
             return [failed for _ in topics]
         outcomes: dict[str, ApiError] = {
-            each.name: ApiError(ErrorCode(each.error_code), each.error_message or "")
-            for each in answer.topics
-            if each.error_code
+            topic.name: ApiError(ErrorCode(topic.error_code), topic.error_message or "")
+            for topic in answer.topics
+            if topic.error_code
         }
-        made = {each.name for each in topics} - outcomes.keys()
+        made = {topic.name for topic in topics} - outcomes.keys()
         with suppress(TimeoutError):
             async with asyncio.timeout(_CHANGE_TIMEOUT):
                 await self._quorum.until(lambda image: all(name in image.topics for name in made))
         known = self._quorum.image.topics
-        return [outcomes.get(each.name) or known.get(each.name) or _unseen(each.name) for each in topics]
+        return [outcomes.get(topic.name) or known.get(topic.name) or _unseen(topic.name) for topic in topics]
 
     async def make_topic(self, name: str, partitions: int, replication_factor: int, configs: Mapping[str, str]) -> None:
         """Raises `ApiError`."""

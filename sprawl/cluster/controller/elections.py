@@ -82,9 +82,11 @@ def relieve(image: MetadataImage, brokers: Set[int]) -> list[MetadataRecord]:
     records: list[MetadataRecord] = []
     for topic, partition in all_partitions(image):
         if partition.leader in brokers:
-            for each in partition.replicas:
-                if each in partition.isr and each not in unfit and active(each):
-                    records.append(PartitionChangeRecord(partition_id=partition.index, topic_id=topic.id, leader=each))
+            for replica in partition.replicas:
+                if replica in partition.isr and replica not in unfit and active(replica):
+                    records.append(
+                        PartitionChangeRecord(partition_id=partition.index, topic_id=topic.id, leader=replica)
+                    )
                     break
     return records
 
@@ -194,7 +196,7 @@ def _name(request: Reassignment) -> str:
 
 def leadership_rules(settings: ClusterSettings, image: MetadataImage) -> RulesOf:
     """Returns the rules by which the topics of an image get their leaders."""
-    hosts = tuple(sorted(each.id for each in image.brokers.values() if supports(each, Capability.DISKLESS)))
+    hosts = tuple(sorted(broker.id for broker in image.brokers.values() if supports(broker, Capability.DISKLESS)))
     slow = stepped_aside(image)
     known: dict[str, LeadershipRules] = {}
 

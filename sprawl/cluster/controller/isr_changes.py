@@ -142,7 +142,7 @@ def _assigned(
         record = PartitionChangeRecord(partition_id=partition.index, topic_id=topic.id)
     replicas = record.replicas or partition.replicas
     known[broker_id] = directory
-    record.directories = [known[each] for each in replicas]
+    record.directories = [known[replica] for replica in replicas]
     return record
 
 

@@ -252,8 +252,10 @@ def _registration_request(registration: BrokerRegistration) -> BrokerRegistratio
         cluster_id=registration.cluster_id,
         incarnation_id=registration.incarnation,
         listeners=[
-            BrokerListener(name=each.name, host=each.host, port=each.port, security_protocol=each.security_protocol)
-            for each in registration.listeners
+            BrokerListener(
+                name=listener.name, host=listener.host, port=listener.port, security_protocol=listener.security_protocol
+            )
+            for listener in registration.listeners
         ],
         features=[
             Feature(name=name, min_supported_version=minimum, max_supported_version=greatest)

@@ -101,7 +101,7 @@ def is_valid_token(token: DelegationToken, now_ms: int) -> bool:
 
 
 def expired_tokens(image: MetadataImage, now_ms: int) -> list[MetadataRecord]:
-    expired = [each for each in image.security.tokens.values() if not is_valid_token(each, now_ms)]
+    expired = [token for token in image.security.tokens.values() if not is_valid_token(token, now_ms)]
     return [RemoveDelegationTokenRecord(token_id=each.id) for each in expired[:_TOKENS_AT_ONCE]]
 
 
@@ -289,7 +289,7 @@ class AclChanges:
         require(image, Capability.SECURITY_RECORDS)
         names, principals = {each.name for each in wanted}, {each.principal for each in wanted}
         present = {  # hashing an entry takes 1 us, so only those that may be wanted are hashed
-            each for each in image.security.acls.values() if each.name in names and each.principal in principals
+            acl for acl in image.security.acls.values() if acl.name in names and acl.principal in principals
         }
         missing = [each for each in dict.fromkeys(wanted) if each not in present]
         if len(missing) > MAX_ENTRIES:

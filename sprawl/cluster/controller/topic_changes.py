@@ -295,7 +295,7 @@ def _partition_records(
             partition_epoch=0,
             replicas=replicas,
             isr=isr,
-            eligible_leader_replicas=() if can_commit else tuple(each for each in replicas if each not in isr),
+            eligible_leader_replicas=() if can_commit else tuple(replica for replica in replicas if replica not in isr),
             directories=tuple(context.image.only_directory(broker) for broker in replicas),
         )
         records.append(partition_record(topic, partition))
@@ -362,7 +362,7 @@ def placeable(brokers: Sequence[BrokerImage], replication_factor: int) -> list[B
     registered = sorted(brokers, key=lambda broker: broker.id)
     candidates = [each for each in registered if not each.shutting_down]
     unable = f"Unable to replicate the partition {replication_factor} time(s)"
-    if not any(each.active for each in candidates):
+    if not any(candidate.active for candidate in candidates):
         raise ApiError(
             ErrorCode.INVALID_REPLICATION_FACTOR, f"{unable}: all brokers are fenced or shutting down. Try again later."
         )

@@ -299,7 +299,7 @@ class _VoterChoice:
 
 def stopping(voters: Voters, brokers: Iterable[BrokerImage]) -> frozenset[ReplicaKey]:
     """Returns the voters that have begun an orderly stop."""
-    return voters.keys & {_key_of(each) for each in brokers if each.shutting_down}
+    return voters.keys & {_key_of(broker) for broker in brokers if broker.shutting_down}
 
 
 def _is_lost(key: ReplicaKey, registered: dict[int, BrokerImage], gone: Callable[[int], bool]) -> bool:

@@ -29,36 +29,36 @@ Source = Callable[[int], Address | None]
 
 def peer_address(broker: BrokerImage) -> Address | None:
     """Returns the address that other nodes use to reach a broker."""
-    found = [each for each in broker.listeners if each.name == LISTENER] or broker.listeners[:1]
+    found = [listener for listener in broker.listeners if listener.name == LISTENER] or broker.listeners[:1]
     return Address(found[0].host, found[0].port) if found else None
 
 
 def speaks_tls(brokers: Iterable[BrokerImage], address: Address) -> bool | None:
     """Returns True if the listener for nodes at this address speaks TLS; None if it is unknown."""
     for broker in brokers:
-        for each in broker.listeners:
-            if each.name == LISTENER and (each.host, each.port) == (address.host, address.port):
-                return each.security_protocol in _WITH_TLS
+        for listener in broker.listeners:
+            if listener.name == LISTENER and (listener.host, listener.port) == (address.host, address.port):
+                return listener.security_protocol in _WITH_TLS
     return None
 
 
 def host_label(broker: BrokerImage) -> str:
     """Returns a broker's machine: its host label, or else the host of its address for other nodes."""
-    for each in broker.listeners:
-        if each.name == HOST_LABEL:
-            return each.host
+    for listener in broker.listeners:
+        if listener.name == HOST_LABEL:
+            return listener.host
     address = peer_address(broker)
     return "" if address is None else address.host
 
 
 def own_weight(broker: BrokerImage) -> float | None:
     """Returns the weight that the broker was started with; None if it reports none."""
-    return next((float(each.host) for each in broker.listeners if each.name == WEIGHT_LABEL), None)
+    return next((float(listener.host) for listener in broker.listeners if listener.name == WEIGHT_LABEL), None)
 
 
 def start_command(broker: BrokerImage) -> str:
     """Returns the command that starts the broker again; empty if it reports none."""
-    return next((each.host for each in broker.listeners if each.name == START_LABEL), "")
+    return next((listener.host for listener in broker.listeners if listener.name == START_LABEL), "")
 
 
 def http_url(broker: BrokerImage) -> str:

@@ -245,14 +245,18 @@ class _Delta:
         self._brokers.own()[record.broker_id] = BrokerImage(
             id=record.broker_id,
             listeners=tuple(
-                ListenerImage(each.name, each.host, each.port, each.security_protocol) for each in record.end_points
+                ListenerImage(point.name, point.host, point.port, point.security_protocol)
+                for point in record.end_points
             ),
             rack=record.rack,
             epoch=record.broker_epoch,
             fenced=record.fenced,
             incarnation=record.incarnation_id,
             directories=tuple(record.log_dirs),
-            features={each.name: (each.min_supported_version, each.max_supported_version) for each in record.features},
+            features={
+                feature.name: (feature.min_supported_version, feature.max_supported_version)
+                for feature in record.features
+            },
             shutting_down=record.in_controlled_shutdown,
         )
 

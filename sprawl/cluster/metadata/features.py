@@ -146,9 +146,9 @@ class FeatureChange:
 def update_features(image: MetadataImage, changes: Sequence[FeatureChange]) -> list[MetadataRecord]:
     """Changes all levels or none. A level rises only after all nodes are upgraded, because older ones do not know newer
     features. Raises `ApiError`."""
-    if len({each.name for each in changes}) < len(changes):
+    if len({change.name for change in changes}) < len(changes):
         raise ApiError(ErrorCode.INVALID_REQUEST, "the request names a feature twice")
-    return [record for each in changes for record in _update(image, each)]
+    return [record for change in changes for record in _update(image, change)]
 
 
 def _update(image: MetadataImage, change: FeatureChange) -> Iterator[MetadataRecord]:
@@ -159,7 +159,7 @@ def _update(image: MetadataImage, change: FeatureChange) -> Iterator[MetadataRec
         return
     if change.name in ALWAYS_ON:
         raise _refused(f"{change.name} is always at level {present}, and cannot be changed to {change.level}")
-    minimum = max((each for each in _NEW_RECORDS if each <= present), default=0)
+    minimum = max((record for record in _NEW_RECORDS if record <= present), default=0)
     if change.name == METADATA_VERSION and change.level < minimum:
         raise _refused(f"{METADATA_VERSION} cannot be lowered below {minimum}, whose records older nodes cannot read")
     if change.level > present and change.downgrade:

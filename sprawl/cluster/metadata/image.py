@@ -273,12 +273,12 @@ class Move:
 
     @property
     def target(self) -> tuple[int, ...]:
-        return tuple(each for each in self.replicas if each not in self.removing)
+        return tuple(replica for replica in self.replicas if replica not in self.removing)
 
     @property
     def original(self) -> tuple[int, ...]:
         """Returns the replicas before the move. Their original order is lost."""
-        return tuple(each for each in self.replicas if each not in self.adding)
+        return tuple(replica for replica in self.replicas if replica not in self.adding)
 
     def to(self, target: Sequence[int]) -> Move:
         """Another target. Replicas that were being added, but are not in it, are dropped."""

@@ -122,8 +122,10 @@ def broker_record(broker: BrokerImage) -> RegisterBrokerRecord:
         incarnation_id=broker.incarnation,
         broker_epoch=broker.epoch,
         end_points=[
-            BrokerEndpoint(name=each.name, host=each.host, port=each.port, security_protocol=each.security_protocol)
-            for each in broker.listeners
+            BrokerEndpoint(
+                name=listener.name, host=listener.host, port=listener.port, security_protocol=listener.security_protocol
+            )
+            for listener in broker.listeners
         ],
         features=[
             BrokerFeature(name=name, min_supported_version=minimum, max_supported_version=greatest)

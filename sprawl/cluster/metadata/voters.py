@@ -110,10 +110,10 @@ class Voters:
     def of_record(cls, record: VotersRecord) -> Voters:
         return cls(
             {
-                ReplicaKey(each.voter_id, each.voter_directory_id): (
-                    Address(each.endpoints[0].host, each.endpoints[0].port) if each.endpoints else None
+                ReplicaKey(voter.voter_id, voter.voter_directory_id): (
+                    Address(voter.endpoints[0].host, voter.endpoints[0].port) if voter.endpoints else None
                 )
-                for each in record.voters
+                for voter in record.voters
             }
         )
 

@@ -101,7 +101,7 @@ class Follower:
 
     async def _find_leader(self) -> None:
         """Polls the brokers for the leader. Voters also discover it through elections, but observers cannot."""
-        nodes = [each for each in self._others() if each != self._replica.me.node_id]
+        nodes = [other for other in self._others() if other != self._replica.me.node_id]
         guesses: list[int | Address] = [*nodes, *self._addresses.seeds]
         if guesses:
             guess = guesses[self._next_guess % len(guesses)]

@@ -213,7 +213,9 @@ class MetadataLog:
             await self._replica.truncation.reset_to(image.offset + 1)
         if self._runtime.files.exists(self._install_mark):
             self._runtime.files.remove(self._install_mark)
-        self._base = next((each for each in self._snapshots() if each.end_offset == self.start_offset), None)
+        self._base = next(
+            (snapshot for snapshot in self._snapshots() if snapshot.end_offset == self.start_offset), None
+        )
         return await self._replay(image, Voters({}) if found is None else Voters.of_record(found.voters))
 
     async def _replay(self, image: MetadataImage, voters: Voters) -> LoadedMetadata:
@@ -244,10 +246,10 @@ class MetadataLog:
     def _newest_snapshot(self, log_start: int) -> Snapshot | None:
         """Returns the latest readable snapshot, or None if there is none and the log is complete from offset 0."""
         unreadable = ""
-        for each in reversed(self._snapshots()):
-            path = self._path(each)
+        for snapshot in reversed(self._snapshots()):
+            path = self._path(snapshot)
             try:
-                return read_snapshot(self._runtime.files.read_bytes(path), each, self._cluster_id)
+                return read_snapshot(self._runtime.files.read_bytes(path), snapshot, self._cluster_id)
             except NewerRecordError as problem:
                 raise MetadataLogError(f"the metadata snapshot {path} cannot be used: {problem}") from problem
             except (UnreadableRecordError, OSError) as problem:

@@ -209,7 +209,7 @@ async def _load(metadata_log: MetadataLog, kept: SmallState) -> tuple[LoadedMeta
 
 def _check_that_it_is_mine(voters: Voters, me: ReplicaKey) -> None:
     """Raises `MetadataLogError` if the only voter is this broker with another directory, because nobody could lead."""
-    if [each.node_id for each in voters.keys] == [me.node_id] and me not in voters:
+    if [key.node_id for key in voters.keys] == [me.node_id] and me not in voters:
         (owner,) = voters.keys
         raise MetadataLogError(
             f"the metadata log belongs to node {me.node_id} with directory {owner.directory_id}, and this is node "

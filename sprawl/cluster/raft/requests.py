@@ -75,7 +75,7 @@ def asked_for_vote(request: VoteRequest) -> VoteRequestPartitionData:
     """Raises `ApiError`."""
     if [topic.topic_name for topic in request.topics] == [METADATA_TOPIC]:
         partitions = request.topics[0].partitions
-        if [each.partition_index for each in partitions] == [0]:
+        if [partition.partition_index for partition in partitions] == [0]:
             return partitions[0]
     raise _not_metadata()
 

@@ -109,7 +109,10 @@ class QuorumService:
     async def end_epoch(self, request: EndQuorumEpochRequest) -> EndQuorumEpochResponse:
         replica = await self._ready(request.cluster_id)
         ended = requests.ended_epoch(request)
-        successors = [ReplicaKey(each.candidate_id, each.candidate_directory_id) for each in ended.preferred_candidates]
+        successors = [
+            ReplicaKey(candidate.candidate_id, candidate.candidate_directory_id)
+            for candidate in ended.preferred_candidates
+        ]
         error = replica.decide(lambda raft, now: raft.epoch_ended(ended.leader_id, ended.leader_epoch, successors, now))
         return requests.end_epoch_response(error, replica.raft.leader_id, replica.raft.epoch)
 

@@ -132,7 +132,7 @@ class NodeTables:
                     frozenset(each for each, leader in tables.items() if leader == self._cluster.node_id)
                 )
                 await self._deletions.follow(
-                    image, {each.id: each.topic for each in tables if each.deleted_with_topic}, written_here
+                    image, {table.id: table.topic for table in tables if table.deleted_with_topic}, written_here
                 )
                 await set_within(self._wanted, _POLL_SECONDS)
                 self._wanted.clear()

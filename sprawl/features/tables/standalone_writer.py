@@ -53,7 +53,10 @@ class SessionRequests:
         (found,) = (await self.ask(request, MetadataResponse, version=12)).topics
         if found.error_code:
             raise ApiError(error_code(found.error_code), topic)
-        leaders = {each.partition_index: Leader(each.leader_id, each.leader_epoch) for each in found.partitions}
+        leaders = {
+            partition.partition_index: Leader(partition.leader_id, partition.leader_epoch)
+            for partition in found.partitions
+        }
         return found.topic_id if found.topic_id.int else None, leaders
 
     async def coordinator(self, group: str) -> int:

@@ -125,7 +125,7 @@ class Balancer:
     def _id(self, survey: ClusterSurvey, moves: list[PlannedMove]) -> str:
         """Returns an id that changes after every move, so that no two moves share one."""
         last = next((each.id for each in reversed(list(self.move_history))), "")
-        said = [(*survey.names[each.partition], each.what.value, survey.nodes[each.target]) for each in moves]
+        said = [(*survey.names[move.partition], move.what.value, survey.nodes[move.target]) for move in moves]
         return f"{crc32(repr((last, said)).encode()):08x}"
 
 

@@ -71,7 +71,7 @@ class BalancingPolicy:
         """`minutes` are the horizons of the forecasts that `plan` gets."""
         assert len(minutes) == len(settings.weights), "each horizon needs a weight"
         self._minutes = (0, *minutes)
-        self._steps = tuple(max(1, round(each * 60 / step_seconds)) for each in minutes)
+        self._steps = tuple(max(1, round(minute * 60 / step_seconds)) for minute in minutes)
         self._settings = settings
         self._replica_moves = replica_moves(settings.disk_limit)
         self._margins: dict[Goal, Margin] = {}
@@ -254,13 +254,13 @@ class _PlanDraft:
 
     @property
     def worst(self) -> float:
-        return max((float(each.fullness().max()) for each in self.projections.values()), default=0.0)
+        return max((float(projection.fullness().max()) for projection in self.projections.values()), default=0.0)
 
     @property
     def pressed(self) -> bool:
         """True if a node is under so much pressure that a move could relieve it. A doubtful forecast always leaves a
         little."""
-        return any((each.pressure() > _LEADER_GAIN).any() for each in self.projections.values())
+        return any((projection.pressure() > _LEADER_GAIN).any() for projection in self.projections.values())
 
     @property
     def leads(self) -> list[PlannedMove]:

@@ -194,7 +194,7 @@ class BalancerService:
                     await self._make(proposal.moves)
             elif proposal.id != self._proposed:
                 self._proposed = proposal.id
-                moves = [each.event_fields() for each in proposal.moves]
+                moves = [move.event_fields() for move in proposal.moves]
                 self._events.observe(PLANNED, f"plan {proposal.id}", proposal.moves[0].reason, moves=moves)
 
     # -- requests of operators ------------------------------------------------------------------------------------
@@ -247,7 +247,7 @@ class BalancerService:
 
     async def _evaluate(self, *, step: bool) -> Evaluation:
         balancer, image = await self._of_this_term(), self._quorum.image
-        disks = await disks_of([each.id for each in image.brokers.values() if each.active], self._dependencies)
+        disks = await disks_of([broker.id for broker in image.brokers.values() if broker.active], self._dependencies)
         outlook = (await self._recent_outlook() if self._watch.needs_recent_load else None) or self.outlook()
         image, now_ms = self._quorum.image, self._runtime.clock.wall_ms()
 

@@ -71,7 +71,9 @@ def survey(
     disks: Mapping[int, NodeDisk],
     node_of: Callable[[BrokerImage], NodeFacts],
 ) -> ClusterSurvey:
-    found = [(topic, each) for topic in image.topics.values() for each in topic.partitions if each.replicas]
+    found = [
+        (topic, partition) for topic in image.topics.values() for partition in topic.partitions if partition.replicas
+    ]
     nodes = tuple(sorted(image.brokers.keys() | {id_ for _, each in found for id_ in each.replicas}))
     facts = {id_: node_of(broker) for id_, broker in image.brokers.items()}
     fit = {id_ for id_, node in facts.items() if image.brokers[id_].active and node.weight > 0} - stepped_aside(image)
@@ -111,7 +113,7 @@ def survey(
 
 def _placed(partitions: list[PartitionImage], number: Mapping[int, int]) -> tuple[Integers, Integers, Mask]:
     """Returns replicas, leaders and in-sync flags. Replicas that are being copied are left out."""
-    present = [Move.of(each).original for each in partitions]
+    present = [Move.of(partition).original for partition in partitions]
     width = max(map(len, present), default=1)
     replicas = np.full((len(partitions), width), NOBODY, np.int64)
     in_sync = np.zeros(replicas.shape, np.bool_)

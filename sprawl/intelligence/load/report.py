@@ -170,7 +170,7 @@ class LoadReporter:
         if before in (-1, self._minute):
             return None
         span = self.meter.close_minute()
-        idle = not any(any(each[:4]) for each in span.partitions.values())
+        idle = not any(any(partition[:4]) for partition in span.partitions.values())
         listed = before % HOUR == self._node_id % HOUR
         was_working, self._works = self._works, self.meter.follows and span.used >= _WORKING
         is_news = span.partitions or span.lags or self._works or was_working

@@ -159,9 +159,11 @@ class ScalingService:
         image = self._quorum.image
         return Nodes(
             registered=image.brokers.keys(),
-            active={each.id for each in image.brokers.values() if each.active},
-            drained={each for each in image.brokers if weight_of(image, each, self._config.sprawl_weight) == 0},
-            holding={node for topic in image.topics.values() for each in topic.partitions for node in each.replicas},
+            active={broker.id for broker in image.brokers.values() if broker.active},
+            drained={broker for broker in image.brokers if weight_of(image, broker, self._config.sprawl_weight) == 0},
+            holding={
+                node for topic in image.topics.values() for partition in topic.partitions for node in partition.replicas
+            },
         )
 
 

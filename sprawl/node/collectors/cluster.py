@@ -76,7 +76,7 @@ class ClusterMetrics:
         if not self._quorum.leading:
             return None
         voters = self._quorum.describe().voters
-        current = sum(self._now_ms() - each.last_caught_up_ms <= CURRENT_MS for each in voters)
+        current = sum(self._now_ms() - voter.last_caught_up_ms <= CURRENT_MS for voter in voters)
         return current - (len(voters) // 2 + 1)
 
     def leaderless(self) -> list[PartitionImage]:
@@ -86,7 +86,7 @@ class ClusterMetrics:
     def lost(self) -> tuple[int, ...]:
         """Returns the brokers without a session on the controller, and none on other nodes."""
         brokers = self._quorum.image.brokers.values() if self._quorum.leading else ()
-        return tuple(sorted(each.id for each in brokers if each.fenced))
+        return tuple(sorted(broker.id for broker in brokers if broker.fenced))
 
     def too_few_replicas(self) -> dict[str, tuple[int, int]]:
         """Returns the topics whose own `min.insync.replicas` is higher than their number of replicas, with both."""
@@ -101,7 +101,7 @@ class ClusterMetrics:
 
     def _end_offset(self) -> int:
         described = self._quorum.describe()
-        mine = (each.log_end_offset for each in described.voters if each.node_id == self._quorum.node_id)
+        mine = (voter.log_end_offset for voter in described.voters if voter.node_id == self._quorum.node_id)
         return next(mine, described.high_watermark)
 
     def _state(self) -> Rows:
@@ -116,7 +116,7 @@ class ClusterMetrics:
 
 
 def _partitions(image: MetadataImage) -> Iterator[PartitionImage]:
-    return (each for topic in image.topics.values() for each in topic.partitions)
+    return (partition for topic in image.topics.values() for partition in topic.partitions)
 
 
 def _leaderless(image: MetadataImage) -> list[PartitionImage]:
@@ -142,7 +142,7 @@ def _imbalanced(image: MetadataImage) -> int:
 
 
 def _active(image: MetadataImage) -> list[int]:
-    return [each.id for each in image.brokers.values() if each.active]
+    return [broker.id for broker in image.brokers.values() if broker.active]
 
 
 def _brokers(image: MetadataImage) -> Rows:
@@ -150,7 +150,9 @@ def _brokers(image: MetadataImage) -> Rows:
 
 
 def _broker_info(image: MetadataImage) -> Rows:
-    return [((str(each.id), address(each.host, each.port)), 1) for each in image.brokers.values() if each.active]
+    return [
+        ((str(broker.id), address(broker.host, broker.port)), 1) for broker in image.brokers.values() if broker.active
+    ]
 
 
 def _topic_partitions(image: MetadataImage) -> Rows:

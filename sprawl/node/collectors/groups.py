@@ -98,11 +98,11 @@ class GroupLagMetrics:
             self._timelines[key].observe(found.at, end)
         self.members, self.unknown = found.members, found.unknown
         self._ends_before = {
-            (each.group, each.key): self._ends_before.get((each.group, each.key), found.ends[each.key])
-            async for each in cooperatively(found.reads)
-            if not each.begun
+            (read.group, read.key): self._ends_before.get((read.group, read.key), found.ends[read.key])
+            async for read in cooperatively(found.reads)
+            if not read.begun
         } | {place: end for place, end in self._ends_before.items() if place[0] in resting}
-        self._committing = {each.group async for each in cooperatively(found.reads) if each.begun}
+        self._committing = {read.group async for read in cooperatively(found.reads) if read.begun}
         lags = [self._lag(read, found) async for read in cooperatively(found.reads)]
         self.lags = await self._with_unread(lags, found.at, resting)
         by_group = {group: self._by_group.get(group, []) if group in resting else [] for group, _ in found.members}

@@ -116,20 +116,20 @@ class PartitionMetrics:
         return found
 
     def _count(self, holds: Callable[[Partition], bool]) -> int:
-        return sum(1 for each in self._partitions() if holds(each))
+        return sum(1 for partition in self._partitions() if holds(partition))
 
     def _led_here(self) -> Iterator[tuple[Partition, PartitionImage]]:
         image = self._image()
-        for each in self._partitions():
-            kept = image.partition(each.topic_id, each.index) if each.leading else None
+        for partition in self._partitions():
+            kept = image.partition(partition.topic_id, partition.index) if partition.leading else None
             if kept is not None:
-                yield each, kept
+                yield partition, kept
 
     def _led(self, of: Callable[[Partition, PartitionImage], float]) -> Callable[[], Rows]:
         return lambda: (((each.topic, str(each.index)), of(each, kept)) for each, kept in self._led_here())
 
     def _held(self, of: Callable[[Partition], float]) -> Callable[[], Rows]:
-        return lambda: (((each.topic, str(each.index)), of(each)) for each in self._partitions())
+        return lambda: (((partition.topic, str(partition.index)), of(partition)) for partition in self._partitions())
 
 
 def _isr(partition: Partition) -> tuple[int, ...]:

@@ -83,7 +83,11 @@ class TierMetrics:
         return sum(map(self._lag_bytes, self._tiered()))
 
     def _tiered(self) -> list[Partition]:
-        return [each for each in self._partitions() if each.leading and each.config.remote_storage_enable]
+        return [
+            partition
+            for partition in self._partitions()
+            if partition.leading and partition.config.remote_storage_enable
+        ]
 
     def _rows(self, of: Callable[[Partition], int]) -> Rows:
         return [((each.topic, str(each.index)), of(each)) for each in self._tiered()]

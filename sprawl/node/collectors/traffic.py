@@ -231,14 +231,14 @@ def _register(registry: Registry, traffic: Traffic) -> None:
         "kafka_network_requestmetrics_requests_total",
         "Requests by API, including those of other nodes.",
         ("request",),
-        lambda: [((each.name,), each.total) for each in list(traffic.requests.values()) if each.total],
+        lambda: [((request.name,), request.total) for request in list(traffic.requests.values()) if request.total],
         kind=Counter.KIND,
     )
     registry.table(
         "sprawl_requests_refused_total",
         "Requests refused as a whole.",
         ("request",),
-        lambda: [((each.name,), each.failed) for each in list(traffic.requests.values()) if each.failed],
+        lambda: [((request.name,), request.failed) for request in list(traffic.requests.values()) if request.failed],
         kind=Counter.KIND,
     )
 
@@ -278,7 +278,7 @@ class QuotaMetrics:
     async def measure(self) -> None:
         uses = [each async for each in cooperatively(self._quotas.uses(self._now()))]
         self._fullest = nlargest(_MAXIMUM, uses, key=_fullness)
-        self.throttled = {str(each): each.throttled_for for each in uses if each.throttled_for}
+        self.throttled = {str(use): use.throttled_for for use in uses if use.throttled_for}
 
     def _rows(self, value: Callable[[QuotaUse], float], key: QuotaKey | None = None) -> Rows:
         """`key`: leaves out other quotas, and the label for them."""

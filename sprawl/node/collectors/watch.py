@@ -257,7 +257,7 @@ class Watch:
         lags = await self._judge_groups()
         self.services.monitoring.history.observe_lags(
             self._runtime.clock.wall_ms(),
-            ((each.group, each.topic, each.partition, each.records, each.seconds) for each in lags),
+            ((lag.group, lag.topic, lag.partition, lag.records, lag.seconds) for lag in lags),
             {group: len(partitions) for group, partitions in self.lag.unknown.items()},
             self.lag.resting,
         )
@@ -364,7 +364,7 @@ class Watch:
         registry.gauge(
             "sprawl_store_bytes",
             "Bytes of records on this node's disk.",
-            lambda: sum(each.log.size_bytes for each in services.records.partitions),
+            lambda: sum(partition.log.size_bytes for partition in services.records.partitions),
         )
         expiry = "Seconds until the certificate of a listener, or an authority that it needs, expires."
         registry.gauges_by("listener", "sprawl_certificate_expiry_seconds", expiry, self.certificates)

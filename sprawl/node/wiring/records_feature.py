@@ -89,7 +89,7 @@ class RecordsFeature(NodeFeature):
         )
         self._isr_keeper = IsrKeeper(
             node_id,
-            lambda: (each.replica for each in partitions),
+            lambda: (partition.replica for partition in partitions),
             metadata.controller_client.alter_partition,
             self._broker_epoch,
             config.replica_lag_time_max_ms / 1000,
@@ -205,7 +205,7 @@ class RecordsFeature(NodeFeature):
         node, config, access = self._node, self._node.config, self._metadata.authorizer
         runtime, image, node_id = node.runtime, node.image, node.identity.node_id
         nearest = None
-        if self._by_rack and any(each.name not in config.any_node_listeners for each in config.endpoints):
+        if self._by_rack and any(endpoint.name not in config.any_node_listeners for endpoint in config.endpoints):
             nearest = NearestReplica(node_id, image, Congestion(node.gossip.digests).of)
         self._fetch = FetchHandlers(
             self.router,

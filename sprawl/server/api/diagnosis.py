@@ -80,7 +80,7 @@ class DiagnosisRoutes(HttpRoutes):
                 partition.isr,
                 of.is_own,
             )
-            async for of, partition in cooperatively((of, each) for of in topics for each in of.partitions)
+            async for of, partition in cooperatively((of, partition) for of in topics for partition in of.partitions)
         ]
 
     async def _settings(self, caller: Caller) -> dict[str, dict[str, str]]:

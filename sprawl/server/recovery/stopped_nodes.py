@@ -184,5 +184,5 @@ async def stopped_nodes(runtime: Runtime, directories: Iterable[str]) -> AsyncIt
         for node in nodes:
             await node.read_metadata()
         for node in nodes:
-            node.allow_start(max((each.metadata.image.epoch for each in nodes if each.metadata), default=0))
+            node.allow_start(max((node.metadata.image.epoch for node in nodes if node.metadata), default=0))
         yield nodes

@@ -89,7 +89,7 @@ class ProducerStates:
 
     def last_offsets(self) -> set[int]:
         """Returns the last offset of each producer's latest batch."""
-        return {each.last_offset for each in self._producers.values() if each.batch_count}
+        return {producer.last_offset for producer in self._producers.values() if producer.batch_count}
 
     def epochs_without_batches(self) -> dict[int, int]:
         """Returns, by producer ID, the epochs of producers that have sent nothing since a marker bumped their epoch."""

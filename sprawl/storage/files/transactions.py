@@ -119,8 +119,8 @@ class AbortedTransactions:
 
     def __init__(self, transactions: Iterable[TransactionIndexEntry] = ()) -> None:
         self._numbers = array("q")
-        for each in transactions:
-            self.add(each)
+        for transaction in transactions:
+            self.add(transaction)
 
     def __len__(self) -> int:
         return len(self._numbers) // _FIELDS

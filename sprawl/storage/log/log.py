@@ -278,7 +278,11 @@ class Log:
     def forget_aborted(self, transactions: Iterable[TransactionIndexEntry]) -> None:
         """Drops aborted transactions whose records compaction has removed. They must be in marker order."""
         # The log may have been cut since they were found, and have others at these offsets.
-        markers = [each.last_offset for each in transactions if self.aborted.ended_at(each.last_offset) == each]
+        markers = [
+            transaction.last_offset
+            for transaction in transactions
+            if self.aborted.ended_at(transaction.last_offset) == transaction
+        ]
         self.aborted.forget(markers)
         self.index.forget_aborted(markers)
 

@@ -173,11 +173,11 @@ async def _known_aborted(index: LogIndex, until: int) -> AbortedTransactions:
 async def _complete_swaps(files: FileSystem, directory: str, index: LogIndex, segments: list[Segment]) -> None:
     """Raises `OSError`."""
     for base, facts in index.swaps().items():
-        swapped = next((each for each in segments if each.base_offset == base), None)
+        swapped = next((segment for segment in segments if segment.base_offset == base), None)
         if swapped is None or swapped.file.size != facts.size or await _end_of(swapped) != facts.next_offset:
             continue  # it never was in place, or has been cut since
         index.write(index.closed(base, facts))
-        for left in [each for each in segments if base < each.base_offset < facts.next_offset]:
+        for left in [segment for segment in segments if base < segment.base_offset < facts.next_offset]:
             log.info(
                 "%s: removed offsets from %d on, because the previous segment has them too", directory, left.base_offset
             )

@@ -95,7 +95,7 @@ class Answer:
             operation=word(self.question.operation),
             allowed=self.allowed,
             why=self.why,
-            to_allow=[f"sprawl-admin {each}" for each in self.commands],
+            to_allow=[f"sprawl-admin {command}" for command in self.commands],
             through=list(self.through),
         )
 
@@ -138,7 +138,7 @@ async def explain(cluster: ClusterQueries, asked: Sequence[AccessQuestion]) -> l
     if not settings.checked:
         return [Answer(each, True, f"everybody may do everything: the brokers have no {_AUTHORIZER}") for each in asked]
     resources = {way.resource for each in asked for way in _ways(each)}
-    found = await entries(cluster, [Rule(What(each.type, each.name, Pattern.MATCH)) for each in resources])
+    found = await entries(cluster, [Rule(What(resource.type, resource.name, Pattern.MATCH)) for resource in resources])
     answers = [answered(question, found, settings) for question in asked]
     if not any(map(_may_have_detour, answers)):
         return answers

@@ -249,7 +249,7 @@ async def delete_acls(cluster: ClusterQueries, wanted: Sequence[Rule], *, execut
     if execute:
         filters = [_filter(DeleteAclsFilter, rule) for rule in wanted]
         answer = await cluster.ask(DeleteAclsRequest(filters=filters), DeleteAclsResponse)
-        entries_of_all = (acl for each in answer.filter_results for acl in each.matching_acls)
+        entries_of_all = (acl for result in answer.filter_results for acl in result.matching_acls)
         must_all_succeed(("entry", each) for each in (*answer.filter_results, *entries_of_all))
     return rows
 

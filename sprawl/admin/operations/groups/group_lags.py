@@ -142,12 +142,12 @@ async def read_by_groups(cluster: ClusterQueries) -> list[Read]:
     """All groups, by name."""
     reads: dict[str, Read] = {}
     async for broker, groups in groups_by_coordinator(cluster):
-        names = [each.group_id for each in groups if each.group_type.lower() in _WITH_COMMITS]
+        names = [group.group_id for group in groups if group.group_type.lower() in _WITH_COMMITS]
         commits: dict[str, dict[Partition, int]] = {}
         for at in range(0, len(names), _AT_ONCE):
             for name, some in (await committed(cluster, broker, names[at : at + _AT_ONCE])).items():
                 commits[name] = {part: commit.committed_offset for part, commit in some.items()}
-        shared = [each.group_id for each in groups if each.group_type.lower() == SHARE]
+        shared = [group.group_id for group in groups if group.group_type.lower() == SHARE]
         left: dict[str, dict[Partition, int | None]] = {}
         start_offsets: dict[str, dict[Partition, int]] = {}
         for at in range(0, len(shared), _AT_ONCE):

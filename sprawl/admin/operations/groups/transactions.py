@@ -175,7 +175,7 @@ async def _known_partitions(cluster: ClusterQueries, producers: Collection[int])
         listing = ListTransactionsRequest(state_filters=list(_OPEN), producer_id_filters=sorted(producers))
         listed = await cluster.ask(listing, ListTransactionsResponse, broker)
         must_succeed(f"broker {broker}", listed)
-        names = [each.transactional_id for each in listed.transaction_states]
+        names = [state.transactional_id for state in listed.transaction_states]
         if names:
             request = DescribeTransactionsRequest(transactional_ids=names)
             for state in (await cluster.ask(request, DescribeTransactionsResponse, broker)).transaction_states:

@@ -114,11 +114,13 @@ class SendfileTransport:
     def writelines(self, buffers: Sequence[Buffer | RealFilePart]) -> None:
         if self._unsent:
             self._unsent.extend(buffers)
-        elif any(isinstance(each, RealFilePart) for each in buffers) and not self._below.get_write_buffer_size():
+        elif any(isinstance(buffer, RealFilePart) for buffer in buffers) and not self._below.get_write_buffer_size():
             self._unsent.extend(buffers)
             self._send()
         else:
-            self._below.writelines([each.read() if isinstance(each, RealFilePart) else each for each in buffers])
+            self._below.writelines(
+                [buffer.read() if isinstance(buffer, RealFilePart) else buffer for buffer in buffers]
+            )
 
     def get_write_buffer_size(self) -> int:
         return self._below.get_write_buffer_size() + sum(map(len, self._unsent))

@@ -203,7 +203,7 @@ class ClusterBody:
 
     def to_json(self) -> dict[str, Any]:
         return {
-            "topics": [each.to_json() for each in self.topics],
+            "topics": [topic.to_json() for topic in self.topics],
             "configs": {str(kind): {name: dict(own) for name, own in of.items()} for kind, of in self.configs.items()},
             "next_producer_id": self.next_producer_id,
             "records": None if self.records is None else list(map(_text, self.records)),
@@ -270,12 +270,14 @@ class TierBody:
             **marks,
             "partitions": [
                 {
-                    "topic_id": str(each.key[0]),
-                    "partition": each.key[1],
-                    "leader_epoch": each.leader_epoch,
-                    "segments": [{**one.segment.to_json(), "counts_until": one.end_offset} for one in each.segments],
+                    "topic_id": str(partition.key[0]),
+                    "partition": partition.key[1],
+                    "leader_epoch": partition.leader_epoch,
+                    "segments": [
+                        {**one.segment.to_json(), "counts_until": one.end_offset} for one in partition.segments
+                    ],
                 }
-                for each in self.partitions
+                for partition in self.partitions
             ],
         }
 
@@ -332,7 +334,10 @@ class NodeBody:
     """Time within which the broker writes the section again. 0: it has shut down. None up to version 0.6.0."""
 
     def to_json(self) -> dict[str, Any]:
-        logs = [[str(each.key[0]), each.key[1], each.leader_epoch, each.start, each.committed] for each in self.extents]
+        logs = [
+            [str(extent.key[0]), extent.key[1], extent.leader_epoch, extent.start, extent.committed]
+            for extent in self.extents
+        ]
         renewal = {} if self.renewal_ms is None else {"renewal": self.renewal_ms}
         return {"logs": logs, **renewal} | ({} if self.complete is None else {"complete": self.complete.to_json()})
 

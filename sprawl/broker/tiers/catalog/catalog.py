@@ -113,7 +113,7 @@ class Catalog:
         made = cls()
         made.tail = tail or made.tail
         made.leader_epoch, made.compacted_until, made.dated_until = leader_epoch, compacted_until, dated_until
-        made._entries = {each.segment.id: each for each in entries}
+        made._entries = {entry.segment.id: entry for entry in entries}
         finished = made.in_state(SegmentState.COPY_FINISHED)
         made._chain = sorted(finished, key=_BASE_OFFSET)
         made._pages = [entry.segment for entry in made._chain if entry.segment.paged]

@@ -36,9 +36,13 @@ class OwnedPartitions:
         topic = self._quorum.image.topics.get(TIER_TOPIC)
         if topic is None:
             return []
-        led = {each.index: each.leader_epoch for each in topic.partitions if each.leader == self._quorum.node_id}
+        led = {
+            partition.index: partition.leader_epoch
+            for partition in topic.partitions
+            if partition.leader == self._quorum.node_id
+        }
         now = self._clock.monotonic()
-        self._led_since = {each: self._led_since.get(each, now) for each in led.items()}
+        self._led_since = {item: self._led_since.get(item, now) for item in led.items()}
         owned_partitions = {
             index: OwnedPartition(index, epoch)
             for index, epoch in led.items()

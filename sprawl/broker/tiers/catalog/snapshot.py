@@ -43,8 +43,8 @@ class CatalogPart:
             "compacted_until": self.compacted_until,
             "dated_until": self.dated_until,
             "entries": [
-                [each.segment.to_json(), each.state.value, each.leader_epoch, each.since_ms, each.end_offset]
-                for each in self.entries
+                [entry.segment.to_json(), entry.state.value, entry.leader_epoch, entry.since_ms, entry.end_offset]
+                for entry in self.entries
             ],
             "tail": asdict(self.tail),
         }
@@ -82,7 +82,7 @@ class SnapshotPart:
             "as_of": self.as_of,
             "number": self.number,
             "count": self.count,
-            "catalogs": [each.to_json() for each in self.catalogs],
+            "catalogs": [catalog.to_json() for catalog in self.catalogs],
         }
         return json.dumps(fields, separators=(",", ":")).encode()
 
@@ -127,9 +127,9 @@ def join(parts: Iterable[SnapshotPart]) -> dict[TopicIdPartition, Catalog]:
     entries: dict[TopicIdPartition, list[Entry]] = {}
     states: dict[TopicIdPartition, CatalogPart] = {}
     for part in parts:
-        for each in part.catalogs:
-            states[each.key] = each
-            entries.setdefault(each.key, []).extend(each.entries)
+        for catalog in part.catalogs:
+            states[catalog.key] = catalog
+            entries.setdefault(catalog.key, []).extend(catalog.entries)
     return {
         key: Catalog.of(state.leader_epoch, entries[key], state.compacted_until, state.dated_until, state.tail)
         for key, state in states.items()
@@ -147,6 +147,6 @@ def _tail(fields: dict[str, Any]) -> JournalTail:
 
 
 def _pieces(catalogs: Iterable[CatalogPart]) -> Iterator[CatalogPart]:
-    for each in catalogs:
-        for at in range(0, max(len(each.entries), 1), _ENTRIES):
-            yield replace(each, entries=each.entries[at : at + _ENTRIES])
+    for catalog in catalogs:
+        for at in range(0, max(len(catalog.entries), 1), _ENTRIES):
+            yield replace(catalog, entries=catalog.entries[at : at + _ENTRIES])

@@ -68,7 +68,11 @@ class Mirroring:
             segments = [each.segment for each in self._mirror.in_bucket(key)]
             listed = await self._listed(key)
             resting = {page.id for page in resting_pages(key)}
-            suspected = [each for each in segments if each.id not in listed or (each.paged and each.id not in resting)]
+            suspected = [
+                segment
+                for segment in segments
+                if segment.id not in listed or (segment.paged and segment.id not in resting)
+            ]
             lost = [each.id for each in suspected if not await self._are_there(key, each)]
             if lost:
                 log.warning(

@@ -57,7 +57,9 @@ async def adopt(
     now_ms: int,
 ) -> None:
     """Raises `StoreError`; `BadBackup` if another restore was first."""
-    await uncover_journals(store, (each.left for topic in plan.topics for each in topic.partitions if each.left))
+    await uncover_journals(
+        store, (partition.left for topic in plan.topics for partition in topic.partitions if partition.left)
+    )
     for section in _sections(plan, cluster_id, node_id, groups, now_ms):
         await store.put(section_key(cluster_id, section.name), section.pack())
     owner = await read_marker(store) or Marker(plan.backup.cluster_id, 0)
@@ -149,7 +151,7 @@ def _sections(
             key: tuple[UUID, int] = (each.topic.id, one.index)
             tier.setdefault(home_of(*key), []).append(BackedPartition(key, one.claimed_epoch, one.segments))
             extents.append(LogExtent(key, one.leader_epoch, one.start, one.end))
-    topics += [each for each in plan.backup.cluster.topics if each.name == OFFSETS_TOPIC]
+    topics += [topic for topic in plan.backup.cluster.topics if topic.name == OFFSETS_TOPIC]
     bodies = {
         **{f"{TIER}{index}": TierBody(tuple(partitions)).to_json() for index, partitions in tier.items()},
         f"{NODE}{node_id}": NodeBody(tuple(extents)).to_json(),

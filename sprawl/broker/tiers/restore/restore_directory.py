@@ -134,7 +134,7 @@ def _identify(runtime: Runtime, directory: str, restored: Restored) -> Identity:
 def _image(runtime: Runtime, plan: RestorePlan, restored: Restored, identity: Identity) -> MetadataImage:
     records = [*restored.metadata, floor_record(plan.backup.cluster.schema_id_floor)]
     for topic in plan.topics:
-        epochs = [each.leader_epoch for each in topic.partitions]
+        epochs = [partition.leader_epoch for partition in topic.partitions]
         homes = _Homes(identity, restored.others, topic.topic.replicas)
         records += _topic(topic.topic.name, topic.topic.id, epochs, homes)
         if len(homes.of(0)) < topic.topic.replicas and topic.topic.name != SCHEMAS_TOPIC:
@@ -181,7 +181,7 @@ def _topic(name: str, id_: UUID, leader_epochs: Sequence[int], homes: _Homes) ->
     yield TopicRecord(name=name, topic_id=id_)
     for index, epoch in enumerate(leader_epochs):
         replicas = homes.of(index)
-        directories = tuple(homes.directory if each == homes.me else NO_ID for each in replicas)
+        directories = tuple(homes.directory if replica == homes.me else NO_ID for replica in replicas)
         partition = PartitionImage(index, -1, epoch, 0, replicas, (homes.me,), directories=directories)
         yield partition_record(topic, partition)
 

@@ -76,7 +76,9 @@ def topics_without_backup(plan: RestorePlan) -> list[str]:
 
 def _partitions(plan: RestorePlan, left_out: Iterable[str] = ()) -> Iterator[tuple[BackedTopic, RestoredPartition]]:
     skipped = {*STATE_TOPICS, *left_out}
-    return ((each.topic, part) for each in plan.topics if each.topic.name not in skipped for part in each.partitions)
+    return (
+        (topic.topic, part) for topic in plan.topics if topic.topic.name not in skipped for part in topic.partitions
+    )
 
 
 def _first_lost(partition: RestoredPartition) -> int:

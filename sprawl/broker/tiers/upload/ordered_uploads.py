@@ -48,7 +48,7 @@ class OrderedUploads:
         if isinstance(error, asyncio.CancelledError):
             self._give_up(0)
         outcomes = await asyncio.gather(*self._under_way, return_exceptions=True)
-        failures = [each for each in outcomes if each is not None]
+        failures = [outcome for outcome in outcomes if outcome is not None]
         if error is None and failures:
             raise failures[0]
 

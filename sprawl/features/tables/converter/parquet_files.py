@@ -149,5 +149,5 @@ def _joined(rows: Sequence[pa.StructArray], schema: TableSchema) -> pa.Table:
     arrow = arrow_schema(schema)
     kind = pa.struct(list(arrow))
     return pa.Table.from_batches(
-        [pa.RecordBatch.from_struct_array(projected(each, kind)) for each in rows], pa.schema(kind)
+        [pa.RecordBatch.from_struct_array(projected(row, kind)) for row in rows], pa.schema(kind)
     ).cast(arrow)

@@ -112,22 +112,22 @@ async def write_manifest(
     """Returns a manifest of the snapshot that adds it. `deleted`: the snapshot removes these files."""
     records = (
         {
-            "status": DELETED if deleted else ADDED if each.snapshot_id == snapshot_id else EXISTING,
-            "snapshot_id": snapshot_id if deleted else each.snapshot_id,
-            "sequence_number": each.sequence,
-            "file_sequence_number": each.sequence,
+            "status": DELETED if deleted else ADDED if entry.snapshot_id == snapshot_id else EXISTING,
+            "snapshot_id": snapshot_id if deleted else entry.snapshot_id,
+            "sequence_number": entry.sequence,
+            "file_sequence_number": entry.sequence,
             "data_file": {
                 "content": 0,
-                "file_path": each.file.path,
+                "file_path": entry.file.path,
                 "file_format": "PARQUET",
                 "partition": {},
-                "record_count": each.file.rows,
-                "file_size_in_bytes": each.file.size,
-                "lower_bounds": _packed(each.file.lower),
-                "upper_bounds": _packed(each.file.upper),
+                "record_count": entry.file.rows,
+                "file_size_in_bytes": entry.file.size,
+                "lower_bounds": _packed(entry.file.lower),
+                "upper_bounds": _packed(entry.file.upper),
             },
         }
-        for each in entries
+        for entry in entries
     )
     described = {
         "schema": json.dumps(schema),
@@ -161,16 +161,16 @@ def listed(
     path: str, size: int, entries: Sequence[ManifestEntry], snapshot_id: int, sequence: int, *, deleted: bool = False
 ) -> dict[str, Any]:
     """Returns a manifest as the list of a snapshot has it."""
-    gone = [each.file.rows for each in entries if deleted]
-    added = [each.file.rows for each in entries if not deleted and each.snapshot_id == snapshot_id]
-    kept = [each.file.rows for each in entries if not deleted and each.snapshot_id != snapshot_id]
+    gone = [entry.file.rows for entry in entries if deleted]
+    added = [entry.file.rows for entry in entries if not deleted and entry.snapshot_id == snapshot_id]
+    kept = [entry.file.rows for entry in entries if not deleted and entry.snapshot_id != snapshot_id]
     return {
         "manifest_path": path,
         "manifest_length": size,
         "partition_spec_id": 0,
         "content": 0,
         "sequence_number": sequence,
-        "min_sequence_number": min((each.sequence for each in entries), default=sequence),
+        "min_sequence_number": min((entry.sequence for entry in entries), default=sequence),
         "added_snapshot_id": snapshot_id,
         "added_files_count": len(added),
         "existing_files_count": len(kept),
@@ -194,8 +194,8 @@ def read_manifest_list(data: bytes) -> list[dict[str, Any]]:
 async def _written(schema: Any, records: Iterable[Any], described: Mapping[str, str]) -> bytes:
     out = io.BytesIO()
     writer = fastavro.write.Writer(out, schema, metadata=dict(described), codec="deflate")
-    async for each in cooperatively(records, _TURN):
-        writer.write(each)
+    async for record in cooperatively(records, _TURN):
+        writer.write(record)
     writer.flush()
     return out.getvalue()
 
@@ -209,4 +209,4 @@ def _packed(bounds: Mapping[int, int]) -> list[dict[str, Any]]:
 
 
 def _unpacked(bounds: Iterable[Mapping[str, Any]] | None) -> dict[int, int]:
-    return {each["key"]: int.from_bytes(each["value"], "little", signed=True) for each in bounds or ()}
+    return {bound["key"]: int.from_bytes(bound["value"], "little", signed=True) for bound in bounds or ()}

@@ -266,7 +266,10 @@ class TableVersion:
 
 def until(latest_ms: int, snapshots: Iterable[Mapping[str, Any]]) -> list[Mapping[str, Any]]:
     """Returns snapshots, or entries of their log, with no time later than this."""
-    return [each if each["timestamp-ms"] <= latest_ms else {**each, "timestamp-ms": latest_ms} for each in snapshots]
+    return [
+        snapshot if snapshot["timestamp-ms"] <= latest_ms else {**snapshot, "timestamp-ms": latest_ms}
+        for snapshot in snapshots
+    ]
 
 
 def _positions(summary: Mapping[str, str]) -> dict[int, Position]:

@@ -86,7 +86,7 @@ class TopicTable:
 
     async def _has(self, version: TableVersion, files: Sequence[ManifestEntry]) -> bool:
         """Returns False if another writer has merged some of the files."""
-        return not files or {each.file.path for each in files} <= {
+        return not files or {file.file.path for file in files} <= {
             each.file.path for each in await self.rows.files(version)
         }
 
@@ -162,7 +162,7 @@ class Lake:
     def _places(self, topic: str, topic_id: str) -> list[TopicTable]:
         """Returns the places where the table of a topic may be."""
         names = (topic, f"{topic}-{topic_id[:_ID_DIGITS]}")
-        return [TopicTable(self.table(f"topics/{each}"), self.table(f"invalid/{each}")) for each in names]
+        return [TopicTable(self.table(f"topics/{name}"), self.table(f"invalid/{name}")) for name in names]
 
 
 async def _created(table: LakeTable, schema: TableSchema, properties: dict[str, str]) -> TableVersion:

@@ -89,7 +89,7 @@ class CommitSchedule(Generic[Q]):
     def answered(self, committed: Positions) -> list[Q]:
         """Returns the queries whose records are in the table, and forgets them."""
         found = [query for ends, query in self._queries if has_reached(committed, ends)]
-        self._queries = [each for each in self._queries if not has_reached(committed, each[0])]
+        self._queries = [query for query in self._queries if not has_reached(committed, query[0])]
         return found
 
     def _is_wanted(self, positions: Positions, now: float) -> bool:

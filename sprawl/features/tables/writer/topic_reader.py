@@ -116,7 +116,7 @@ class TopicReader:
 
     async def starts(self, known: Positions) -> dict[int, Position]:
         """Returns the known positions, and the first offsets of all other partitions."""
-        missing = [each for each in self._client.leaders if each not in known]
+        missing = [leader for leader in self._client.leaders if leader not in known]
         found = await self._offsets(EARLIEST, missing)
         return {**known, **{each: Position(offset, -1) for each, offset in found.items()}}
 
@@ -184,8 +184,8 @@ class TopicReader:
             by_leader[self._client.leader_of(partition).node].append(partition)
         by_leader.pop(-1, None)
         for broker, partitions in by_leader.items():
-            epochs = {each: self._client.leaders[each].epoch for each in partitions}
-            changed = [each for each in partitions if self._checked.get(each) != epochs[each]]
+            epochs = {partition: self._client.leaders[partition].epoch for partition in partitions}
+            changed = [partition for partition in partitions if self._checked.get(partition) != epochs[partition]]
             known = [each for each in changed if positions[each].epoch >= 0]
             if known:
                 asked = [
