@@ -19,7 +19,10 @@ class LowLimits:
     last_epoch: int
     """A transactional producer gets a new id after this epoch."""
     snapshot_bytes: int
-    """Coordinators compact their logs once they have grown by this much. WAL segments of the write-ahead log are as large."""
+    """Coordinators compact their logs once they have grown by this much.
+
+    WAL segments have the same size.
+    """
 
     @contextmanager
     def applied(self) -> Iterator[None]:

@@ -179,8 +179,8 @@ class TopicClient:
     ) -> PartitionProduceResponse:
         """Does the same, and returns the answer, which may be an error.
 
-        `wait_limit`: seconds in which it asks again while the leader changes. Batches that a broker may have written are
-        not sent again.
+        `wait_limit`: seconds in which it asks again while the leader changes. Batches that a broker may have written
+        are not sent again.
         """
         data = PartitionProduceData(index=partition, records=batches)
         clock = asyncio.get_running_loop()

@@ -45,7 +45,9 @@ class NodeCall(Generic[Q, A]):
     channel: str = ""
     """Name of the connection. A slow call needs its own, because calls on one connection wait for each other."""
     cancellable: bool = False
-    """True for long calls: each has its own connection instead of a `channel`, and ends when its caller is cancelled."""
+    """True for long calls: each has its own connection instead of a `channel`, and ends when its caller is
+    cancelled.
+    """
     variant: tuple[str, str | bool] | None = None
     """A field of the query's JSON with its value, which tell apart calls that were released under one name."""
     needs_metadata: bool = True

@@ -22,8 +22,8 @@ class SlowDisk:
         own = "an unknown time" if self.sync_ms is None else sync_time_text(self.sync_ms)
         text = f"syncs on the disk of broker {self.node} take {own}"
         if len(self.others_ms) > _MAX_NAMED:
-            minimum, maximum = min(self.others_ms.values()), max(self.others_ms.values())
-            return f"{text} ({sync_time_text(minimum)} to {sync_time_text(maximum)} on {len(self.others_ms)} other brokers)"
+            low, high = min(self.others_ms.values()), max(self.others_ms.values())
+            return f"{text} ({sync_time_text(low)} to {sync_time_text(high)} on {len(self.others_ms)} other brokers)"
         others = ", ".join(f"{sync_time_text(ms)} on broker {node}" for node, ms in self.others_ms.items())
         return f"{text} ({others})" if others else text
 

@@ -319,7 +319,7 @@ def _split(tokens: list[str]) -> Iterator[list[str]]:
     depth = 0
     for token in tokens:
         depth += (token in _BRACKETS) - (token in _BRACKETS.values())
-        if token == "," and not depth:
+        if token == "," and not depth:  # noqa: S105
             yield option
             option = []
         else:

@@ -360,10 +360,11 @@ def certificate_hash(certificate: bytes) -> bytes:
 def _invalid(certificates: Sequence[x509.Certificate], now: datetime) -> str:
     """Returns the reason why clients refuse one of these certificates now; empty if they do not."""
     for certificate in certificates:
+        subject = certificate.subject.rfc4514_string()
         if certificate.not_valid_after_utc <= now:
-            return f"the certificate of {certificate.subject.rfc4514_string()} expired at {certificate.not_valid_after_utc}"
+            return f"the certificate of {subject} expired at {certificate.not_valid_after_utc}"
         if certificate.not_valid_before_utc > now:
-            return f"the certificate of {certificate.subject.rfc4514_string()} is not valid before {certificate.not_valid_before_utc}"
+            return f"the certificate of {subject} is not valid before {certificate.not_valid_before_utc}"
     return ""
 
 

@@ -58,7 +58,10 @@ class TopicDependencies:
 
 
 class NodeChannel:
-    """Implements `ClusterRequests` with the connections between the nodes. Requests of one channel wait for each other."""
+    """Implements `ClusterRequests` with the connections between the nodes.
+
+    Requests of one channel wait for each other.
+    """
 
     def __init__(self, dependencies: TopicDependencies, channel: str, seconds: float) -> None:
         """`seconds`: until a request fails that need not wait for records."""

@@ -3,7 +3,8 @@
 A leader that was paused or partitioned may have been replaced without noticing, in which case its offsets, groups,
 transactions and schemas are stale. There are two proofs that it has not:
 
-- The lease: the controller has accepted a recent heartbeat, and no handover is in progress (`Replica.has_leader_lease`).
+- The lease: the controller has accepted a recent heartbeat, and no handover is in progress
+  (`Replica.has_leader_lease`).
 - The in-sync replicas: every possible successor has fetched from this leader since the request arrived. This is Raft's
   read index (thesis, 6.4), which takes one round trip and needs no controller.
 

@@ -50,8 +50,9 @@ class TopicCursor:
         quota: ReadQuota | None = None,
         unless: tuple[type[Exception], ...] = (),
     ) -> None:
-        """`wait_limit`: seconds for which a partition may lack a leader. `unless`: exceptions of `cluster` that count as
-        a missing leader."""
+        """`wait_limit` is the seconds for which a partition may be leaderless. `unless` lists the exceptions of
+        `cluster` that count as a missing leader.
+        """
         self._cluster = cluster
         self._topics = {topic.name: topic for topic in topics}
         self._wait_limit = wait_limit

@@ -4,10 +4,10 @@ The controller assigns the broker epoch, which is part of all requests to the co
 controller does not recognize the epoch, the broker registers again. The caller owns the task that runs `run`.
 
 A broker that was paused or cut off may have been replaced without noticing, so its leadership is a lease
-(`has_session_lease`). The lease starts when a heartbeat is sent, and becomes valid once the controller has accepted that
-heartbeat and the broker has applied every loss of leadership. It expires before the controller can move any leadership
-(`HeartbeatTimes`), and ends when the broker requests that (`leave`). After a pause, the lease has expired even if
-responses are waiting in the sockets.
+(`has_session_lease`). The lease starts when a heartbeat is sent, and becomes valid once the controller has accepted
+that heartbeat and the broker has applied every loss of leadership. It expires before the controller can move any
+leadership (`HeartbeatTimes`), and ends when the broker requests that (`leave`). After a pause, the lease has expired
+even if responses are waiting in the sockets.
 
 Silence or a refused connection never renews the lease. Without a lease, each partition confirms its leadership with its
 ISR (`sprawl/broker/partitions/leader_proof.py`).

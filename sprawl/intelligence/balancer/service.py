@@ -80,7 +80,8 @@ class BalancerService:
         recent_outlook: Callable[[], Awaitable[Outlook | None]],
     ) -> None:
         """`outlook` returns the present and expected load of the partitions. `recent_outlook` does so with the load of
-        the last seconds. `evaluated` is called after each of the balancer's own evaluations, with True for a regular one.
+        the last seconds. `evaluated` is called after each of the balancer's own evaluations, with True for a regular
+        one.
         """
         self._dependencies, self._quorum = dependencies, dependencies.quorum
         self._controller = controller

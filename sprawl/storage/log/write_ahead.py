@@ -65,7 +65,10 @@ _ROOM_SECONDS: Final = 0.05
 _LOGS_AT_ONCE: Final = 16
 """Segments that are written in one turn of the event loop: about a millisecond."""
 _WAL_SEGMENTS_TO_OVERWRITE: Final = 4
-"""A record is gone when its own WAL segment has ended, and the next WAL segment in each file. An end may be under way already."""
+"""A record is gone when its own WAL segment has ended, and the next WAL segment in each file.
+
+An end may be under way already.
+"""
 _WIPE_BYTES: Final = 1024 * 1024
 """Zeros for one sync, so that the syncs of producers wait behind little."""
 
@@ -105,7 +108,9 @@ class _FrameEntry:
 
 class WriteAheadLog:
     def __init__(self, runtime: Runtime, directory: str, wal_segment_bytes: int, budget: MemoryBudget) -> None:
-        """If `wal_segment_bytes` is 0, the WAL only replays a previous process's files, and removes them when it is closed."""
+        """If `wal_segment_bytes` is 0, the WAL only replays a previous process's files, and removes them when
+        it is closed.
+        """
         self._runtime = runtime
         self._files = runtime.files
         self._directory = directory

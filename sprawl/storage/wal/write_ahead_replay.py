@@ -31,7 +31,9 @@ log_ = logging.getLogger("sprawl.storage.write_ahead_replay")
 
 WAL_DIRECTORY: Final = "write-ahead"
 RECEIPTS_DIRECTORY: Final = "write-ahead-receipts.do-not" + DELETED
-"""Release 0.2.0 removes a directory with this ending, as it must: it replaces the WAL segments and writes no receipts."""
+"""Release 0.2.0 removes a directory with this ending, as it must: it replaces the WAL segments and writes no
+receipts.
+"""
 _AT_ONCE: Final = 8
 """Logs that are replayed side by side, because a disk syncs several files as fast as one."""
 

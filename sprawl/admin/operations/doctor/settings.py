@@ -143,8 +143,8 @@ def _topic_settings(facts: Facts) -> Iterator[Finding]:
         minimum = int(settings.get("min.insync.replicas", "1"))
         if minimum >= width > 1:
             cause = (
-                f"min.insync.replicas={minimum} with {width} replicas: when one broker is down, producers with acks=all "
-                "fail"
+                f"min.insync.replicas={minimum} with {width} replicas: when one broker is down, producers with "
+                "acks=all fail"
             )
             command = f"sprawl-admin config alter topic {topic} --set min.insync.replicas={width - 1}"
             if minimum == width == 2 < len(facts.active):  # with min.insync.replicas=1, records may have only one copy
