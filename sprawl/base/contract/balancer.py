@@ -91,7 +91,7 @@ class PauseOrder(Struct):
     paused: bool
 
 
-class PredictedPartition(Struct):
+class ForeseenPartition(Struct):
     topic: str
     partition: int
     now: Annotated[int, "Bytes per second, in and out, in the last minute."]
@@ -129,7 +129,7 @@ class ClusterForecast(Struct):
         "Recent errors of 15-minute forecasts, as a part of the actual load: of the ones that were `followed`, of "
         "the `model`, and of the best `baseline`.",
     ]
-    partitions: list[PredictedPartition]
+    partitions: list[ForeseenPartition]
 
 
 class RowLimit(Struct):

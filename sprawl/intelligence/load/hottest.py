@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Final
 
 from msgspec import UNSET
 
-from sprawl.base.contract.balancer import ClusterForecast, PredictedPartition, RowLimit
+from sprawl.base.contract.balancer import ClusterForecast, ForeseenPartition, RowLimit
 from sprawl.base.security.access import CLUSTER, Authorizer, Operation, Requester, check_access
 from sprawl.cluster.metadata.image import MetadataImage
 from sprawl.intelligence.load_monitor import LoadMonitor
@@ -20,7 +20,7 @@ _OFF: Final = "forecasts are disabled: sprawl.forecast.enable=false"
 _TOO_EARLY: Final = "no load is known yet: nodes report it every minute, once there are topics"
 
 
-def hottest(outlook: Outlook, image: MetadataImage, maximum: int) -> list[PredictedPartition]:
+def hottest(outlook: Outlook, image: MetadataImage, maximum: int) -> list[ForeseenPartition]:
     """Returns the partitions ordered by their highest load within half an hour. Batches count as well as bytes."""
     from sprawl.intelligence.balancer.moves import Goal
 
@@ -37,7 +37,7 @@ def hottest(outlook: Outlook, image: MetadataImage, maximum: int) -> list[Predic
         if topic is not None:
             rates = [None] * 4 if traffic is None else [round(rate, 1) for rate in traffic[row].tolist()]
             rows.append(
-                PredictedPartition(
+                ForeseenPartition(
                     topic.name,
                     partition,
                     round(now[row]),

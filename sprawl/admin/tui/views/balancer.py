@@ -18,10 +18,10 @@ from sprawl.admin.tui.views.partitions import PartitionsView
 from sprawl.base.contract.balancer import (
     BalancerState,
     ClusterForecast,
+    ForeseenPartition,
     MadeMoves,
     MoveRow,
     PlanApproval,
-    PredictedPartition,
 )
 from sprawl.base.contract.diagnosis import counted
 
@@ -159,7 +159,7 @@ class ForecastView(View):
         return PartitionsView(row.key.rpartition("-")[0])
 
 
-def _forecast_row(load: PredictedPartition, minutes: list[int]) -> Row:
+def _forecast_row(load: ForeseenPartition, minutes: list[int]) -> Row:
     name = f"{load.topic}-{load.partition}"
     expected = dict(zip(minutes, load.median, strict=True))
     ahead = [expected.get(when) for when in _MINUTES]
