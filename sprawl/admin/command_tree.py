@@ -16,7 +16,7 @@ from sprawl.admin.which_cluster import remember
 from sprawl.base.contract.manifests import CommandEntry, HelpSection
 
 _ANYWHERE: Final = ("--profile", "--command-config")
-_OUTPUT: Final = ("-o", "--output")
+_OF_ALL_COMMANDS: Final = ("-o", "--output", "--timeout")
 SCREENS: Final = "tui"
 """The command that is meant where none is named."""
 _OF_ITSELF: Final = frozenset(("--help", "--version", "--install-completion", "--show-completion"))
@@ -105,7 +105,7 @@ class Root(TopLevelGroup, ModuleGroup):
                 early = []
             elif name in _ANYWHERE or (name in _BOOTSTRAP and (not others or ctx.resilient_parsing)):
                 (own if name in _ANYWHERE else early).extend([word] if given else [word, *islice(words, 1)])
-            elif name in _OUTPUT and not others and not ctx.resilient_parsing:
+            elif name in _OF_ALL_COMMANDS and not others and not ctx.resilient_parsing:
                 early.extend([word] if given else [word, *islice(words, 1)])
             else:
                 others.append(word)

@@ -281,6 +281,6 @@ def test_names_are_completed_from_the_typed_cluster(
         assert CliRunner().invoke(cli.app, [], env=asked, prog_name="sprawl-admin").stdout.split() == ["orders"]
 
 
-def test_the_output_format_may_be_named_before_the_command(cluster):
-    done = admin("-o", "csv", "-b", cluster.bootstrap_servers, "broker", "list")
+def test_the_output_format_and_the_timeout_may_precede_the_command(cluster):
+    done = admin("-o", "csv", "--timeout", "30", "-b", cluster.bootstrap_servers, "broker", "list")
     assert done.stdout.startswith("id,host,port,")
