@@ -158,7 +158,9 @@ def _ticks(top: float) -> list[float]:
 
 
 def _log_ticks(minimum: float, maximum: float) -> list[float]:
-    """Returns ticks from at most `least` to at least `most`: powers of ten, and steps between these if they are few."""
+    """Returns ticks from at most `minimum` to at least `maximum`: powers of ten, and steps between these if
+    they are few.
+    """
     powers = range(floor(log10(minimum)), ceil(log10(maximum)) + 1)
     steps = _LOG_STEPS if len(powers) <= 3 else _LOG_STEPS[:1]
     ticks = [round(step * 10.0**power, 12) for power in powers for step in steps]

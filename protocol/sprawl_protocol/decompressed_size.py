@@ -45,7 +45,7 @@ READERS: Final[dict[str, Open]] = {"gzip": _read_gzip, "lz4": _read_lz4, "zstd":
 
 
 def decompressed_size(codec: str, data: Buffer, maximum: int) -> int:
-    """Ends as soon as the size is larger than `most`. Raises `ProtocolError` if the data are damaged."""
+    """Ends as soon as the size is larger than `maximum`. Raises `ProtocolError` if the data are damaged."""
     reader, damages = READERS[codec](data)
     piece, size = bytearray(_PIECE), 0
     try:

@@ -137,7 +137,7 @@ class FieldReader:
         return self._window[index : index + size]
 
     def _check_length(self, length: i64, minimum: i64) -> None:
-        """Refuses a number of things that cannot follow, if each takes `least` bytes."""
+        """Refuses a number of things that cannot follow, if each takes `minimum` bytes."""
         left = self._size - self._position
         if length < 0 or length * minimum > left:
             bad_length(length, left)
@@ -204,7 +204,7 @@ class FieldReader:
         return self.varint() - 1 if self._flexible else self.int32()
 
     def admit_elements(self, count: i64, minimum: i64, cost: i64) -> None:
-        """Checks an array before it is made. An element takes `least` bytes of the message, and `cost` of memory."""
+        """Checks an array before it is made. An element takes `minimum` bytes of the message, and `cost` of memory."""
         self._check_length(count, minimum)
         if cost > ALLOCATION_FACTOR * minimum:
             self._budget -= count * cost

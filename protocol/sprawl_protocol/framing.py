@@ -264,7 +264,9 @@ class FrameReader:
         return [frame]
 
     def _room(self, arrived: memoryview, minimum: int = 0) -> memoryview:
-        """More memory for the frame, beginning with what has arrived of it; only `least` more if it may not hold it."""
+        """More memory for the frame, beginning with what has arrived of it; only `minimum` more if it may not
+        hold it.
+        """
         size = min(self._size, max(self._usual, GROWTH * len(arrived)))
         if not self._may_hold(size):
             size = min(self._size, len(arrived) + minimum)

@@ -203,7 +203,7 @@ class RecordsBlob(Blob):
 
 
 class Sequence(construct.Construct):
-    """Elements behind their number. `least` is the smallest an element can be: a number that the bytes left
+    """Elements behind their number. `minimum` is the smallest an element can be: a number that the bytes left
     cannot hold is refused before anything is allocated."""
 
     def __init__(self, element: construct.Construct, compact: bool, nullable: bool, minimum: int) -> None:

@@ -8,9 +8,9 @@ from random import Random
 
 
 def pause_after(failures: int, minimum: float, maximum: float, rng: Random | None = None) -> float:
-    """Doubles `least` with each failure. `rng` shortens the pause by up to a half, so that nodes do not retry at once.
+    """Doubles `minimum` with each failure. `rng` adds up to 50% of jitter, so that brokers do not retry together.
 
-    `least` and `most` are in any unit of time.
+    `minimum` and `maximum` are in any unit of time.
     """
     pause = min(maximum, minimum * 2.0 ** min(failures, 60))
     return pause if rng is None else pause * (0.5 + rng.random() / 2)

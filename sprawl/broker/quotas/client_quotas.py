@@ -79,7 +79,7 @@ class ClientQuotas:
     def charge(
         self, key: QuotaKey, user: str, client_id: str, amount: float, now: float, maximum: float = math.inf
     ) -> float:
-        """Counts `amount` and returns the seconds to wait, at most `most`; 0 if the client stays within its quota or
+        """Counts `amount` and returns the seconds to wait, at most `maximum`; 0 if the client stays within its quota or
         has none."""
         limit = self.limits.of_client(key, user, client_id)
         if limit is None:

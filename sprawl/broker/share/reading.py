@@ -58,8 +58,8 @@ class Delivered:
 
 
 def readable_bytes(share: LedSharePartition, maximum: int, *, read_committed: bool) -> int:
-    """Estimates the size of the next delivery, up to about `most`, without locking records. Records that are no longer
-    in memory count as `most`, and so do those that do not fit."""
+    """Estimates the size of the next delivery, up to about `maximum`, without locking records. Records no longer
+    in memory count as `maximum`, and so do those that do not fit."""
     partition, offset = share.partition, share.next_offset()
     until = partition.readable_until(READ_COMMITTED if read_committed else 0)
     if offset is None or offset >= until:

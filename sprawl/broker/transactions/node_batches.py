@@ -23,7 +23,7 @@ SendBatch = Callable[[int, str, list[ItemT]], Awaitable[None]]
 
 class NodeBatches(Generic[ItemT]):
     def __init__(self, name: str, send: SendBatch[ItemT], maximum: int) -> None:
-        """`most` limits the items of a batch."""
+        """`maximum` limits the items of a batch."""
         self._name = name
         self._send = send
         self._maximum = maximum

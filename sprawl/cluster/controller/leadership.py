@@ -264,7 +264,7 @@ def broker_gone(
     """Moves leadership away from a broker that is fenced or shutting down, and removes it from in-sync sets.
 
     Brokers on other machines lead first, because its neighbours may stop next, or have lost power with it. Returns at
-    most `most` records. The rest follows with the next call.
+    most `maximum` records. The rest follows with the next call.
     """
     active = is_active(image, broker_id)
     same_machine = neighbours(image, broker_id)
@@ -292,7 +292,7 @@ def broker_back(
 ) -> list[MetadataRecord]:
     """Lets a returning broker lead partitions without a leader, each in a new leader epoch.
 
-    It also joins the in-sync sets of diskless topics. `most`: as in `broker_gone`.
+    It also joins the in-sync sets of diskless topics. `maximum`: as in `broker_gone`.
     """
     active = is_active(image)
 

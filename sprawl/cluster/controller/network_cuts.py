@@ -89,7 +89,7 @@ class CutJudge:
 
 
 def work_around(image: MetadataImage, cuts: NetworkCuts, rules_of: RulesOf, maximum: int) -> list[MetadataRecord]:
-    """Returns at most `most` changes of leaders and in-sync sets. The rest follows with the next call."""
+    """Returns at most `maximum` changes of leaders and in-sync sets. The rest follows with the next call."""
     changes = (
         _new_leader(image, topic, partition, cuts, rules_of(topic))
         or _without_cut_followers(image, topic, partition, cuts, rules_of(topic))

@@ -59,7 +59,7 @@ def without_slow(in_sync: Sequence[int], slow: Set[int], min_isr: int) -> tuple[
 def step_aside(image: MetadataImage, rules_of: RulesOf, maximum: int) -> list[MetadataRecord]:
     """Takes leaderships and places in in-sync sets from slow brokers.
 
-    Returns at most `most` records. The rest follows with the next call.
+    Returns at most `maximum` records. The rest follows with the next call.
     """
     slow = stepped_aside(image)
     changes = (

@@ -36,7 +36,7 @@ _FEWEST: Final = 3
 
 class VoterChanges:
     def __init__(self, quorum: MetadataQuorum, clock: Clock, *, grace: float, maximum: int) -> None:
-        """`grace`: seconds that a voter is awaited. `most`: voters at most."""
+        """`grace`: seconds that a voter is awaited. `maximum`: voters at most."""
         self._quorum = quorum
         self._clock = clock
         self._grace = grace

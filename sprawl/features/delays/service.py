@@ -81,7 +81,7 @@ class DelayService:
             await self._close_store()
 
     async def due(self, topic: str, maximum: int, *, now: bool) -> list[DuePartition]:
-        """Describes the partitions of a topic that this node leads, each with its first `most` hours. With `now`, it
+        """Describes the partitions of a topic that this node leads, each with its first `maximum` hours. With `now`, it
         then has their records delivered at once."""
         copiers = {led.partition: copier for led, copier in self.copiers.items() if led.topic == topic}
         partitions = [

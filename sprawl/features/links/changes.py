@@ -318,7 +318,7 @@ def mark_stale(image: MetadataImage, topic: str, reason: str) -> list[MetadataRe
 
 
 def raise_epochs(image: MetadataImage, minimum: Mapping[TopicIdPartition, int]) -> list[MetadataRecord]:
-    """Begins a new leader epoch of the same leader, where the present one is below `least`."""
+    """Begins a new leader epoch of the same leader, where the present one is below `minimum`."""
     records: list[MetadataRecord] = []
     for (topic_id, index), epoch in minimum.items():
         partition = image.partition(topic_id, index)

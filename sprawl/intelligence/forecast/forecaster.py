@@ -233,7 +233,7 @@ class History:
     """
 
     def __init__(self, grid: Grid, maximum: int, measure: LoadMeasure = _BYTES) -> None:
-        """`most` is the limit of rows."""
+        """`maximum` is the limit of rows."""
         self._measure = _LOAD_ROWS[measure]
         self._grid = grid
         self._maximum = maximum

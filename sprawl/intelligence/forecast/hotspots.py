@@ -37,7 +37,7 @@ def busiest(partitions: int) -> int:
 def hot_now(past: Array, grid: Grid, minimum: float = 0.0) -> Mask:
     """Returns the rows that are hotspots in the last step.
 
-    `past` is `[row, step]` with more than an hour of steps, NaN before a series began. Load below `least` is never hot.
+    `past` is `[row, step]` with over an hour of steps, NaN before a series began. Load below `minimum` is never hot.
     """
     now = past[:, -1]
     return np.asarray(now >= np.maximum(np.maximum(_edge(now), minimum), RISE * usual(past[:, :-1], grid)))

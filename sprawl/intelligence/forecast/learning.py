@@ -104,7 +104,7 @@ def topics_past(held: Array, topics: Integers) -> Array:
 
 
 def rows(past: Past, tuning: Tuning, origin: int, maximum: int, rng: np.random.Generator) -> list[list[trees.TreeRows]]:
-    """Returns at most `most` rows per series for each main horizon. All targets lie a gap before `origin`."""
+    """Returns at most `maximum` rows per series for each main horizon. All targets lie a gap before `origin`."""
     grid = past.trace.grid
     tables: list[list[trees.TreeRows]] = [[] for _ in MAIN_HORIZONS]
     last = origin - GAP - max(grid.horizons)

@@ -160,7 +160,7 @@ def slice_of(
     *,
     newest: bool = False,
 ) -> RecordSlice:
-    """Returns the first `most` matches, or the last ones. The search knows only what the caller may see.
+    """Returns the first `maximum` matches, or the last ones. The search knows only what the caller may see.
 
     Runs in `RecordReader.run`."""
     matches: deque[Record | LeftOut] = deque()

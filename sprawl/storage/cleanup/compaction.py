@@ -55,7 +55,7 @@ class KeyMap:
     """The latest offset of each key. Keys longer than 40 bytes are stored as a 41-byte BLAKE2b digest."""
 
     def __init__(self, maximum: int) -> None:
-        """`most` is the number of keys to hold, which may be exceeded by a few thousand."""
+        """`maximum` is the number of keys to hold, which may be exceeded by a few thousand."""
         self._last: dict[bytes, int] = {}
         self._maximum = maximum
         self.left_some = False

@@ -20,7 +20,7 @@ def _nothing() -> None: ...
 
 
 class WorkThreads:
-    """At most `most` threads, each started when the others are busy. They end with the process, or with `close`."""
+    """At most `maximum` threads, each started when the others are busy. They end with the process, or with `close`."""
 
     def __init__(self, maximum: int, name: str) -> None:
         self._maximum = maximum

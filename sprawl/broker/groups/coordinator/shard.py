@@ -349,7 +349,9 @@ class Shard:
         return [SavedOffsetRecord(group_id, place, offset) for place, offset in saved.items()]
 
     def expiry_of_seek(self, group_id: str, now: Instant, retention_ms: int, maximum: int) -> list[GroupsRecord]:
-        """Returns tombstones for at most `most` offsets that were saved for a seek long ago, or whose group is gone."""
+        """Returns tombstones for at most `maximum` offsets that were saved for a seek long ago, or whose group
+        is gone.
+        """
         expired = (
             place
             for place, offset in self.saved(group_id, SaveReason.SEEK).items()
@@ -412,7 +414,9 @@ class Shard:
     def expiry_of(
         self, group_id: str, now: Instant, retention_ms: int, maximum: int, image: MetadataImage
     ) -> list[GroupsRecord]:
-        """Returns tombstones for at most `most` expired offsets, and for a group that is empty and keeps no offsets."""
+        """Returns tombstones for at most `maximum` expired offsets, and for a group that is empty and keeps no
+        offsets.
+        """
         offsets, pending = self.offsets(group_id), self.pending_offsets(group_id)
         group = self.that_commits(group_id)
         if group is None or group_id in self.pauses:
@@ -425,7 +429,7 @@ class Shard:
         return records
 
     def offsets_of_topics(self, group_id: str, topics: Mapping[str, UUID], maximum: int) -> list[GroupsRecord]:
-        """Returns tombstones for at most `most` offsets committed for deleted topics, also in open transactions.
+        """Returns tombstones for at most `maximum` offsets committed for deleted topics, also in open transactions.
 
         A tombstone deletes all offsets of a partition. So the latest one decides whether they belong to a deleted topic
         or to a new one of the same name.
@@ -477,7 +481,7 @@ class Shard:
                 yield SavedOffsetRecord(group_id, place, former)
 
     def moves_of(self, group_id: str, image: MetadataImage, now: Instant, maximum: int) -> list[GroupsRecord]:
-        """Returns records that bring about `most` offsets in line with deleted, undeleted and purged topics.
+        """Returns records that bring about `maximum` offsets in line with deleted, undeleted and purged topics.
 
         They follow from the state alone, so a coordinator that has missed a change makes up for it. Repeat the call
         until it returns nothing.

@@ -97,7 +97,7 @@ def _claims(
     prefix: str = "",
     maximum: float = inf,
 ) -> Iterator[_ColumnClaim]:
-    """`most`: the number of values of the object around. Fields in long lists must not count more."""
+    """`maximum`: the number of values of the object around. Fields in long lists must not count more."""
     if pa.types.is_map(wanted):
         yield from _claims(wanted.item_type, None, None, paths, f"{prefix}value.", maximum)
     elif pa.types.is_list(wanted):

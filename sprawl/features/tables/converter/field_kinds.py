@@ -256,7 +256,7 @@ def _without_column(
     counts: FieldCounts, column: pa.DataType | None, maximum: float
 ) -> Iterator[tuple[float, FieldCounts, str]]:
     """Yields the number of values, the parent and the name of each field without a column, each after its own fields.
-    No field counts more than its parent, or than `most`."""
+    No field counts more than its parent, or than `maximum`."""
     if counts.items is not None:
         items = column.value_type if column is not None and pa.types.is_list(column) else None
         yield from _without_column(counts.items, items, maximum)
