@@ -62,13 +62,19 @@ def show(
     facts: Cells | None = None,
     columns: Columns[R] = None,
     narrow: Columns[R] = None,
+    if_empty: str = "",
 ) -> None:
-    """Prints a thing that has rows. A table gets the `facts` above it, or all other fields. CSV has the rows alone."""
+    """Prints a thing that has rows. A table gets the `facts` above it, or all other fields. CSV has the rows alone.
+
+    `if_empty` replaces a table without rows."""
     if chosen(output) in (Output.JSON, Output.YAML):
         show_one(thing, output)
         return
     if for_people(output):
         _print_facts(_other_fields(thing, rows) if facts is None else facts, wide=output is Output.WIDE)
+        if if_empty and not rows:
+            say(if_empty)
+            return
     show_rows(rows, output, columns=columns, narrow=narrow)
 
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import re
+import time
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
@@ -75,6 +76,26 @@ def test_a_whole_bucket_is_healthy(place: Place) -> None:
     assert (code, told["healthy"], told["findings"]) == (0, True, [])
     assert (told["segments"], told["objects"]) == (2, 4)
     assert told["bytes_read"] == told["bytes"] == sum(each.size for each in place.segments)
+
+
+def test_a_passing_verify_ends_with_its_result(place: Place) -> None:
+    done = CliRunner().invoke(cli.app, ["tier", "verify", "--from", place.url, "-o", "table"])
+    assert done.stdout.endswith("No problems found.\n")
+
+
+@pytest.mark.parametrize(("age_seconds", "absent"), [(5, []), (90, ["orders-1", "orders-2"])])
+def test_tier_verify_names_partitions_whose_leaders_wrote_nothing(
+    place: Place, age_seconds: int, absent: list[str]
+) -> None:
+    cluster, now_ms = place.do(read_backup).cluster, int(time.time() * 1000)
+    body = replace(cluster, topics=(replace(cluster.topics[0], leader_epochs=(2, 0, 0)),)).to_json()
+    history = SectionHistory().then(now_ms - age_seconds * 1000, values_in("cluster", body), bool)
+    rewritten_just_now = Section("cluster", CLUSTER, 3, now_ms, body | {HISTORY: history.encoded})
+    place.put(section_key(CLUSTER, "cluster"), rewritten_just_now.pack())
+    code, summary, stderr = ask("tier", "verify", "--from", place.url)
+    assert [(row["trouble"], row["partition"]) for row in summary["findings"]] == [("no backup", p) for p in absent]
+    assert (code, summary["healthy"]) == ((UNHEALTHY, False) if absent else (0, True))
+    assert ("tier status" if absent else "too new to be in the backup: orders-1") in stderr
 
 
 def test_tier_verify_reports_missing_objects_with_their_offsets(place: Place) -> None:

@@ -30,7 +30,8 @@ from sprawl.admin.output import Cells, flat_rows, for_people, show_one
 from sprawl.admin.session import run
 from sprawl.admin.target import Target
 from sprawl.base.contract.buckets import BucketChange, BucketOrder, BucketStatus, Region
-from sprawl.base.contract.tiers import BucketSummary, TierFinding, TrashReason
+from sprawl.base.contract.diagnosis import some_names
+from sprawl.base.contract.tiers import BucketSummary, TierFinding, TrashReason, Trouble
 from sprawl.base.contract.topics import TopicTiers
 from sprawl.base.runtime.durations import moment_text
 
@@ -203,13 +204,16 @@ def tier_verify(
         )
     summary = _summary(url, report)
     if for_people(output):
-        show(summary, output, summary.findings, columns=_cells)
+        show(summary, output, summary.findings, columns=_cells, if_empty="No problems found.")
     else:
         show(summary, output, flat_rows(report.findings, output, _cells))
-    if report.age_seconds is None:
+    if report.new_partitions:
+        names = some_names(report.new_partitions)
+        click.echo(f"not verified, because they are too new to be in the backup: {names}", err=True)
+    elif report.age_seconds is None and all(finding.kind is not Trouble.NO_BACKUP for finding in report.findings):
         click.echo(
-            "the age of the backup is unknown: a topic, a leader or a node is new, a node has version 0.3.0 "
-            "or older, or this is a second region",
+            "the age of the backup is unknown, as in a second region, shortly after a broker start or a leader change, "
+            "or with a broker of version 0.3.0 or older",
             err=True,
         )
     if report.lacks_journals:

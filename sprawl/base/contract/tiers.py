@@ -39,6 +39,8 @@ class Trouble(StrEnum):
     """The object is in a storage class that cannot be read, such as Glacier."""
     EXPIRES = "expires"
     """A lifecycle rule will delete the object."""
+    NO_BACKUP = "no backup"
+    """The bucket has neither records of a tiered partition nor a report from its leader."""
 
     def next_step(self, store: StoreDescription) -> str:
         match self:
@@ -50,6 +52,8 @@ class Trouble(StrEnum):
                 return "check the brokers' logs for failed deletions, because a running cluster removes orphans itself"
             case Trouble.TOO_OLD:
                 return "if the cluster is running, find the cause with `sprawl-admin cluster doctor`"
+            case Trouble.NO_BACKUP:
+                return "check that these partitions have leaders, and that all brokers pass `sprawl-admin tier status`"
         source = "the bucket's old versions" if store.retains_deleted else "a second region or a copy of the bucket"
         if self in (Trouble.SIZE, Trouble.CHECKSUM):
             return f"replace the objects from {source}"

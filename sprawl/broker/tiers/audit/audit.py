@@ -52,7 +52,7 @@ class AuditDepth(Enum):
     SAMPLE = auto()
     """Lists the recent segments and a sample of the old ones, reads a few chunks, and detects expiration rules."""
     LISTING = auto()
-    """Lists all segments. Also finds orphans, holes and an overdue backup."""
+    """Lists all segments. Also finds orphans, holes, absent partitions and an overdue backup."""
     FULL = auto()
     """Adds the checksums of all segments and journals to `LISTING`."""
 
@@ -75,6 +75,8 @@ class BucketReport:
     """True if the bucket has diskless topics but no journals, as in a second region."""
     age_seconds: float | None
     """The bucket has all older records of the topics that it backs up. None if the backup does not record it."""
+    new_partitions: tuple[str, ...]
+    """Tiered partitions that were created so recently that their leaders have not reported them yet."""
 
 
 @dataclass(slots=True)
@@ -132,10 +134,12 @@ class BucketAudit:
         read_bytes = await self._read(entries, findings)
         unreferenced = [] if is_sample else checks.unreferenced(backup, objects)
         orphans = [listed for listed in unreferenced if listed.modified_ms < self.orphans_before_ms]
+        new_partitions: list[str] = []
         if is_sample:
             findings += await self._check_expiration(backup, entries)
         else:
-            findings += [*checks.check_holes(backup), *map(checks.orphan, orphans)]
+            absent, new_partitions = await store.in_thread(partial(checks.check_coverage, contents, now_ms))
+            findings += [*absent, *checks.check_holes(backup), *map(checks.orphan, orphans)]
             findings += checks.check_age(backup.completeness, now_ms)
         lacks_journals = not contents.has_journals and any(gap.diskless for gap in contents.gaps)
         # A second region has no journals, but brokers sample only the first.
@@ -155,6 +159,7 @@ class BucketAudit:
             records_in_journals=sum(part.in_journal for topic in contents.plan.topics for part in topic.partitions),
             lacks_journals=lacks_journals,
             age_seconds=None if backup.completeness is None else max(now_ms - backup.completeness.until_ms, 0) / 1000,
+            new_partitions=tuple(new_partitions),
         )
 
     def _entries_to_read(

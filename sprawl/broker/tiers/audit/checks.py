@@ -15,15 +15,17 @@ from sprawl.base.objects.contract import Content, ListedObject
 from sprawl.base.objects.errors import Archived, Corrupt, NotFound
 from sprawl.base.objects.store import ObjectStore
 from sprawl.base.runtime.durations import duration_text
-from sprawl.broker.tiers.backup.backup import BACKUP, Completeness
+from sprawl.broker.tiers.backup.backup import BACKUP, CLUSTER, NODE, Completeness, NodeBody
 from sprawl.broker.tiers.backup.backup_pages import listed_defects
-from sprawl.broker.tiers.backup.backup_reading import Backup
+from sprawl.broker.tiers.backup.backup_reading import Backup, body_of
 from sprawl.broker.tiers.catalog.manifest import BadSegment
 from sprawl.broker.tiers.catalog.segments import LOG, MANIFEST, TierSegment, object_name, objects_of
 from sprawl.broker.tiers.restore.restorable import Restorable, read_manifest
+from sprawl.cluster.metadata.cluster_state import STATE_TOPICS
 from sprawl.cluster.metadata.image import TopicIdPartition
 
 _READ_BYTES: Final = 8 * 1024 * 1024
+_MIN_NEW_PARTITION_MS: Final = 60_000
 
 
 def finding_in(trouble: Trouble, name: str, key: TopicIdPartition, start: int, end: int, cause: str) -> TierFinding:
@@ -80,6 +82,39 @@ def check_holes(backup: Backup) -> Iterator[TierFinding]:
                 name = objects_of(key, backed.segment)[0]
                 yield finding_in(Trouble.HOLE, name, key, expected, base, "no segment has the offsets before it")
             expected = max(expected, backed.end_offset)
+
+
+def check_coverage(contents: Restorable, now_ms: int) -> tuple[list[TierFinding], list[str]]:
+    """Finds the tiered partitions that are absent from the bucket, as when their leader writes to another store.
+
+    Also returns the names of the absent partitions that are too new for a finding. Raises `BadBackup`."""
+    backup, findings, new = contents.plan.backup, list[TierFinding](), list[str]()
+    present = {*backup.extents, *contents.left, *(key for key, part in backup.tier.items() if part.segments)}
+    absent = [
+        (topic, index)
+        for topic in backup.cluster.topics
+        if topic.name not in STATE_TOPICS and topic.is_backed_up
+        for index in range(len(topic.leader_epochs))
+        if (topic.id, index) not in present
+    ]
+    if not absent:
+        return findings, new
+    due_ms = now_ms - _reporting_delay_ms(backup)
+    for topic, index in absent:
+        name = f"{topic.name}-{index}"
+        counts = backup.histories[CLUSTER].of(str(topic.id))
+        if any(time_ms <= due_ms and index < int(count or 0) for time_ms, count in counts):
+            cause = "its leader has written nothing about it to this bucket"
+            findings.append(finding_in(Trouble.NO_BACKUP, name, (topic.id, index), 0, -1, cause))
+        else:
+            new.append(name)
+    return findings, new
+
+
+def _reporting_delay_ms(backup: Backup) -> int:
+    """Returns the time in which a leader adds a partition to its section. A renewal spans at least two rounds."""
+    nodes = (body_of(section, NodeBody.from_json) for name, section in backup.sections.items() if name.startswith(NODE))
+    return max([_MIN_NEW_PARTITION_MS, *((node.renewal_ms or 0) // 2 for node in nodes)])
 
 
 def check_age(complete: Completeness | None, now_ms: int) -> list[TierFinding]:
