@@ -96,7 +96,7 @@ class Directory:
     async def list(self, prefix: str, after: str | None, limit: int) -> Page:
         def walk() -> Page:
             found: list[ListedObject] = []
-            self._make_root()
+            self._check_root()
             for key in self._keys("", prefix, after or ""):
                 if len(found) == limit:
                     return Page(tuple(found), found[-1].key)
@@ -229,14 +229,13 @@ class Directory:
 
     async def _open(self, key: str) -> File:
         def find() -> File:
-            self._make_root()
+            self._check_root()
             return self._files.open(self._path(key))
 
         try:
             return await self._runtime.in_thread(find)
         except (FileNotFoundError, NotADirectoryError, IsADirectoryError):
-            if not self._files.exists(self._root):
-                raise
+            self._check_root()
             raise NotFound(f"{key} in {self.url}") from None
 
     async def _read(self, file: File, start: int, size: int) -> bytes:
@@ -344,17 +343,24 @@ class Directory:
             ) from None
         self._files.sync_dir(parent)
 
-    def _make_root(self) -> None:
-        """Makes the store's own directory only. A missing parent means a disk that is not mounted, or a typing
-        error."""
+    def _check_root(self) -> bool:
+        """Returns False if the store's directory does not exist yet, in which case the store is empty.
+
+        Raises `FileNotFoundError` if it has disappeared or its parent is missing, as on an unmounted disk."""
         if self._files.exists(self._root):
             self._seen = True
-            return
+            return True
         parent = posixpath.dirname(self._root)
         if self._seen or not self._files.exists(parent):
             raise FileNotFoundError(errno.ENOENT, "missing", self._root if self._seen else parent)
-        self._files.make_dirs(self._root)
-        self._files.sync_dir(parent)
+        return False
+
+    def _make_root(self) -> None:
+        """Only writes call this, so that a broker leaves nothing behind in a location that it rejects."""
+        if not self._check_root():
+            self._files.make_dirs(self._root)
+            self._files.sync_dir(posixpath.dirname(self._root))
+            self._seen = True
 
     def _path(self, key: str) -> str:
         return f"{self._root}/{key}"

@@ -13,6 +13,7 @@ import pytest
 
 from sprawl.base.objects.directory import Directory
 from sprawl.base.objects.errors import PreconditionFailed
+from sprawl.base.objects.marker import read_marker
 from sprawl.base.objects.store import ObjectStore
 from sprawl.base.runtime.real import RealRuntime, run
 
@@ -72,3 +73,19 @@ def test_conditions_hold_among_processes_on_one_directory(tmp_path: Path) -> Non
         runtime.close()
 
     asyncio.run(judge())
+
+
+def test_only_a_write_creates_the_directory(tmp_path: Path) -> None:
+    root = tmp_path / "bucket"
+
+    async def use() -> None:
+        runtime = RealRuntime()
+        store = ObjectStore(Directory(str(root), runtime), runtime)
+        assert (await store.list(limit=1)).objects == ()
+        assert await read_marker(store) is None
+        assert not root.exists()
+        await store.put("key", b"value")
+        assert await store.get("key") == b"value"
+        runtime.close()
+
+    asyncio.run(use())
