@@ -40,7 +40,7 @@ from sprawl.base.contract.diagnosis import (
     Subject,
     SubjectType,
 )
-from sprawl.base.contract.loads import BackupRisk, ClusterBackup
+from sprawl.base.contract.loads import BackupRisk, ClusterBackup, MissingBucket
 from sprawl.base.contract.stores import StoreDescription
 from sprawl.base.contract.verdicts import VerdictKind
 from sprawl.cluster.metadata.growth_minimum import GROWTH_MINIMUM
@@ -560,6 +560,12 @@ def test_each_risk_of_the_backup_keeps_its_own_next_step() -> None:
     risks = (BackupRisk("archived", "move it back"), BackupRisk("denied", "grant it"), BackupRisk("403", "grant it"))
     findings = backup_findings(problems=tuple(map(str, risks)), risks=risks)
     assert [(row.cause, row.step) for row in findings] == [("archived", "move it back"), ("denied; 403", "grant it")]
+
+
+def test_a_bucket_that_a_restore_has_taken_is_not_reported_as_missing() -> None:
+    rows = [MissingBucket(1, "is empty", "mount it"), MissingBucket(2, "restored", "reclaim", taken_by_restore=True)]
+    (finding,) = backup_findings(without_bucket=rows)
+    assert (finding.kind, finding.step) == ("bucket-taken", "reclaim")
 
 
 def test_a_problem_from_an_older_broker_is_still_a_warning() -> None:

@@ -101,6 +101,7 @@ def test_tier_verify_names_partitions_whose_leaders_wrote_nothing(
 def test_tier_verify_reports_missing_objects_with_their_offsets(place: Place) -> None:
     place.file(place.name(0, LOG)).unlink()
     place.file(place.name(1, MANIFEST)).unlink()
+    assert "Fix: running leaders upload these segments again" in ask("tier", "verify", "--from", place.url)[2]
     code, told = verify(place)
     assert (code, told["lacks_journals"]) == (UNHEALTHY, False)
     found = {

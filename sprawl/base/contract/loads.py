@@ -111,6 +111,7 @@ class MissingBucket(Struct, frozen=True):
     broker: int
     cause: str
     step: str
+    taken_by_restore: bool = False
 
 
 @dataclass(frozen=True, slots=True)

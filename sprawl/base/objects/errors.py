@@ -39,7 +39,8 @@ class NotFound(StoreError):
     def __init__(self, where: str) -> None:
         super().__init__(
             f"object {where} does not exist",
-            "It was deleted, or its upload did not finish. `sprawl-admin tier verify` lists other missing objects",
+            "The bucket is unmounted or at another location, the object was deleted, or its upload did not finish. "
+            "Check with `sprawl-admin tier status` and `tier verify`",
         )
 
 
@@ -61,6 +62,10 @@ class NoSuchBucket(StoreError):
 
 class ForeignBucket(StoreError):
     """The place belongs to another cluster."""
+
+
+class BucketTaken(ForeignBucket):
+    """A restore has assigned the cluster's bucket to a new cluster."""
 
 
 class ClockSkew(StoreError):

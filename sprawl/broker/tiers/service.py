@@ -21,7 +21,7 @@ from sprawl.base.contract.loads import BackupRisk, MissingBucket, NodeBackup
 from sprawl.base.contract.tiers import Trouble
 from sprawl.base.contract.topics import StoreUse
 from sprawl.base.objects.directory import Directory
-from sprawl.base.objects.errors import ForeignBucket, NoSuchBucket, StoreError
+from sprawl.base.objects.errors import BucketTaken, ForeignBucket, NoSuchBucket, StoreError
 from sprawl.base.objects.marker import MARKER
 from sprawl.base.objects.opening import OpenStore, open_store
 from sprawl.base.objects.store import ObjectStore
@@ -272,7 +272,7 @@ class TierService:
     def backup(self) -> NodeBackup:
         backup, problem = self._ages.of_node(self.backup_age), self.fence.problem
         if isinstance(problem, ForeignBucket | NoSuchBucket):
-            missing = MissingBucket(self._identity.node_id, problem.what, problem.do)
+            missing = MissingBucket(self._identity.node_id, problem.what, problem.do, isinstance(problem, BucketTaken))
             return replace(backup, unknown="it has no backup, because it lacks the bucket", no_bucket=missing)
         return backup
 

@@ -109,9 +109,15 @@ def backup_at_risk(watch: WatchedNode) -> Conditions:
 def bucket_missing(watch: WatchedNode) -> Conditions:
     """The broker's store is empty, or is another bucket than the cluster's. The broker keeps serving from its disk,
     which grows, and uploads nothing. Records that are only in the bucket, and diskless partitions, are unavailable on
-    it. [Correct the URL or the mount](bucket.md#a-broker-without-its-bucket), and uploads resume within 30 seconds."""
+    it. [Correct the URL or the mount](bucket.md#a-broker-without-its-bucket), and uploads resume within 30 seconds.
+    If a restore has taken the bucket by mistake, [reclaim it](bucket.md#reclaim-the-bucket)."""
     if (tier := watch.services.tiers.service) is not None and (missing := tier.backup.no_bucket) is not None:
-        yield ActiveCondition(THIS_NODE, 1, missing.cause, missing.step)
+        condition = ActiveCondition(THIS_NODE, 1, missing.cause, missing.step)
+        if missing.taken_by_restore:
+            condition = ActiveCondition(
+                THIS_NODE, 1, missing.cause, missing.step, headline="No backup: a restore has taken the bucket"
+            )
+        yield condition
 
 
 @AlertKind("SprawlDefaultsUnconfirmed", Level.WARNING, headline="Retention and compaction are suspended")

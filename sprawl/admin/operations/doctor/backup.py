@@ -45,6 +45,13 @@ NO_BUCKET: Final = ProblemKind(
     "bucket.md#a-broker-without-its-bucket",
     "No backup: the bucket is missing on {title}",
 )
+BUCKET_TAKEN: Final = ProblemKind(
+    "bucket-taken",
+    DoctorCheck.BACKUP,
+    Level.CRITICAL,
+    "bucket.md#reclaim-the-bucket",
+    "No backup: a restore has taken the bucket",
+)
 
 
 def check_backup(facts: Facts) -> Iterator[Finding]:
@@ -53,7 +60,9 @@ def check_backup(facts: Facts) -> Iterator[Finding]:
         return
     if missing := backup.without_bucket:
         brokers = [Subject.broker(row.broker) for row in missing]
-        yield NO_BUCKET.about(brokers, "; ".join(dict.fromkeys(row.cause for row in missing)), missing[0].step)
+        first = next((row for row in missing if row.taken_by_restore), missing[0])
+        kind = BUCKET_TAKEN if first.taken_by_restore else NO_BUCKET
+        yield kind.about(brokers, "; ".join(dict.fromkeys(row.cause for row in missing)), first.step)
         return
     risks = risks_in(backup)
     for step in dict.fromkeys(risk.step for risk in risks):

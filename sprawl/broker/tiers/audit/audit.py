@@ -237,5 +237,10 @@ def _presented(findings: Collection[TierFinding], report: BucketReport) -> tuple
         )
         partition = next((f"{subject.name}-{subject.part}" for subject in subjects), None)
         step = finding.kind.next_step(report.store)
+        if finding.kind in checks.REPAIRABLE and SegmentName.parse(finding.object):
+            step = (
+                "running leaders upload these segments again if a replica still has the records (recent segments "
+                f"within about an hour). Otherwise, {step}"
+            )
         presented.append(with_fields(finding, subjects=subjects, partition=partition, step=step))
     return tuple(presented)

@@ -23,8 +23,9 @@ from sprawl.base.objects.errors import StoreError
 from sprawl.base.objects.probe import check_conditions
 from sprawl.base.objects.streaming import list_old_versions
 from sprawl.base.runtime.cooperative import cooperatively
+from sprawl.base.runtime.pauses import pause_after
 from sprawl.broker.tiers.audit.audit import AuditDepth, BucketAudit
-from sprawl.broker.tiers.audit.checks import check_content
+from sprawl.broker.tiers.audit.checks import REPAIRABLE, check_content
 from sprawl.broker.tiers.backup.backup import BadBackup
 from sprawl.broker.tiers.bucket.bucket import TierBucket
 from sprawl.broker.tiers.catalog.catalog import SegmentState
@@ -39,7 +40,9 @@ sample_log = logging.getLogger("sprawl.tiers.rehearsal")
 read_log = logging.getLogger("sprawl.tiers.scrubber")
 
 _SAMPLE_SECONDS: Final = 3600.0
-_AFTER_RISK_SECONDS: Final = 300.0
+_MIN_RETRY_SECONDS: Final = 15.0
+"""A failed sample is repeated soon at first, so that its finding ends with the repair."""
+_MAX_RETRY_SECONDS: Final = 300.0
 _SETTLE_SECONDS: Final = 45.0
 """Time in which a running cluster renews all sections of its backup."""
 _POLL_SECONDS: Final = 60.0
@@ -48,8 +51,6 @@ _MIN_POLLS_PER_INTERVAL: Final = 10
 _READ_BYTES: Final = 1024 * 1024
 _MAX_SUSPECTS: Final = 10_000
 """Per sample audit. The next audit reports the rest."""
-_REPAIRABLE: Final = (Trouble.MISSING, Trouble.SIZE, Trouble.CHECKSUM)
-"""An archived segment is intact, and the lifecycle rule would archive a new upload as well."""
 
 
 def store_risk(error: StoreError) -> BackupRisk:
@@ -110,6 +111,7 @@ class BucketAuditor:
             await self._measure_usage()
             await sleep(_SETTLE_SECONDS)
             next_measurement = 0.0
+            failures = 0
             while self._quorum.leading:
                 if not self._risks:  # another sample could miss the damage
                     seed = self._bucket.runtime.token_bytes(8)
@@ -122,7 +124,9 @@ class BucketAuditor:
                 if self._clock.monotonic() >= next_measurement:  # it lists all versions, so not after every retry
                     next_measurement = self._clock.monotonic() + _SAMPLE_SECONDS
                     await self._measure_usage()
-                await sleep(_AFTER_RISK_SECONDS if self._risks else _SAMPLE_SECONDS)
+                retry_seconds = pause_after(failures, _MIN_RETRY_SECONDS, _MAX_RETRY_SECONDS)
+                failures = failures + 1 if self._risks else 0
+                await sleep(retry_seconds if self._risks else _SAMPLE_SECONDS)
             self._risks, self._usage = (), None
 
     async def _sample(self, seed: bytes, *, is_retry: bool = False) -> tuple[BackupRisk, ...]:
@@ -154,7 +158,7 @@ class BucketAuditor:
         names = [
             name
             async for finding in cooperatively(findings)
-            if finding.kind in _REPAIRABLE and (name := SegmentName.parse(finding.object))
+            if finding.kind in REPAIRABLE and (name := SegmentName.parse(finding.object))
         ]
         by_leader = defaultdict[int, list[tuple[UUID, int, int, str]]](list)
         async for name in cooperatively(names[:_MAX_SUSPECTS]):
@@ -211,7 +215,7 @@ class BucketAuditor:
                 findings = await check_content(self._bucket.store, key, segment, self._on_read, read_bytes=_READ_BYTES)
                 if findings and await self._is_readable(key, segment):
                     cause = f"{findings[0].object} {findings[0].cause}"
-                    if findings[0].kind in _REPAIRABLE:
+                    if findings[0].kind in REPAIRABLE:
                         self._repair(key, segment, cause)
                     else:
                         read_log.warning("%s-%d: %s", *key, cause)
@@ -232,9 +236,6 @@ def _risks_of(findings: Sequence[TierFinding]) -> tuple[BackupRisk, ...]:
     """Returns one risk for each next step."""
     causes = defaultdict[str, list[str]](list)
     for finding in findings:
-        step = finding.step or ""
-        if finding.kind in _REPAIRABLE and SegmentName.parse(finding.object):
-            step = f"leaders upload these segments again if a replica has them; if this persists, {step}"
         offsets = f"offsets from {finding.first_offset}: " if finding.kind is Trouble.HOLE else ""
-        causes[step].append(f"{finding.object} {offsets}{finding.cause}")
+        causes[finding.step or ""].append(f"{finding.object} {offsets}{finding.cause}")
     return tuple(BackupRisk(some_names(texts, 5), step) for step, texts in causes.items())

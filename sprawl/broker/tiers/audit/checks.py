@@ -24,6 +24,8 @@ from sprawl.broker.tiers.restore.restorable import Restorable, read_manifest
 from sprawl.cluster.metadata.cluster_state import STATE_TOPICS
 from sprawl.cluster.metadata.image import TopicIdPartition
 
+REPAIRABLE: Final = (Trouble.MISSING, Trouble.SIZE, Trouble.CHECKSUM)
+"""An archived segment is intact, and the lifecycle rule would archive a new upload as well."""
 _READ_BYTES: Final = 8 * 1024 * 1024
 _MIN_NEW_PARTITION_MS: Final = 60_000
 

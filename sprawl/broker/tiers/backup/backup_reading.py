@@ -107,7 +107,9 @@ async def owner_of(store: ObjectStore) -> str:
     marker = await read_marker(store)
     cluster_id = await newest_backed_cluster(store) if marker is None else marker.cluster_id
     if not cluster_id:
-        raise NoCluster(f"{store.url} has no cluster.json, so no cluster uses it. Check bucket and prefix")
+        raise NoCluster(
+            f"{store.url} has no cluster.json: it is not mounted, the location is wrong, or no cluster uses it"
+        )
     return cluster_id
 
 

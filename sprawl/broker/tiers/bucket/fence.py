@@ -232,6 +232,7 @@ class BucketFence:
                 self.problem = problem
             pause = _SHORT_RETRY_SECONDS if isinstance(self.problem, StoreUnavailable) else _RETRY_SECONDS
             await set_within(self._retry, pause * (0.5 + self._runtime.rng.random()))
+        log.info("%s: %s has passed the store test, and is the cluster's bucket", self._name, self.store.url)
         self.segment_tag = "" if binding is None else binding.segment_tag
         self.problem = None
         self._lost.clear()

@@ -17,7 +17,7 @@ from __future__ import annotations
 from dataclasses import dataclass, replace
 
 from sprawl.base.contract.buckets import Region
-from sprawl.base.objects.errors import ForeignBucket
+from sprawl.base.objects.errors import BucketTaken, ForeignBucket
 from sprawl.base.objects.marker import MARKER, Marker, owned_by_other_cluster
 from sprawl.cluster.metadata.buckets import BucketBinding
 
@@ -74,9 +74,10 @@ class ExpectedBucket:
             inherited = marker.former if marker.cluster_id == own.cluster_id else ()
             return replace(own, former=tuple(dict.fromkeys((*own.former, *inherited))), bucket_id=marker.bucket_id)
         if own.cluster_id in marker.former:
-            raise ForeignBucket(
+            raise BucketTaken(
                 f"{url} belongs to the cluster {marker.cluster_id} now, which was restored from it",
-                f"Stop this cluster. If the restored one was never started, run `{self._command('reclaim')}` instead",
+                f"If the restored cluster was never started, run `{self._command('reclaim')}` against this running "
+                "cluster. Otherwise stop this cluster, and continue with the restored one",
             )
         if marker.cluster_id != own.cluster_id:
             raise owned_by_other_cluster(url, marker.cluster_id, own.cluster_id)

@@ -47,7 +47,8 @@ async def missing_segment_is_uploaded_again(world: TieredWorld) -> None:
     await world.stop_producing()
     await asyncio.sleep(12)
     world.bucket.remove(segment_objects(world)[1])
-    await asyncio.sleep(100)
+    await world.until(lambda: risks(world))
+    await asyncio.sleep(12)
     assert (await audit(world, AuditDepth.FULL)).findings == (), "the bucket still lacks the segment"
     assert sum(world.tiering(node).counters.repaired_segments for node in world.cluster.members) == 1
     assert "upload these segments again" in risks(world)[0].step
@@ -56,7 +57,7 @@ async def missing_segment_is_uploaded_again(world: TieredWorld) -> None:
 def test_sample_audit_has_a_missing_segment_uploaded_again_and_the_risk_ends():
     async def story(world):
         await missing_segment_is_uploaded_again(world)
-        await asyncio.sleep(300)
+        await asyncio.sleep(55)
         assert risks(world) == []
         assert world.tiering(1).report.rehearsed_seconds < 60
         world.check_bucket()

@@ -7,7 +7,7 @@ from dataclasses import replace
 import pytest
 
 from sprawl.base.contract.buckets import Region
-from sprawl.base.objects.errors import ForeignBucket
+from sprawl.base.objects.errors import BucketTaken, ForeignBucket
 from sprawl.base.objects.marker import Marker
 from sprawl.broker.tiers.bucket.identity import BackupTrace, ExpectedBucket
 from sprawl.cluster.metadata.buckets import BucketBinding
@@ -58,3 +58,4 @@ def test_other_store_is_rejected_with_its_next_step(expected, marker, trace, ste
     with pytest.raises(ForeignBucket) as rejected:
         expected.accept("url", marker, trace)
     assert step in rejected.value.do
+    assert isinstance(rejected.value, BucketTaken) == (step == "tier reclaim")
