@@ -245,7 +245,7 @@ def _summary(
 
 def _split_transactions(complete_until: str | None) -> SplitTransactions:
     """Warns that the uploads of partitions end at different times, also in the middle of a transaction."""
-    when = f"after {complete_until}" if complete_until else "at any time (the backup does not tell a limit)"
+    when = f"after {complete_until}" if complete_until else "at any time (the backup records no limit)"
     return SplitTransactions(
         after=complete_until,
         message=f"if your producers use transactions, one that was committed {when} may be restored in one partition "

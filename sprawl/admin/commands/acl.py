@@ -184,7 +184,7 @@ def acl_delete(
         return await delete_acls(session, rules, execute=yes)
 
     show_rows(run(where, work), output)
-    click.echo("deleted" if yes else "nothing was deleted; --yes does it", err=True)
+    click.echo("deleted" if yes else "nothing was deleted; add --yes to proceed", err=True)
 
 
 @app.command("explain")

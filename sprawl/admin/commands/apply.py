@@ -116,4 +116,4 @@ def _summary(changes: list[DeclaredChange], *, is_done: bool, is_whole: bool) ->
         return "the cluster is as the files say" + ("" if is_whole else ", but the skipped ones were not compared")
     if all(change.action == "keep" for change in changes):
         return "nothing to do without --prune" if is_whole else "nothing to do: see the notes"
-    return "done" if is_done else "nothing was changed; --yes does it"
+    return "done" if is_done else "nothing was changed; add --yes to proceed"

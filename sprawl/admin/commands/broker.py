@@ -193,7 +193,7 @@ def broker_unregister(
     chosen = _choose(where, broker, machine)
     rows = run(where, lambda session: unregister(session, chosen.brokers, execute=yes))
     show_rows(rows, output)
-    click.echo(f"{chosen.name} is unregistered" if yes else "nothing was changed; --yes does it", err=True)
+    click.echo(f"{chosen.name} is unregistered" if yes else "nothing was changed; add --yes to proceed", err=True)
 
 
 @dataclass(frozen=True, slots=True)

@@ -63,4 +63,4 @@ def client_metrics_delete(where: Target, name: Name, yes: Yes = False, output: O
     """
     rows = run(where, lambda session: delete_subscription(session, name, execute=yes))
     show_rows(rows, output)
-    click.echo("deleted" if yes else "nothing was deleted; --yes does it", err=True)
+    click.echo("deleted" if yes else "nothing was deleted; add --yes to proceed", err=True)

@@ -200,7 +200,7 @@ def cluster_restore(
     said = (
         f"restored; start the node with remote.log.storage.system.enable=true and sprawl.tier.url={typed_url(from_)}"
         if yes
-        else "nothing was changed; --yes does it"
+        else "nothing was changed; add --yes to proceed"
     )
     for note in report.setting_notes:
         click.echo(note, err=True)
@@ -220,8 +220,8 @@ def cluster_restore(
     if yes:
         click.echo(
             f"{request.data_dir} is the directory of one node: start it without --nodes. Its new secret is in "
-            f"{request.data_dir}/{SECRET_FILE}, and counts unless --secret-file or sprawl.cluster.secret.file names "
-            "another file. Machines that join need the secret that counts",
+            f"{request.data_dir}/{SECRET_FILE}, and is used unless --secret-file or sprawl.cluster.secret.file names "
+            "another file. Brokers that join need the same secret",
             err=True,
         )
     later = f"Records committed after {report.known_until}" if report.known_until else "Records"

@@ -41,4 +41,6 @@ def feature_alter(
     wanted = levels_in(levels or ())
     rows = run(where, lambda session: set_levels(session, wanted, execute=yes))
     show_rows(rows, output)
-    click.echo("changed" if yes and rows else "nothing was changed" + ("; --yes does it" if rows else ""), err=True)
+    click.echo(
+        "changed" if yes and rows else "nothing was changed" + ("; add --yes to proceed" if rows else ""), err=True
+    )

@@ -146,7 +146,7 @@ class Commands:
         names = ", ".join(groups)
         what = f"where {names} had read to in {', '.join(topics)}" if topics else f"{names}, and how far they had read"
         if not yes:
-            click.echo(f"would delete {what}; --yes does it", err=True)
+            click.echo(f"would delete {what}; add --yes to proceed", err=True)
             return
 
         if topics:
@@ -214,7 +214,7 @@ class Commands:
             return await control.move(seeking, execute=yes, live=live)
 
         show_rows(run(where, work, once=yes and (undo or live)), output)  # a second run would move the group again
-        unchanged = "nothing was changed; --yes does it" + (f", and {LIVE_EFFECT}" if live else "")
+        unchanged = "nothing was changed; --yes applies the plan" + (f", and {LIVE_EFFECT}" if live else "")
         click.echo(f"{group} has new offsets" if yes else unchanged, err=True)
 
     def pause(
@@ -322,7 +322,7 @@ def group_rebalance(
     body = RebalanceOptions(UNSET if member is None else member, plan=not yes)
     members = ask(where, "POST", f"/v1/groups/{quote(group, safe='')}/rebalances", body, answer=list[RebalanceMember])
     show_rows(members, output)
-    click.echo(f"{group} is rebalancing" if yes else "nothing was changed; --yes does it", err=True)
+    click.echo(f"{group} is rebalancing" if yes else "nothing was changed; add --yes to proceed", err=True)
 
 
 @GROUPS.app.command("cure")
@@ -359,7 +359,7 @@ def group_cure(
     if plan.partitions or not for_people(output):
         show(plan, output, plan.partitions, facts={})
     if not yes:
-        click.echo(f"nothing was changed; {visible(plan.obstacle or '--yes does it')}", err=True)
+        click.echo(f"nothing was changed; {visible(plan.obstacle or 'add --yes to proceed')}", err=True)
     elif kind is CureKind.KEEP:
         click.echo(f"{topic} keeps the unread records of {group}", err=True)
     else:
@@ -422,7 +422,7 @@ def group_skip(
         doubt = f"offset {rows[0].offset} follows the last commit, but a later record may be the one that fails"
         click.echo(f"warning: {doubt}; --offset names that record", err=True)
     done = f"{group} goes on behind these records; `group seek --undo` moves it back"
-    step = f"--yes does it, and {LIVE_EFFECT}" if live else f"{STOP_FIRST}. Then --yes does it"
+    step = f"--yes applies the plan, and {LIVE_EFFECT}" if live else f"{STOP_FIRST}. Then add --yes to proceed"
     click.echo(done if yes else f"nothing was changed; {step}", err=True)
     if yes:
         _check_moving(where, group, {(row.topic, row.partition): row.offset + 1 for row in rows}, wait)

@@ -120,4 +120,4 @@ def topic_import(
         click.echo(f"offsets of groups: {', '.join(groups)}", err=True)
     if found.passed_over:
         click.echo(f"skipped: {', '.join(found.passed_over)}", err=True)
-    click.echo("imported" if yes else "nothing was changed; --yes does it", err=True)
+    click.echo("imported" if yes else "nothing was changed; add --yes to proceed", err=True)

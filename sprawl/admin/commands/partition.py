@@ -127,7 +127,7 @@ def partition_move(
 
     show_rows(run(where, work), output)
     moving = f"{topic}-{partition} is moving to {','.join(map(str, brokers))}"
-    click.echo(moving if yes else "nothing was changed; --yes does it", err=True)
+    click.echo(moving if yes else "nothing was changed; add --yes to proceed", err=True)
 
 
 @app.command("moves")

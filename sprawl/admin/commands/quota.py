@@ -112,7 +112,7 @@ def quota_delete(
     if not whom:
         fail("Select a user, client or address: --user, --client, --ip.", USAGE)
     show_rows(run(where, lambda session: delete_quota(session, whom, execute=yes)), output)
-    click.echo("deleted" if yes else "nothing was deleted; --yes does it", err=True)
+    click.echo("deleted" if yes else "nothing was deleted; add --yes to proceed", err=True)
 
 
 def _whom(user: str | None, client: str | None, ip: str | None) -> dict[str, str]:

@@ -93,12 +93,13 @@ def tier_reset(
     """
     change = _change_bucket(where, "reset", second_region=second_region, execute=yes)
     show(change, output, change.partitions, facts={})
+    verb = "are" if yes else "would be"
     if second_region:
-        effect = "all segments are copied again from the first region"
+        effect = f"all segments {verb} copied again from the first region"
     else:
         lost = sum(row.lost_offsets or 0 for row in change.partitions)
         size = sum(row.upload_bytes or 0 for row in change.partitions)
-        effect = f"{lost:,} offsets are lost, and {size:,} bytes are uploaded again"
+        effect = f"{lost:,} offsets {verb} lost, and {size:,} bytes {verb} uploaded again"
     outcome = f"started over with {change.url}" if yes else f"nothing was changed; --yes starts over with {change.url}"
     click.echo(f"{outcome}: {effect}", err=True)
 

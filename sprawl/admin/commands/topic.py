@@ -157,7 +157,7 @@ def topic_delete(
     if not yes:
         plan: Callable[[Session, list[str]], Awaitable[Sequence[NamedTopic]]] = plan_purge if purge else plan_delete
         show_rows(run(where, lambda session: plan(session, names)), output)
-        click.echo("\n".join([*notes, "nothing was deleted; --yes does it"]), err=True)
+        click.echo("\n".join([*notes, "nothing was deleted; add --yes to proceed"]), err=True)
         return
     if purge:
         planned = run(where, lambda session: plan_purge(session, names))
@@ -192,7 +192,7 @@ def topic_undelete(
     show_one(topic, output, columns=lambda _: cells)
     for warning in topic.warnings:
         click.echo(f"warning: {warning}", err=True)
-    click.echo(f"{topic.name} is back" if yes else "nothing was changed; --yes does it", err=True)
+    click.echo(f"{topic.name} is back" if yes else "nothing was changed; add --yes to proceed", err=True)
 
 
 @app.command("alter")
@@ -250,7 +250,7 @@ def topic_grow(
     elif yes:
         click.echo("machines without a replica get one; `sprawl-admin partition moves` shows the progress", err=True)
     else:
-        click.echo("nothing was changed; --yes does it", err=True)
+        click.echo("nothing was changed; add --yes to proceed", err=True)
 
 
 @app.command("trim")
@@ -276,7 +276,7 @@ def topic_trim(
     )
     rows = run(where, lambda session: trim(session, name, partition, before, execute=yes))
     show_rows(rows, output)
-    click.echo("trimmed" if yes else "nothing was changed; --yes does it", err=True)
+    click.echo("trimmed" if yes else "nothing was changed; add --yes to proceed", err=True)
     if left := [str(row.id) for row in rows if row.begins_at is None]:
         fail(f"partitions without a leader keep their records: {', '.join(left)}; `cluster doctor` says why", PARTIAL)
 
@@ -356,7 +356,7 @@ def topic_redrive(
     rows, done = run(where, work, once=True)  # again would write some of them twice
     show_rows(rows, output)
     if not yes:
-        click.echo("nothing was written; --yes does it", err=True)
+        click.echo("nothing was written; add --yes to proceed", err=True)
         return
     click.echo(f"{done} of {len(rows)} were written", err=True)
     if done < len(rows):

@@ -131,7 +131,7 @@ def user_delete(
     Example: `sprawl-admin user delete alice --yes`
     """
     if not yes:
-        click.echo(f"would delete {', '.join(names)}; --yes does it", err=True)
+        click.echo(f"would delete {', '.join(names)}; add --yes to proceed", err=True)
         return
     run(where, lambda session: delete_users(session, names))
     click.echo(f"deleted {', '.join(names)}")

@@ -31,6 +31,7 @@ class StoredValues(Struct):
 class KeyInFiles(Struct):
     values: list[StoredValues]
     unsearched: Annotated[list[str], "Places that may have further values, each with the reason."]
+    removed_versions: Annotated[int, "Old versions of segments that the search has permanently deleted."] = 0
 
 
 class StoredKeyQuery(Struct):

@@ -50,7 +50,7 @@ def topic_due(
     late = f"; up to {age_text(due.late_seconds)} late" if (due.late_seconds or 0) >= 1 else ""
     click.echo(f"records that {state} {due.target}: {due.records}{late}", err=True)
     if now and not yes:
-        click.echo("nothing was delivered; --yes does it", err=True)
+        click.echo("nothing was delivered; add --yes to proceed", err=True)
     if problems := [f"partition {row.partition}: {row.problem}" for row in due.problems]:
         rest = ["the other partitions deliver their records: repeat the command for these"] if now and yes else []
         fail("\n".join(problems + rest), PARTIAL)

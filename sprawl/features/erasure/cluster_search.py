@@ -77,7 +77,7 @@ class ClusterKeySearch:
         if self._layout(topic) != before and not self._query.only_table:
             result.unsearched.append("nodes or leaders have changed during the search: repeat it")
         result.values.sort(key=lambda values: (values.place, values.partition, values.node or 0, values.key))
-        return KeyInFiles(result.values, list(dict.fromkeys(result.unsearched)))
+        return KeyInFiles(result.values, list(dict.fromkeys(result.unsearched)), result.removed_versions)
 
     def _layout(self, topic: TopicImage) -> tuple[set[int], list[int]]:
         image = self._image()
@@ -97,6 +97,7 @@ class ClusterKeySearch:
         else:
             self._result.values += answer.values
             self._result.unsearched += answer.unsearched
+            self._result.removed_versions += answer.removed_versions
 
     async def _answer(self, node: int, order: KeySearchOrder) -> KeyInFiles:
         """A search may take an hour, so the metadata tells a dead node. Raises `ApiError`, `ClientError`."""

@@ -80,7 +80,7 @@ def topic_erase(
     if not erasure.copies:
         fail(f"{topic} has no record with the key {visible(key)}.{'' if is_base64 else encoding_hint(key)}", NOT_FOUND)
     done = "the tombstones are written; --check tells when compaction has removed the values"
-    click.echo(done if yes else "nothing was changed; --yes does it", err=True)
+    click.echo(done if yes else "nothing was changed; add --yes to proceed", err=True)
 
 
 async def _search_files(session: Session, timeout: float, query: StoredKeyQuery) -> KeyInFiles | None:

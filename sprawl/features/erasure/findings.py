@@ -56,10 +56,13 @@ class KeyFindings:
         self._values: dict[tuple[StoragePlace, int, _KeyForm], StoredValues] = {}
         self._gaps: list[str] = []
         self._skipped_masked_keys = False
+        self.removed_versions = 0
 
     def result(self) -> KeyInFiles:
         masked = [_MASKED_KEYS] if self._skipped_masked_keys else []
-        return KeyInFiles(list(self._values.values()), [*self._gaps, *masked, *self._key.doubts()])
+        return KeyInFiles(
+            list(self._values.values()), [*self._gaps, *masked, *self._key.doubts()], self.removed_versions
+        )
 
     def record_gap(self, reason: str) -> None:
         if len(self._gaps) < _MAX_GAPS:

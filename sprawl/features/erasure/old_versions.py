@@ -75,6 +75,8 @@ async def search_versions(
             if (version.key, version.id) in removed:
                 cause = "it is soft-deleted now" if version.is_soft_deleted else "the store has not deleted it"
                 findings.record_gap(f"version {version.id} of {version.key} in {store.url} still has a value: {cause}")
+                removed.discard((version.key, version.id))
+        findings.removed_versions += len(removed)
 
 
 async def erase_segment_versions(

@@ -77,6 +77,8 @@ async def erase_key(
         query = StoredKeyQuery(topic, key, forms, min(seconds, LONGEST_SEARCH_SECONDS), only_table=not is_check)
         in_files = await _search_files(search_files, query)
         (gaps if is_check or not stored else notes).extend(in_files.unsearched)
+    if in_files.removed_versions:
+        notes.append(f"old versions of segments with the key were permanently deleted: {in_files.removed_versions}")
     if is_check and config.sprawl_deliver_to:
         gaps.append("the index of a delay topic cannot be searched")
     if not stored and not in_files.values and survey.key.fits_no_key:
@@ -99,12 +101,14 @@ async def _search_files(search: FileSearch, query: StoredKeyQuery) -> KeyInFiles
     """Splits the key's encodings into as many searches as the broker's limit requires."""
     values: dict[tuple[object, ...], StoredValues] = {}
     unsearched: list[str] = []
+    removed_versions = 0
     batch_size = MAX_SEARCHED_KEYS - 1
     for start in range(0, max(len(query.forms), 1), batch_size):
         result = await _search_batch(search, with_fields(query, forms=query.forms[start : start + batch_size]))
         values |= {(row.place, row.partition, row.node, row.key, row.schema_header): row for row in result.values}
         unsearched += result.unsearched
-    return KeyInFiles(list(values.values()), list(dict.fromkeys(unsearched)))
+        removed_versions += result.removed_versions
+    return KeyInFiles(list(values.values()), list(dict.fromkeys(unsearched)), removed_versions)
 
 
 async def _search_batch(search: FileSearch, query: StoredKeyQuery) -> KeyInFiles:

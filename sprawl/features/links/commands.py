@@ -105,7 +105,7 @@ def link_create(
     plan = ask(where, "POST", "/v1/links", body, _WAIT_LIMIT_SECONDS, answer=LinkPlan)
     show_rows(plan.topics, output)
     click.echo(plan.summary, err=True)
-    click.echo(plan.problem or "nothing is followed yet; --yes does it", err=True)
+    click.echo(plan.problem or "nothing is followed yet; add --yes to proceed", err=True)
 
 
 def _source(typed: str) -> dict[str, str]:
@@ -352,7 +352,7 @@ def _change(
     for warning in {row.elsewhere for row in rows} - {UNSET}:
         click.echo(f"warning: {visible(warning)}", err=True)
     if body.plan:
-        click.echo("nothing was changed; --yes does it", err=True)
+        click.echo("nothing was changed; add --yes to proceed", err=True)
     elif any(row.problem for row in rows):
         fail("See the problems of these topics.", PARTIAL)
     else:

@@ -112,12 +112,8 @@ def bucket_missing(watch: WatchedNode) -> Conditions:
     it. [Correct the URL or the mount](bucket.md#a-broker-without-its-bucket), and uploads resume within 30 seconds.
     If a restore has taken the bucket by mistake, [reclaim it](bucket.md#reclaim-the-bucket)."""
     if (tier := watch.services.tiers.service) is not None and (missing := tier.backup.no_bucket) is not None:
-        condition = ActiveCondition(THIS_NODE, 1, missing.cause, missing.step)
-        if missing.taken_by_restore:
-            condition = ActiveCondition(
-                THIS_NODE, 1, missing.cause, missing.step, headline="No backup: a restore has taken the bucket"
-            )
-        yield condition
+        headline = "No backup: a restore has taken the bucket" if missing.taken_by_restore else ""
+        yield ActiveCondition(THIS_NODE, 1, missing.cause, missing.step, headline=headline)
 
 
 @AlertKind("SprawlDefaultsUnconfirmed", Level.WARNING, headline="Retention and compaction are suspended")

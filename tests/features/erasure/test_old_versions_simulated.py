@@ -47,6 +47,8 @@ async def versions_are_removed(world):
     assert result.unsearched == []
     assert holders(world, ERASED) == [], "all-clear despite a stored value"
     assert any("version" in name for name in holders(world, STAYS)), "versions without the value remain"
+    assert result.removed_versions >= 2
+    assert (await check(world)).removed_versions == 0
 
 
 async def only_copy_is_kept(world):
