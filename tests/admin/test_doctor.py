@@ -517,7 +517,7 @@ def test_the_backup_is_unknown_without_http(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("brokers", [2, 3, 4])
-@pytest.mark.parametrize("least", [1, 2, 3])
+@pytest.mark.parametrize("minimum", [1, 2, 3])
 def test_advised_replicas_leave_one_to_spare(brokers: int, minimum: int) -> None:
     active = tuple(range(1, brokers + 1))
     facts = replace(
