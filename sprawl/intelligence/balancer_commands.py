@@ -20,7 +20,7 @@ app = CommandSet()
 
 @app.command("status")
 def balancer_status(where: NodeTarget, output: OutputOption = None) -> None:
-    """Show the balancer's mode, the load of the nodes, and the plan that waits for approval.
+    """Show the balancer's mode, the brokers' load, and any plan that is waiting for approval.
 
     Example: `sprawl-admin balancer status`
     """
@@ -111,7 +111,7 @@ def balancer_pause(where: NodeTarget) -> None:
 
 @app.command("resume")
 def balancer_resume(where: NodeTarget) -> None:
-    """End a pause of the balancer.
+    """Resume a paused balancer.
 
     Example: `sprawl-admin balancer resume`
     """

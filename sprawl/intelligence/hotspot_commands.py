@@ -23,7 +23,7 @@ app = CommandSet()
 
 @app.command("hotspots")
 def hotspots(where: NodeTarget, output: OutputOption = None) -> None:
-    """Show the partitions that are hot or will be within half an hour, their keys and clients, and what helps.
+    """Show current hotspots and those predicted within 30 minutes, with their keys, clients and a fix.
 
     Example: `sprawl-admin hotspots`
     """

@@ -26,10 +26,9 @@ def partition_load(
     ] = 20,
     output: OutputOption = None,
 ) -> None:
-    """Show load, consumer lag and forecast of the busiest partitions.
+    """Show the load, consumer lag and forecast of the busiest partitions.
 
-    `soon` is the expected load within half an hour, which is exceeded one time in ten. `lag` is the largest lag of a
-    consumer group, in records.
+    `soon` is the p90 forecast for the next 30 minutes. `lag` is the largest lag of any consumer group, in records.
 
     Example: `sprawl-admin partition load --limit 5`
     """

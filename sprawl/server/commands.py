@@ -139,7 +139,7 @@ def start(
         bool, Option("--summary", help="Print the addresses and the data directory first. The default on a terminal.")
     ] = False,
 ) -> None:
-    """Start one or several nodes, and serve until SIGTERM or Ctrl-C.
+    """Start one or more brokers, and serve until SIGTERM or Ctrl-C.
 
     Example: `sprawl start --data-dir /var/lib/sprawl --listeners PLAINTEXT://127.0.0.1:9092 --http 127.0.0.1:9644`
 
@@ -254,9 +254,9 @@ def format_(
     config: ConfigFile = None,
     set_: SetOption = None,
 ) -> None:
-    """Prepare a data directory: cluster id, node id, directory id, and the cluster's secret.
+    """Initialize a data directory with its IDs and the cluster secret.
 
-    `sprawl start` does this itself for a new directory. Repeating it changes nothing.
+    `sprawl start` does this automatically for a new directory. Running it again changes nothing.
 
     Example: `sprawl format --data-dir /var/lib/sprawl --node-id 1`
 
@@ -294,9 +294,9 @@ def accept_loss(
     config: ConfigFile = None,
     set_: SetOption = None,
 ) -> None:
-    """Give up the damaged records of partitions without another replica, so that they take records again.
+    """Discard the damaged records of unreplicated partitions, so that they accept writes again.
 
-    Stop the node first. All intact records stay, at their offsets.
+    Stop the broker first. All intact records keep their offsets.
 
     Example: `sprawl accept-loss --data-dir /var/lib/sprawl --yes`
     """
@@ -335,9 +335,9 @@ def recover_quorum(
     config: ConfigFile = None,
     set_: SetOption = None,
 ) -> None:
-    """Make the nodes of this machine the cluster, after a majority of the voters is lost for good.
+    """Form a cluster from this host's brokers, after permanently losing a majority of the voters.
 
-    Stop the nodes first. All other nodes are given up, and can return only with empty directories.
+    Stop the brokers first. All other brokers are excluded, and can rejoin only with empty data directories.
 
     Example: `sprawl recover-quorum --data-dir /var/lib/sprawl --yes`
     """
@@ -360,7 +360,7 @@ def status(
     address: NodeHttp = HTTP_ADDRESS,
     timeout: Annotated[float, Option(help="Seconds to wait for an answer.", metavar="SECONDS")] = STATUS_TIMEOUT,
 ) -> None:
-    """Check whether a node is ready. Exit code 0: ready; 7: not ready; 5: no answer.
+    """Check whether a broker is ready. Exits with code 0 if it is, 7 if it is not, and 5 if it does not respond.
 
     Example: `sprawl status --http 127.0.0.1:9644`
     """
@@ -377,10 +377,10 @@ def prepare_stop(
     ] = False,
     data_dir: DataDir = None,
 ) -> None:
-    """Wait until this machine or pod may stop. Exit code 0: it may; 7: not yet, or unknown; 5: no answer.
+    """Wait until this host or pod can stop safely. Exits with code 0 if it can, 7 if not yet, and 5 without a response.
 
-    The controller grants the stop to one machine at a time: stop it within a minute.
-    Needs no login. Harm that waiting cannot prevent, as to a topic with one replica, is only named.
+    The controller allows one host at a time to stop, so stop it within a minute. No authentication is needed. Problems
+    that waiting cannot prevent, such as a topic with one replica going offline, are only reported.
 
     Example: `sprawl prepare-stop --wait 600`
 
@@ -409,7 +409,7 @@ def config_list(
     everything: Annotated[bool, Option("--all", help="Include Kafka's keys without effect.")] = False,
     output: Annotated[OutputFormat, Option("--output", "-o")] = OutputFormat.TABLE,
 ) -> None:
-    """List the settings of a broker: key, type, default, meaning.
+    """List a broker's settings with their type, default and meaning.
 
     Example: `sprawl config list retention`
     """
@@ -436,7 +436,7 @@ def config_show(
     set_: SetOption = None,
     output: Annotated[OutputFormat, Option("--output", "-o")] = OutputFormat.TABLE,
 ) -> None:
-    """Show the effective settings of a start with the same file, variables and options, with the source of each.
+    """Show the effective settings for the same file, variables and options, with the source of each.
 
     Example: `sprawl config show --config server.properties`
     """
@@ -465,7 +465,7 @@ def config_check(
         Option("--insecure", help="Check as for `start --insecure`: open to other machines."),
     ] = False,
 ) -> None:
-    """Check a settings file: lists all errors and the keys without effect. Exit code 0: usable; 1: not.
+    """Check a settings file, and list all errors and ineffective keys. Exits with code 1 if it is unusable.
 
     Example: `sprawl config check /etc/kafka/server.properties`
     """
@@ -497,7 +497,7 @@ app = TopLevelGroup(
     "sprawl",
     commands,
     version=_VERSION,
-    help="A Kafka-compatible broker. `sprawl start` is all it takes; point any Kafka client at 127.0.0.1:9092. "
+    help="A Kafka-compatible broker. Run `sprawl start`, and point any Kafka client at 127.0.0.1:9092. "
     "`sprawl-admin` manages topics, groups and the running cluster.",
 )
 app.add_command(

@@ -129,7 +129,7 @@ def acl_grant(
     prefixed: Prefixed = False,
     output: OutputOption = None,
 ) -> None:
-    """Let a user read topics as a group, or write topics. This creates the ACLs that such clients need.
+    """Allow a user to consume topics in a group, or to produce to topics, by creating the ACLs that clients need.
 
     Example: `sprawl-admin acl grant User:billing --read orders --group billing`
     """
@@ -206,7 +206,7 @@ def acl_explain(
     ] = None,
     output: OutputOption = None,
 ) -> None:
-    """Show if a user is allowed to do something, and which ACL decides. Exit code 4: an operation is not allowed.
+    """Show whether a user may perform an operation, and which ACL decides. Exits with code 4 if one is denied.
 
     Example: `sprawl-admin acl explain User:alice read --topic orders --group billing`
     """

@@ -88,7 +88,7 @@ def alert_silence(
     subject: Annotated[str, Option("--subject", help="Only alerts about this subject, as `list` shows it.")] = "",
     minutes: Annotated[int, Option("--minutes", help="Duration. 0 ends the silence.", min=0)] = 60,
 ) -> None:
-    """Do not send an alert to the webhook for some time. It stays in the list.
+    """Stop sending an alert to the webhook for a while. It stays in the list.
 
     Example: `sprawl-admin alert silence SprawlLagGrowing --subject billing/orders --minutes 120`
     """

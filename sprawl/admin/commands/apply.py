@@ -37,9 +37,9 @@ def apply(
     yes: Yes = False,
     output: OutputOption = None,
 ) -> None:
-    """Make topics, groups' settings, ACLs and quotas what files say. Without `--yes`, only show the plan.
+    """Apply topics, group settings, ACLs and quotas from files. Without `--yes`, only show the plan.
 
-    The files may also have Strimzi's KafkaTopic and KafkaUser.
+    The files may also contain Strimzi's KafkaTopic and KafkaUser resources.
 
     Example: `sprawl-admin apply topics.yaml --yes`
     """
@@ -74,7 +74,7 @@ def apply(
 
 @app.command("export")
 def export(where: Target) -> None:
-    """Print the topics, groups' settings, ACLs and quotas of a cluster as a file for `apply`.
+    """Print a cluster's topics, group settings, ACLs and quotas as a file for `apply`.
 
     Example: `sprawl-admin export > topics.yaml`
     """

@@ -42,7 +42,7 @@ MachineName = Annotated[str, Option("--machine", help="All brokers of this machi
 
 @app.command("list")
 def broker_list(where: Target, output: OutputOption = None, watch: Watch = None) -> None:
-    """List brokers by machine, with address, state, led and stored partitions, version, and whether they are drained.
+    """List brokers by host, with their address, state, leaders, replicas, version and drain status.
 
     Example: `sprawl-admin broker list`
     """
@@ -58,7 +58,7 @@ def broker_list(where: Target, output: OutputOption = None, watch: Watch = None)
 
 @app.command("gossip")
 def broker_gossip(where: NodeTarget, output: OutputOption = None) -> None:
-    """List the latest findings of gossip: brokers that joined, were suspected, died or left.
+    """List recent gossip events: brokers that joined, were suspected, died or left.
 
     Example: `sprawl-admin broker gossip`
     """
@@ -76,7 +76,7 @@ def broker_load(
     output: OutputOption = None,
     watch: Watch = None,
 ) -> None:
-    """Show each broker's load (the column `full`), batches a second and latencies, over the last ten seconds.
+    """Show each broker's load (the `full` column), batches/s and latencies over the last ten seconds.
 
     Example: `sprawl-admin broker load --clients`
     """
@@ -171,7 +171,7 @@ def broker_drain(
 
 @app.command("resume")
 def broker_resume(where: Target, broker: IdOrNone = None, machine: MachineName = "") -> None:
-    """Give a broker or a machine its share of partitions again after a drain.
+    """Cancel a drain, and give a broker or host its share of partitions again.
 
     Example: `sprawl-admin broker resume 3`
     """
@@ -186,7 +186,7 @@ def broker_resume(where: Target, broker: IdOrNone = None, machine: MachineName =
 def broker_unregister(
     where: Target, broker: IdOrNone = None, machine: MachineName = "", yes: Yes = False, output: OutputOption = None
 ) -> None:
-    """Remove a broker or a machine that has stopped for good. Without `--yes`, only show its partitions.
+    """Remove a broker or host that has stopped permanently. Without `--yes`, only show its partitions.
 
     Example: `sprawl-admin broker unregister 3 --yes`
     """

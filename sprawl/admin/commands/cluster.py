@@ -48,7 +48,7 @@ _WITH_FIGURES: Final = {DoctorCheck.MACHINES: "Fault tolerance", DoctorCheck.LOA
 
 @app.command("describe")
 def cluster_describe(where: Target, output: OutputOption = None) -> None:
-    """Show the cluster's id, its controller and its brokers.
+    """Show the cluster's ID, controller and brokers.
 
     Example: `sprawl-admin cluster describe -o json`
     """

@@ -312,10 +312,10 @@ def group_rebalance(
     yes: Yes = False,
     output: OutputOption = None,
 ) -> None:
-    """Let the running members of a group get their partitions anew. Without `--yes` it only shows the members.
+    """Trigger a rebalance of a running group. Without `--yes`, only show the members.
 
-    Most assignors leave partitions where they are. A removed member loses its partitions, and the records that it has
-    not committed are read again.
+    Most assignors are sticky, so partitions may not move. A removed member loses its partitions, and its uncommitted
+    records are consumed again.
 
     Example: `sprawl-admin group rebalance billing --yes`
     """
@@ -343,10 +343,10 @@ def group_cure(
     yes: Yes = False,
     output: OutputOption = None,
 ) -> None:
-    """Carry out a cure that a verdict offers. Without `--yes` it only shows the plan.
+    """Apply a fix that a lag diagnosis offers. Without `--yes`, only show the plan.
 
-    `keep` lets the topic keep the group's unread records. `resume` goes on behind deleted records. `rewind` goes back
-    to skipped records. `rejoin` makes the owner of a partition join anew, and waits a minute for the group to move.
+    `keep` makes the topic retain the group's unread records. `resume` continues after deleted records. `rewind` returns
+    to skipped records. `rejoin` makes a partition's owner rejoin, and waits a minute for the group to make progress.
 
     Example: `sprawl-admin group cure billing resume --topic orders --yes`
     """
@@ -438,8 +438,7 @@ def share_deliveries(
     limit: Annotated[int, Option(help="With --waiting: the oldest records of each partition.", min=1, max=1000)] = 100,
     output: OutputOption = None,
 ) -> None:
-    """List the records that consumers have at the moment, by partition, with the oldest delivery and the delivery
-    counts.
+    """List the records that consumers currently hold, by partition, with the oldest delivery and delivery counts.
 
     Example: `sprawl-admin share deliveries invoices --waiting`
     """

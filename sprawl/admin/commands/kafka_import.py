@@ -79,10 +79,9 @@ def topic_import(
     output: OutputOption = None,
     timeout: Timeout = 30.0,
 ) -> None:
-    """Import topics from the directories of a stopped Apache Kafka broker. Records keep their offsets,
-    and consumer groups their places.
+    """Import topics from the log directories of a stopped Apache Kafka broker, with their offsets and consumer groups.
 
-    The command reads and checks all records first. To continue an interrupted import, run the same command again.
+    The command verifies all records first. To resume an interrupted import, run it again.
 
     Example: `sprawl-admin topic import --kafka-log-dir /var/lib/kafka/orders-0 --set retention.ms=-1 --yes`
     """

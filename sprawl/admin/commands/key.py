@@ -43,9 +43,9 @@ def topic_get(
     bootstrap: Bootstrap = LOCAL,
     timeout: Timeout = 10.0,
 ) -> None:
-    """Print the newest record of a key. If keys have a schema, KEY may be JSON.
+    """Print the latest record of a key. If keys have a schema, KEY may be JSON.
 
-    Exit code 3: the key has no record, or was deleted. Exit code 8: some records could not be searched.
+    Exits with code 3 if the key has no record or was deleted, and with 8 if some records could not be searched.
 
     Example: `sprawl-admin topic get customers c77 --history`
     """

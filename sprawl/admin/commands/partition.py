@@ -80,7 +80,7 @@ def partition_describe(where: Target, topic: Topic, partition: Partition, output
 
 @app.command("segments")
 def partition_segments(where: NodeTarget, topic: Topic, partition: Partition, output: OutputOption = None) -> None:
-    """List the segments of a partition with size, age and place: on disk, in the cloud tier, or both.
+    """List a partition's segments with their size, age and location: on disk, in the cloud tier, or both.
 
     Example: `sprawl-admin partition segments orders 0`
     """

@@ -27,7 +27,7 @@ def quorum_describe(where: Target, output: OutputOption = None) -> None:
 
 @app.command("add-voter")
 def quorum_add_voter(where: Target, node: Node) -> None:
-    """Make a node a voter. The cluster aims at 1, 3 or 5 voters, so it may remove another one.
+    """Make a broker a voter. The cluster keeps 1, 3 or 5 voters, so it may remove another one.
 
     Example: `sprawl-admin quorum add-voter 4`
     """
@@ -37,7 +37,7 @@ def quorum_add_voter(where: Target, node: Node) -> None:
 
 @app.command("remove-voter")
 def quorum_remove_voter(where: Target, node: Node) -> None:
-    """Remove a voter. Another node replaces it, if there is one.
+    """Remove a voter. Another broker replaces it, if there is one.
 
     Example: `sprawl-admin quorum remove-voter 2`
     """

@@ -136,7 +136,7 @@ def topic_produce(
     output: OutputOption = None,
     timeout: Timeout = 10.0,
 ) -> None:
-    """Write records: each is acknowledged by all replicas in sync. Prints where they went.
+    """Produce records, with acks=all. Prints where they went.
 
     Example: `echo hello | sprawl-admin topic produce orders --key 17 --header source=shell`
     """
@@ -327,7 +327,7 @@ def topic_consume(
     bootstrap: Bootstrap = LOCAL,
     timeout: Timeout = 10.0,
 ) -> None:
-    """Print records, up to the end there is now. No group is involved; nothing is committed.
+    """Print records, up to the current end of the log. No group is involved; nothing is committed.
 
     Example: `sprawl-admin topic consume orders --from 2026-01-31T12:00:00 --format json --count 10`
     """

@@ -59,7 +59,7 @@ def schema_list(
     http: Http = "",
     timeout: Timeout = 10.0,
 ) -> None:
-    """List subjects with their newest versions.
+    """List subjects with their latest versions.
 
     Example: `sprawl-admin schema list`
     """
@@ -103,7 +103,7 @@ def schema_register(
     http: Http = "",
     timeout: Timeout = 10.0,
 ) -> None:
-    """Register a file as the next version of a subject. A schema that is there already keeps its version.
+    """Register a file as a subject's next version. A schema that is already registered keeps its version.
 
     Example: `sprawl-admin schema register orders-value order.avsc`
     """
@@ -128,7 +128,7 @@ def schema_check(
     http: Http = "",
     timeout: Timeout = 10.0,
 ) -> None:
-    """Check whether a file may become the next version of a subject. Exit code 7 if not. Registers nothing.
+    """Check a file's compatibility with a subject, without registering it. Exits with code 7 if it is incompatible.
 
     Example: `sprawl-admin schema check orders-value order.avsc`
     """
@@ -148,7 +148,7 @@ def schema_compare(
     http: Http = "",
     timeout: Timeout = 10.0,
 ) -> None:
-    """Show the differences between two versions, and whether the second may follow the first. Exit code 7 if not.
+    """Show the differences between two versions. Exits with code 7 if the second is incompatible with the first.
 
     Example: `sprawl-admin schema compare orders-value 1 3`
     """

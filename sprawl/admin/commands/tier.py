@@ -230,7 +230,7 @@ def tier_verify(
 
 @app.command("trash")
 def tier_trash(where: Target, from_: _From = "", output: OutputOption = None) -> None:
-    """List deleted records that the bucket still has, with the reason, and the time at which they go for good.
+    """List the deleted records that the bucket still has, with the reason and the time at which they expire.
 
     Example: `sprawl-admin tier trash --from s3://bucket/prefix`
     """
@@ -254,9 +254,9 @@ def tier_undelete(
     yes: Yes = False,
     output: OutputOption = None,
 ) -> None:
-    """Bring a topic's records back from the bucket's trash, with their offsets, as a new topic without retention.
+    """Restore a topic's records from the bucket's trash, with their offsets, as a new topic with unlimited retention.
 
-    The records pass through the temporary directory (TMPDIR). The bucket may be that of a lost cluster.
+    The records pass through the temporary directory (TMPDIR). The bucket may belong to a lost cluster.
 
     Example: `sprawl-admin tier undelete orders --from s3://bucket/prefix --yes`
     """
@@ -313,9 +313,9 @@ def tier_undelete(
 
 @app.command("release")
 def tier_release(where: Target, from_: _From = "", yes: Yes = False, output: OutputOption = None) -> None:
-    """List the objects that are kept since a recovery or a restore, and let the cluster delete them.
+    """List the objects retained since a recovery or restore, and allow the cluster to delete them.
 
-    They may have records that the cluster has lost. Each region's bucket is released by itself.
+    They may contain records that the cluster has lost. Release each region's bucket separately.
 
     Example: `sprawl-admin tier release --from s3://bucket/prefix --yes`
     """

@@ -181,7 +181,7 @@ def topic_undelete(
     yes: Yes = False,
     output: OutputOption = None,
 ) -> None:
-    """Bring back a deleted topic with its records, settings and the offsets of groups. Without `--yes`, only check.
+    """Restore a deleted topic with its records, settings and committed offsets. Without `--yes`, only check.
 
     Example: `sprawl-admin topic undelete orders --as orders-old --yes`
     """
@@ -238,7 +238,7 @@ def topic_grow(
     yes: Yes = False,
     output: OutputOption = None,
 ) -> None:
-    """Give topics a replica on each machine, up to 3, now and as machines join. Without `--yes`, only show them.
+    """Replicate topics to every host, up to 3, now and as hosts join. Without `--yes`, only show them.
 
     Example: `sprawl-admin topic grow --yes`
     """

@@ -41,7 +41,7 @@ def txn_list(
     output: OutputOption = None,
     watch: Watch = None,
 ) -> None:
-    """List transactional ids and the state of their last transaction.
+    """List transactional IDs and the state of their latest transaction.
 
     Example: `sprawl-admin txn list --state Ongoing`
     """
@@ -96,7 +96,7 @@ def txn_hanging(
     output: OutputOption = None,
     watch: Watch = None,
 ) -> None:
-    """List open transactions that their coordinator does not know. They block read_committed consumers.
+    """List hanging transactions, which their coordinator does not track. They block read_committed consumers.
 
     Example: `sprawl-admin txn hanging`
     """

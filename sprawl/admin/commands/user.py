@@ -39,7 +39,7 @@ Iterations = Annotated[
 
 @app.command("list")
 def user_list(where: Target, output: OutputOption = None, watch: Watch = None) -> None:
-    """List users and their login mechanisms.
+    """List users and their SASL mechanisms.
 
     Example: `sprawl-admin user list`
     """
@@ -70,8 +70,7 @@ def user_create(
     transaction: InTransaction = None,
     output: OutputOption = None,
 ) -> None:
-    """Create a user, who may also read and write topics. The command asks for the password, or reads the first line of
-    standard input.
+    """Create a user, optionally with access to topics. The password comes from a prompt, or from standard input.
 
     Example: `sprawl-admin user create billing --read orders --group billing < password.txt`
     """

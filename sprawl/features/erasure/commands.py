@@ -45,9 +45,9 @@ def topic_erase(
     output: OutputOption = None,
     timeout: Timeout = 10.0,
 ) -> None:
-    """Write a tombstone to each partition of a compacted topic that has a key. Without `--yes`, only show the plan.
+    """Erase a key from a compacted topic, by writing tombstones. Without `--yes`, only show the plan.
 
-    Exit code 3: the topic has no such key. Exit code 8: some records or copies could not be searched.
+    Exits with code 3 if the topic has no such key, and with 8 if some records or copies could not be searched.
 
     Example: `sprawl-admin topic erase customers --key c77 --yes`
     """

@@ -89,9 +89,9 @@ def link_create(
     yes: Yes = False,
     output: OutputOption = None,
 ) -> None:
-    """Follow topics of another cluster at the same offsets. Without `--yes`, only show them.
+    """Mirror topics of another cluster at the same offsets. Without `--yes`, only show them.
 
-    Clients can read the copies at once, and cannot write to them. The other cluster is not changed.
+    Clients can consume the mirrors immediately, but cannot produce to them. The source cluster is not changed.
 
     Example: `sprawl-admin link create old --from kafka-1:9092 --topics 'orders.*'`
     """
@@ -206,10 +206,10 @@ def link_verify(
     ] = None,
     output: OutputOption = None,
 ) -> None:
-    """Read both clusters, and list each difference and all that is not copied: topics, records, groups, settings.
+    """Compare topics, records, groups and settings in both clusters, and list everything that differs or is not copied.
 
-    The exit code is 7 if something differs, or could not be compared. With `--quick`, exit code 0 says nothing about
-    older records. An interrupted run goes on where it stopped.
+    Exits with code 7 if anything differs or could not be compared. With `--quick`, exit code 0 does not cover older
+    records. An interrupted run resumes where it stopped.
 
     Example: `sprawl-admin link verify old`
     """
@@ -318,7 +318,7 @@ def link_alter(
 
 @app.command("pause")
 def link_pause(where: NodeTarget, name: Name) -> None:
-    """Copy nothing until `resume`. Clients can still read the copies.
+    """Stop copying until `resume`. Clients can still consume the mirrors.
 
     Example: `sprawl-admin link pause old`
     """
@@ -328,7 +328,7 @@ def link_pause(where: NodeTarget, name: Name) -> None:
 
 @app.command("resume")
 def link_resume(where: NodeTarget, name: Name) -> None:
-    """End a pause of a link.
+    """Resume a paused link.
 
     Example: `sprawl-admin link resume old`
     """
@@ -368,8 +368,7 @@ def link_refresh(
     yes: Yes = False,
     output: OutputOption = None,
 ) -> None:
-    """Delete the copies of topics, and copy them anew. For topics that are stale or no longer follow. Without `--yes`,
-    only show them.
+    """Delete stale or stopped mirrors, and copy them again. Without `--yes`, only show them.
 
     Example: `sprawl-admin link refresh old --topics orders --yes`
     """
@@ -398,8 +397,9 @@ def link_promote(
     yes: Yes = False,
     output: OutputOption = None,
 ) -> None:
-    """Make copies ordinary topics, which no longer follow the source. Producers that write here (`link alter --set
-    writes=forward`) need not stop. Without `--yes`, only check the topics.
+    """Turn mirrors into ordinary topics that no longer follow the source. Without `--yes`, only check the topics.
+
+    Producers that write through this cluster (`link alter --set writes=forward`) do not have to stop.
 
     Example: `sprawl-admin link promote old --topics orders --yes`
     """
@@ -415,8 +415,9 @@ def link_failover(
     yes: Yes = False,
     output: OutputOption = None,
 ) -> None:
-    """Make copies ordinary topics although the source is lost, and abort its open transactions. There is no way back.
-    Without `--yes`, only show the records that would be lost.
+    """Turn mirrors into ordinary topics after losing the source, and abort its open transactions.
+
+    This cannot be undone. Without `--yes`, only show the records that would be lost.
 
     Example: `sprawl-admin link failover old --all --yes`
     """
@@ -433,8 +434,9 @@ def link_return(
     yes: Yes = False,
     output: OutputOption = None,
 ) -> None:
-    """Undo a promotion: the other cluster assigns the offsets again. It has all records, because the link has
-    writes=forward. Producers may go on here. Without `--yes`, only check the topics.
+    """Undo a promotion, so that the source assigns offsets again. Without `--yes`, only check the topics.
+
+    The link needs writes=forward, so that the source has all records. Producers can keep writing to this cluster.
 
     Example: `sprawl-admin link return old --topics orders --yes`
     """
@@ -445,7 +447,7 @@ def link_return(
 def link_delete(
     where: NodeTarget, name: Name, force: Force = False, yes: Yes = False, output: OutputOption = None
 ) -> None:
-    """Stop following a cluster. The topics stay here as read-only copies. Without `--yes`, only show them.
+    """Stop mirroring a cluster. Its topics remain as read-only copies. Without `--yes`, only show them.
 
     Example: `sprawl-admin link delete old --yes`
     """
