@@ -199,7 +199,7 @@ def test_a_fetch_that_does_not_wait_has_all_that_was_acknowledged() -> None:
     tell(story)
 
 
-@pytest.mark.parametrize("limit", [{"max_bytes": 1}, {"most": 1}])
+@pytest.mark.parametrize("limit", [{"max_bytes": 1}, {"maximum": 1}])
 def test_the_answers_of_all_leaders_together_keep_the_limits_and_take_turns(limit: dict[str, int]) -> None:
     """A consumer with a quota would never get an answer that is larger."""
 

@@ -8,7 +8,7 @@ from sprawl.node.node import _BOOT_ID, power_failed
 from tools.simulated_runtime import Simulation
 
 
-@pytest.mark.parametrize(("noted", "failed"), [("now", False), ("before", True), (None, True)])
+@pytest.mark.parametrize(("recorded", "failed"), [("now", False), ("before", True), (None, True)])
 def test_a_machine_that_was_down_is_known_by_its_boot_id(recorded: str | None, failed: bool) -> None:
     with Simulation(1) as world:
         runtime = world.node("a").runtime

@@ -62,7 +62,7 @@ from sprawl.broker.tiers.upload.backups import Backups, BucketContents, Catalogu
 from sprawl.broker.tiers.upload.compacted_replicas import CompactedReplicas
 from sprawl.broker.tiers.upload.compacting import TierCompaction
 from sprawl.broker.tiers.upload.paging import pages_are_on, turn_pages_on
-from sprawl.broker.tiers.upload.segment_repair import DamagedSegments, RecordEvent, TierSegmentRepair
+from sprawl.broker.tiers.upload.segment_repair import DamagedSegments, TierSegmentRepair, WriteEvent
 from sprawl.broker.tiers.upload.uploads import Uploads
 from sprawl.cluster.calls.node_calls import NodeCalls
 from sprawl.cluster.controller.lifecycle import BrokerLifecycle
@@ -114,7 +114,7 @@ class TierService:
         present: Callable[[], BrokerConfig],
         records: Callable[[], KeyedLog],
         group_records: GroupRecords,
-        record_event: RecordEvent,
+        record_event: WriteEvent,
         holds_lease: Callable[[], bool],
         unwritten: Callable[[Log], int | None],
         calls: NodeCalls,

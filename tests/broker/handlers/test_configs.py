@@ -471,7 +471,7 @@ def test_resources_with_settings_are_listed() -> None:
     serve(run)
 
 
-@pytest.mark.parametrize(("setting", "looks"), [("min.insync.replicas", 60), ("log.retention.ms", 0)])
+@pytest.mark.parametrize(("setting", "polls"), [("min.insync.replicas", 60), ("log.retention.ms", 0)])
 def test_a_brokers_setting_is_changed_as_fast_with_many_topics(
     monkeypatch: pytest.MonkeyPatch, setting: str, polls: int
 ) -> None:

@@ -40,7 +40,7 @@ MUTANTS: Final = (
     ),
     Mutant(
         "last-fetched-epoch-not-sent",
-        f"{_FETCHER}._look_at_changes",
+        f"{_FETCHER}._check_changes",
         "mirror.last_fetched_epoch, -1",
         "-1, -1",
         story="link",
@@ -154,7 +154,7 @@ MUTANTS: Final = (
     ),
     Mutant(
         "gap-without-an-event",
-        f"{_FETCHER}._note_gap",
+        f"{_FETCHER}._record_gap",
         "if not 0 < begin < offset:",
         "if True:",
         story="link",

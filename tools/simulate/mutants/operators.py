@@ -89,7 +89,7 @@ _OF_REPAIRS: Final = (
     ),
     Mutant(
         "two-recoveries-both-serve",
-        f"{_GUARD}._refuse_rival",
+        f"{_GUARD}._reject_rival",
         "own.rank < other.rank",
         "False",
         world={**_STALE_WITHOUT_BUCKET, "steps": [repairs.recover_two], "nodes": 4, "twists": {"kept node": False}},

@@ -76,7 +76,7 @@ MUTANTS: Final = (
     ),
     Mutant(
         "ack-when-deposed",
-        f"{_WAITING}.refuse",
+        f"{_WAITING}.reject",
         "commit.settle(reason,",
         "commit.settle(None,",
         kinds=(FaultKind.REJECT,),
@@ -237,7 +237,7 @@ MUTANTS: Final = (
     ),
     Mutant(
         "follower-reports-what-is-not-durable",
-        f"{_FETCHER}._look_at_changes",
+        f"{_FETCHER}._check_changes",
         "if log_.durable_offset < end:",
         "if False:",
         kinds=(FaultKind.BLACKOUT, FaultKind.SLOW_DISK),

@@ -53,7 +53,7 @@ _EMPTY_READS: Final = 20
 """The tier may answer so often in a row that the records are being fetched."""
 
 
-class RecordEvent(Protocol):
+class WriteEvent(Protocol):
     """As `EventLog.note`."""
 
     def __call__(self, kind: str, subject: str, reason: str, **more: object) -> None: ...
@@ -67,7 +67,7 @@ class TierSegmentRepair:
         bucket: TierBucket,
         fetching: TierFetching,
         elsewhere: ReplicaReader,
-        record_event: RecordEvent,
+        record_event: WriteEvent,
     ) -> None:
         self.damages = damages
         self._uploads = uploads

@@ -66,7 +66,7 @@ BUGS = {
         "partitions and",
         "partitions or not case.members or",
     ),
-    "indexer": Mutant("resets of members ignored", f"{HEALTH}.losses:LossCase._note_skips", "is_member or ", ""),
+    "indexer": Mutant("resets of members ignored", f"{HEALTH}.losses:LossCase._observe_skips", "is_member or ", ""),
     "billing": Mutant(
         "only long stays are restarts", f"{HEALTH}.member_stays:MemberStays.restarts", "<= _SHORT", ">= _SHORT"
     ),
