@@ -27,6 +27,7 @@ from sprawl.admin.tui.app import AdminApp
 from sprawl.admin.tui.dialogs import PlanDialog
 from sprawl.admin.tui.names import NAMES, view_of
 from sprawl.admin.tui.palette import theme_name
+from sprawl.server.demo.nodes import HTTP_ABOVE
 from tools.console.browser import Browser, browser
 
 SIZES: Final = ((80, 24), (120, 36), (200, 50))
@@ -66,6 +67,17 @@ def main() -> None:
     with browser() as page:
         for name, pictures in sheets.items():
             save(page, pictures, options.into / f"{name}.png", 2940 if options.review else 1488)
+        if not options.review:
+            _console_picture(page, options.bootstrap_server, options.into / "demo.png")
+
+
+def _console_picture(page: Browser, bootstrap: str, path: Path) -> None:
+    host, _, port = bootstrap.rpartition(":")
+    page.resize(1280, 900)
+    page.open(f"http://{host}:{int(port) + HTTP_ABOVE}/console/")
+    page.find(".heat i")
+    page.find(".chart canvas")
+    page.picture(path)
 
 
 async def review(app: AdminApp, lines: Sequence[str], warm_up: float) -> Mapping[str, list[str]]:
@@ -123,7 +135,7 @@ def save(page: Browser, pictures: Sequence[str], path: Path, width: int) -> None
 
 
 def _without_title_bar(svg: re.Match[str]) -> str:
-    width, height = float(svg[1]) - 18, float(svg[2]) - 50
+    width, height = float(svg[1]) - 20, float(svg[2]) - 52
     return f'<svg width="{width:.0f}" height="{height:.0f}" viewBox="9 42 {width} {height}"'
 
 

@@ -36,7 +36,7 @@ def test_wording_of_a_hotspot_with_its_chart_and_record(monkeypatch: pytest.Monk
     assert "forecast: as yesterday at this time, by LightGBM (trained on this cluster)" in lines
     assert "producers: shop-7 (User:shop at 10.0.4.7) 96%" in lines
     assert "expected |▂▃▆▇▇▆" in lines
-    assert lines[-1].startswith("record: 7 foreseen, 5 missed, 4 false, 1 open since 2026-06-19")
+    assert lines[-1].startswith("record: 7 predicted, 5 missed, 4 false alarms, 1 open since 2026-06-19")
     assert ANSWER.summary.startswith("clicks.placed-3 gets hot in about 10 min (85% sure): from 2.0 MB/s to 9.1 MB/s")
 
 

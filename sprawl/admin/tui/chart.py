@@ -17,6 +17,8 @@ from sprawl.admin.tui.view import Plot
 
 MIN_CHART_HEIGHT: Final = 5
 _LABEL_WIDTH: Final = 9
+_MIN_SCALE: Final = 10
+"""Keeps a lag of one record from filling the chart."""
 _ROUND_NUMBERS: Final = (1, 1.2, 1.6, 2, 3, 4, 5, 6, 8, 10)
 
 
@@ -81,7 +83,7 @@ def chart_lines(plot: Plot, width: int, height: int) -> list[list[Styled]]:
             Styled("┤" if label else "│", Tone.TRACK),
         ]
         if not top and row == rows // 2:
-            line.append(Styled(("All zero" if past else "Collecting data…").center(columns), Tone.FAINT))
+            line.append(Styled(("No activity" if past else "Collecting data…").center(columns), Tone.FAINT))
         else:
             line.append(Styled(blocks(measured, row), plot.tone))
             line += [Styled("┊", Tone.FAINT), Styled(blocks(predicted, row), Tone.ACCENT)] if ahead else []
@@ -107,5 +109,6 @@ def _axis(start: str, title: str, end: str, width: int) -> list[Styled]:
 def _round_up(peak: float) -> float:
     if peak <= 0:
         return 0
+    peak = max(peak, _MIN_SCALE)
     magnitude: float = 10.0 ** math.floor(math.log10(peak))
     return next((number * magnitude for number in _ROUND_NUMBERS if number * magnitude >= peak), peak)

@@ -39,7 +39,7 @@ def dashboard(panes: Mapping[int, PaneNeeds], window: Size) -> Placement:
         right = {index: needs for index, needs in panes.items() if index >= _LEFT_COLUMN}
         others = {index: needs for index, needs in left.items() if index}
         spare = height - max(sum(needs.height for needs in column.values()) for column in (others, right))
-        if spare < _MIN_BANNER or any(needs.stretches for needs in right.values()):
+        if spare < _MIN_BANNER or not panes[0].stretches or any(needs.stretches for needs in right.values()):
             return _columns(left, right, window.region)
         banner, below = window.region.split_horizontal(spare)  # the right column would be mostly blank
         return {0: banner} | _columns(others, right, below)
@@ -84,10 +84,10 @@ def _stacked(panes: Mapping[int, PaneNeeds], area: Region) -> Placement:
 
 
 def _shared_heights(panes: Sequence[PaneNeeds], total: int) -> list[int]:
-    """Gives each line to the shortest pane that needs more. Leftover lines go to panes that stretch."""
+    """Gives each line to the shortest pane that needs more. Leftover lines go to panes that stretch, or else to all."""
     heights = [0] * len(panes)
     expanded = [index for index, needs in enumerate(panes) if needs.height > 1]
-    stretching = [index for index in expanded if panes[index].stretches] or expanded[-1:]
+    stretching = [index for index in expanded if panes[index].stretches] or expanded
     for _ in range(total):
         if takers := [index for index, needs in enumerate(panes) if heights[index] < needs.height] or stretching:
             heights[min(takers, key=heights.__getitem__)] += 1

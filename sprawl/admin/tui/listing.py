@@ -61,6 +61,7 @@ class Listing:
         self.sorted_by: int | None = None
         self.descending = False
         self._follows = follows
+        self._has_moved = False
         self._rows: tuple[Row, ...] = ()
         self._needed = [len(column.title) for column in self.columns]
 
@@ -106,6 +107,7 @@ class Listing:
     def go(self, index: int) -> bool:
         """Moves the cursor. Returns False if it stays."""
         before, self.cursor = self.cursor, max(0, min(index, len(self.shown) - 1))
+        self._has_moved = True
         return self.cursor != before
 
     def widths(self, room: int) -> list[int]:
@@ -137,6 +139,8 @@ class Listing:
         self.shown = rows
         if at_end:
             self.cursor = max(0, len(rows) - 1)
+        elif self.cursor == 0 and not self._has_moved:
+            return  # the worst row comes first, and must not push an untouched cursor down
         elif before is not None and not (self.cursor < len(rows) and rows[self.cursor].key == before.key):
             self.go(next((index for index, row in enumerate(rows) if row.key == before.key), self.cursor))
 

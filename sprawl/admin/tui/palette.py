@@ -54,7 +54,7 @@ class Palette:
             self._styles[tone] = Style(color=(color if theme.dark else color.blend(foreground, 0.3)).rich_color)
         self._styles[Tone.MUTED] = self.shade(Tone.PRIMARY, 0.6)
         self._styles[Tone.FAINT] = Style(color=self._background.blend(foreground, 0.65).rich_color)
-        self._styles[Tone.TRACK] = Style(color=self._background.blend(foreground, 0.25).rich_color)
+        self._styles[Tone.TRACK] = Style(color=self._background.blend(foreground, 0.33).rich_color)
         self.cursor = Style(bgcolor=self._background.blend(self._colors[Tone.PRIMARY], 0.22).rich_color, bold=True)
         self.inactive_cursor = Style(bgcolor=self._background.blend(foreground, 0.08).rich_color)
 

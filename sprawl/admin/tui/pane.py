@@ -76,15 +76,16 @@ class LiveView:
             return marked(Level.UNKNOWN, f"stale: {seconds_text(monotonic() - self.content.created)} old")
         return self.content.summary
 
-    @property
-    def needs(self) -> PaneNeeds:
+    def needs(self, width: int) -> PaneNeeds:
         content = self.content or ViewContent()
         table = len(self.listing) + self.listing.header_height if content.rows else int(not content.plots)
-        height = _BORDER + len(content.notes) + 2 * bool(self.problem) + table
+        room = max(width - max((len(note.name) for note in content.notes), default=0) - 7, 10)
+        notes = sum(math.ceil(len(note.text) / room) for note in content.notes)  # an estimate of their wrapped lines
+        height = _BORDER + notes + 2 * bool(self.problem) + table
         if content.plots and not content.rows:
             height += MIN_CHART_HEIGHT * len(content.plots)
         urgency = self.view.urgency + _URGENCY.get(content.summary.tone, 0) - 10 * (not content.rows)
-        return PaneNeeds(max(height, 5), bool(content.plots), urgency)
+        return PaneNeeds(max(height, 5), any(any(plot.values) for plot in content.plots), urgency)
 
 
 class Pane(Vertical):
@@ -124,7 +125,7 @@ class Pane(Vertical):
         notes = min(len(self.notes.lines), room - reserved)
         room -= notes
         charts = room - rows if content.plots else 0
-        if content.plots and rows and charts < MIN_CHART_HEIGHT:
+        if content.plots and rows and charts < MIN_CHART_HEIGHT - 1:
             charts = room // 3 if room >= 3 * MIN_CHART_HEIGHT and not is_compact else 0
         charts = charts if charts >= 3 else 0
         table = room - charts if rows else 0

@@ -30,7 +30,7 @@ from sprawl.admin.tui.cells import Styled, Tone, marked, seconds_text
 from sprawl.admin.tui.command_line import CommandLine
 from sprawl.admin.tui.dialogs import KeysDialog, Question
 from sprawl.admin.tui.health import ClusterHealth, fetch_health
-from sprawl.admin.tui.layout import Placement, dashboard, list_page
+from sprawl.admin.tui.layout import TWO_COLUMNS, Placement, dashboard, list_page
 from sprawl.admin.tui.listing import Row
 from sprawl.admin.tui.names import NAMES, TABS, tab_views, view_of
 from sprawl.admin.tui.palette import Palette, fitted, width_of
@@ -309,7 +309,11 @@ class FrameScreen(Screen[None]):
         page.panes.append(previous)
 
     def _place(self, page: OpenPage, window: Size) -> Placement:
-        needs = {index: live.needs for index, live in enumerate(page.panes) if not (index and live.is_unsupported)}
+        is_split = page.main.view.is_dashboard and window.width >= TWO_COLUMNS
+        width = window.width // 2 if is_split else window.width
+        needs = {
+            index: live.needs(width) for index, live in enumerate(page.panes) if not (index and live.is_unsupported)
+        }
         if not page.main.view.is_dashboard:
             detail = len(page.panes) - 1 if page.has_detail and len(page.panes) - 1 in needs else None
             return list_page(needs, window, detail, beside=page.main.view.detail_beside)

@@ -25,7 +25,7 @@ from sprawl.admin.operations.errors import DENIED, USAGE, ClusterRefusedError
 from sprawl.admin.operations.groups.group_lags import GroupLagSummary, lags_of, read_by_groups
 from sprawl.admin.operations.groups.groups import marker_ends
 from sprawl.admin.operations.layout import Placed, layout, leaders
-from sprawl.admin.operations.listings import registered_brokers
+from sprawl.admin.operations.listings import list_groups, registered_brokers
 from sprawl.admin.operations.offsets import EARLIEST, LATEST, Partition, by_topic, known_offsets
 from sprawl.admin.operations.topics.tiered import topic_activity
 from sprawl.admin.session import Session
@@ -147,6 +147,7 @@ class Survey:
         self.ends = CachedQuery(self._fetch_ends, 1, pace)
         self.begins = CachedQuery(self._fetch_begins, 10, lambda: 3 * pace())
         self.groups = CachedQuery(read_by_groups, 1, pace)
+        self.group_names = CachedQuery(list_groups, 10, pace)
         self.facts = CachedQuery(self._fetch_facts, 10, lambda: 3 * pace())
         """Input of the doctor."""
         self.routes = CachedQuery(self._fetch_routes, 10, lambda: 3600)

@@ -130,12 +130,26 @@ async def test_twenty_alerts_take_one_line_each_and_leave_the_rest_visible(monke
 
 async def test_panes_that_need_the_http_api_give_up_their_space() -> None:
     async with Cluster(1, in_memory=True) as cluster, screens(cluster.bootstrap_servers, (120, 36)) as hands:
-        await hands.shows("no alerts API", "Busiest partitions", "Consumer lag", "1 of 1 online")
+        await hands.shows("no alerts API", "Create a topic", "Busiest partitions", "Consumer lag", "1 of 1 online")
         await hands.until(lambda: "Storage tiers" not in hands.text, "the storage pane is hidden")
         await hands.pilot.pause()
         assert_intact(hands)
         await hands.press("6")
         assert hands.screen.view.name == "tiers"
+
+
+@pytest.mark.long
+async def test_user_who_may_not_read_alerts_never_sees_healthy() -> None:
+    settings = {
+        "authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
+        "super.users": "User:root",
+    }
+    async with (
+        Cluster(1, settings, in_memory=True, console=True) as cluster,
+        screens(cluster.bootstrap_servers) as hands,
+    ):
+        await hands.shows("? Unknown", "alerts unavailable", "Storage tiers ─ ? permission denied", "1 of 1 online")
+        assert_intact(hands)
 
 
 async def test_no_color_uses_no_colors_and_still_marks_the_cursor(

@@ -37,6 +37,13 @@ def test_the_cursor_stays_on_its_row_while_others_come_and_go() -> None:
     assert listing.current is None
 
 
+def test_untouched_cursor_stays_at_the_top_when_worse_rows_arrive() -> None:
+    listing = Listing(COLUMNS)
+    listing.update((row("event"),))
+    listing.update((row("alert"), row("event")))
+    assert listing.current == row("alert")
+
+
 def test_cursor_on_last_row_follows_new_rows() -> None:
     listing = Listing(COLUMNS, follows=True)
     listing.update((row("1"), row("2")))

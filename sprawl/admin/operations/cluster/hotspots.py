@@ -16,7 +16,7 @@ _ENDINGS: Final = {"passed": "its time has passed", "withdrawn": "a newer foreca
 
 def record_text(record: HotspotRecord) -> str:
     since = time_text(record.since)[:16].replace("T", " ")
-    counts = f"{record.foreseen} foreseen, {record.missed} missed, {record.false} false, {record.open} open"
+    counts = f"{record.foreseen} predicted, {record.missed} missed, {record.false} false alarms, {record.open} open"
     return f"{counts} since {since} UTC"
 
 
@@ -65,7 +65,7 @@ def cause_notes(hotspot: Hotspot) -> list[tuple[str, str]]:
 def closing_notes(answer: ClusterHotspots) -> list[tuple[str, str]]:
     ended = (f"{row.topic}-{row.partition} at {clock_text(row.due)}: {_ENDINGS[row.why]}" for row in answer.ended)
     notes = {
-        "not listed": f"at least {answer.unlisted} less harmful hotspots" if answer.unlisted else "",
+        "not listed": f"at least {answer.unlisted} less severe hotspots" if answer.unlisted else "",
         "ended warnings": "; ".join(ended),
         "record": "" if answer.record is None else record_text(answer.record),
         "note": answer.note,

@@ -139,7 +139,12 @@ class DoctorView(View):
 
 
 def _finding_row(finding: Finding, indent: str = "") -> Row:
-    cells = marked(finding.level, finding.level), indent + finding.check, finding.title_line
+    repeats_check = finding.level in (Level.OK, Level.UNKNOWN)  # such a headline only says "Check passed: disk"
+    cells = (
+        marked(finding.level, finding.level),
+        indent + finding.check,
+        finding.evidence if repeats_check else finding.title_line,
+    )
     return Row(f"{finding.check} {finding.kind} {finding.subject}", cells, source=finding)
 
 

@@ -144,25 +144,28 @@ class ForecastView(View):
     command = f"partition load --limit {_FORECAST_LIMIT}"
     interval = 10.0
     empty = "No forecast yet. Brokers report their load once a minute."
-    columns = header("PARTITION", "(CPU>)", "(LAG>)", "NOW>", "+5 MIN>", "+15 MIN>", "+30 MIN>", "P90 PEAK>", "TREND~")
+    columns = header(
+        "PARTITION", "(CPU>)", "(LAG>)", "NOW>", "+5 MIN>", "+15 MIN>", "+30 MIN>", "(P90 PEAK>)", "(TREND~)"
+    )
 
     async def fetch(self, access: ClusterAccess) -> ViewContent:
         forecast = await access.get(f"{FORECAST}?limit={_FORECAST_LIMIT}", answer=ClusterForecast)
         errors = ", ".join(f"{name} {part:.0%}" for name, part in forecast.errors.items())
+        peak = max((rate for row in forecast.partitions for rate in (row.now, *row.median)), default=0)
         notes = (
             Note("Model", forecast.foreseen_by or "none yet"),
             Note("Recent error", errors or "not measured yet"),
         )
-        return ViewContent(tuple(_forecast_row(row, forecast.minutes) for row in forecast.partitions), notes)
+        return ViewContent(tuple(_forecast_row(row, forecast.minutes, peak) for row in forecast.partitions), notes)
 
     def open(self, row: Row) -> View:
         return PartitionsView(row.key.rpartition("-")[0])
 
 
-def _forecast_row(load: ForeseenPartition, minutes: list[int]) -> Row:
+def _forecast_row(load: ForeseenPartition, minutes: list[int], peak: float) -> Row:
     name = f"{load.topic}-{load.partition}"
     expected = dict(zip(minutes, load.median, strict=True))
     ahead = [expected.get(when) for when in _MINUTES]
     cpu = None if load.cpu is None else f"{load.cpu:.1%}"
     rates = map(byte_rate_cell, (load.now, *ahead, max(load.upper, default=None)))
-    return Row(name, (name, cpu, load.lag, *rates, TrendLine([load.now, *load.median])))
+    return Row(name, (name, cpu, load.lag, *rates, TrendLine([load.now, *load.median], scale=peak)))

@@ -138,9 +138,8 @@ def verdict_cell(verdict: Verdict | None) -> Cell:
 
 
 def _shown_level(verdict: Verdict) -> Level:
-    """A group that lags within its limit raises no alert, but is not shown in green either."""
-    is_fine = verdict.kind in (VerdictKind.WELL, VerdictKind.IDLE)
-    return Level.ADVICE if verdict.level is Level.OK and not is_fine else verdict.level
+    """A group that is idle, or lags within its limit, raises no alert, but is not shown in green either."""
+    return Level.ADVICE if verdict.level is Level.OK and verdict.kind is not VerdictKind.WELL else verdict.level
 
 
 async def lag_plots(access: ClusterAccess, group: str) -> tuple[Plot, ...]:

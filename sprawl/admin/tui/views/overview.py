@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections import deque
-from collections.abc import Sequence
+from collections.abc import Container, Sequence
 from datetime import datetime
 from typing import Final
 
@@ -26,6 +26,12 @@ from sprawl.base.contract.diagnosis import Level, brokers_named, counted
 from sprawl.base.contract.events import ListedEvent
 from sprawl.base.contract.gossip import GossipFinding
 
+_GETTING_STARTED: Final = (
+    Note("Create a topic", "Press 2 for Topics, and then N."),
+    Note("Produce a record", "Select the topic and press P, or connect any Kafka client."),
+    Note("Follow its records", "Select the topic and press m."),
+    Note("List all keys", "Press ?."),
+)
 _LAG_SAMPLES: Final = 120
 _ALERT_EVENTS: Final = ("alert", "alert-over")
 
@@ -52,6 +58,8 @@ class OverviewView(View):
         placed, _, traffic = await asyncio.gather(
             access.layout(), access.ends(), access.survey.traffic.peek(access.session)
         )
+        if all(partition.internal for partition in placed):
+            return ViewContent(notes=_GETTING_STARTED, summary=Styled("no topics yet", Tone.FAINT))
         if traffic is not None and (plots := traffic_plots(traffic)):
             legend = [Styled(f"without {brokers_named(traffic.missing)}", Tone.WARNING)] if traffic.missing else []
             if (records := traffic.points[-1].records_in) is not None:
@@ -91,8 +99,11 @@ class LagPanel(View):
         for group, records, seconds, is_partial in lags:
             lag: Cell = Styled(f"≥ {records:,}", order=records) if is_partial else records
             rows.append(Row(group, (group, lag, seconds_cell(seconds), verdict_cell(worst.get(group)))))
+        unmeasured = [] if measured is None else await _unmeasured(access, {lag.group for lag in measured})
+        rows += [Row(name, (name, None, None, Styled("not measured yet", Tone.FAINT))) for name in unmeasured]
         if not lags:
-            return ViewContent(summary=Styled("no groups", Tone.FAINT))
+            text = f"? lag of {counted(len(unmeasured), 'group')} unknown" if unmeasured else "no groups"
+            return ViewContent(tuple(rows), summary=Styled(text, Tone.FAINT))
         group, records, _, _ = lags[0]
         lagging = sum(verdict.level is Level.WARNING for verdict in worst.values())
         if lagging:
@@ -102,6 +113,8 @@ class LagPanel(View):
             summary = Styled(
                 f"{counted(len(lags), 'group')}, {f'{group} lags by {records:,}' if records else 'no lag'}"
             )
+        if unmeasured:
+            summary = Styled(f"{summary.text}, {len(unmeasured):,} unknown", summary.tone)
         self._totals.append(sum(lag[1] for lag in lags))
         own_history = (Plot("total lag in records", tuple(self._totals), self.interval, tone=Tone.ACCENT),)
         plots = own_history if measured is None else await lag_plots(access, group)
@@ -109,6 +122,12 @@ class LagPanel(View):
 
     def open(self, row: Row) -> View:
         return GroupOffsetsView(row.key)
+
+
+async def _unmeasured(access: ClusterAccess, measured: Container[str]) -> list[str]:
+    """Returns groups that are new, or whose coordinator has just changed, so that they do not count as without lag."""
+    groups = await access.survey.group_names.peek(access.session)
+    return [group.name for group in groups or () if group.name not in measured and group.protocol_type != "connect"]
 
 
 class AlertsPanel(View):

@@ -20,13 +20,11 @@ from sprawl.admin.tui.cells import (
     text_of,
 )
 from sprawl.admin.tui.listing import Row, header
-from sprawl.admin.tui.survey import TRAFFIC
 from sprawl.admin.tui.view import Change, ClusterAccess, Jump, Note, Plan, View, ViewContent, selected
 from sprawl.admin.tui.views.messages import MessagesView
-from sprawl.admin.tui.views.traffic import rate_plots, traffic_plots, traffic_summary
+from sprawl.admin.tui.views.traffic import rate_plots, topic_traffic, traffic_plots, traffic_summary
 from sprawl.base.contract.diagnosis import Level, counted
 from sprawl.base.contract.gossip import PartitionRanking
-from sprawl.base.contract.loads import ClusterTraffic
 from sprawl.base.contract.partitions import StoredReplica
 from sprawl.base.contract.topics import LocatedSegment, Tier
 
@@ -85,7 +83,7 @@ class PartitionsView(View):
             )
         if self._topic is None:
             return ViewContent(tuple(rows))
-        traffic = await access.get_optional(f"{TRAFFIC}&topic={quote(self._topic)}", answer=ClusterTraffic)
+        traffic = await topic_traffic(access, self._topic)
         if traffic is not None and (plots := traffic_plots(traffic)):
             return ViewContent(tuple(rows), plots=plots, summary=traffic_summary(traffic))
         return ViewContent(tuple(rows), plots=rate_plots(rates.of_topic(self._topic), rates.step))

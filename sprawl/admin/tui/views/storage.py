@@ -23,6 +23,7 @@ from sprawl.admin.tui.cells import (
 from sprawl.admin.tui.listing import Row, header
 from sprawl.admin.tui.view import ClusterAccess, Note, View, ViewContent
 from sprawl.admin.tui.views.partitions import PartitionsView, SegmentsView
+from sprawl.admin.tui.views.traffic import topic_traffic, traffic_plots
 from sprawl.base.contract.diagnosis import Level, brokers_named, counted, some_names
 from sprawl.base.contract.loads import ClusterBackup, DiskRow
 from sprawl.base.contract.topics import ActiveTopic
@@ -165,7 +166,7 @@ class TiersView(View):
     name = "tiers"
     interval = 5.0
     has_detail = True
-    empty = f"No topic has {ENABLED}=true."
+    empty = f"No tiered topic is visible. Tiering needs {ENABLED}=true."
     columns = header(
         "TOPIC", "#>", "OLDEST → NEWEST~", "(START>)", "UPLOADED TO>", "ON DISK FROM>", "END>", "(BUCKET ONLY>)"
     )
@@ -188,7 +189,9 @@ class TiersView(View):
                 bar = TierBar(row.only_in_cloud, max(row.end - row.on_disk_from, 0))
             offsets = row.start, row.in_cloud_to, row.on_disk_from, row.end, row.only_in_cloud
             rows.append(Row(row.id, (row.topic, str(row.partition), bar, *offsets), source=(row.topic, row.partition)))
-        return ViewContent(tuple(rows), legend=TIER_KEYS[:2] if rows else ())
+        traffic = None if self._topic is None else await topic_traffic(access, self._topic)
+        plots = () if traffic is None else traffic_plots(traffic)
+        return ViewContent(tuple(rows), plots=plots, legend=TIER_KEYS[:2] if rows else ())
 
     def open(self, row: Row) -> View:
         return SegmentsView(*row.source)

@@ -2,9 +2,16 @@
 
 from __future__ import annotations
 
+from urllib.parse import quote
+
 from sprawl.admin.tui.cells import Samples, Styled, Tone, byte_rate_text, trimmed
-from sprawl.admin.tui.view import Plot
+from sprawl.admin.tui.survey import TRAFFIC
+from sprawl.admin.tui.view import ClusterAccess, Plot
 from sprawl.base.contract.loads import ClusterTraffic
+
+
+async def topic_traffic(access: ClusterAccess, topic: str) -> ClusterTraffic | None:
+    return await access.get_optional(f"{TRAFFIC}&topic={quote(topic)}", answer=ClusterTraffic)
 
 
 def traffic_plots(traffic: ClusterTraffic) -> tuple[Plot, ...]:
