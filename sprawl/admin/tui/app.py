@@ -12,6 +12,7 @@ from textual.app import App
 from textual.binding import Binding, BindingType
 from textual.color import Color
 from textual.filter import LineFilter
+from textual.theme import Theme
 
 from sprawl.admin.client_settings import BadSettings, client_settings, load, profiles_file
 from sprawl.admin.options import target_of
@@ -32,6 +33,8 @@ class _ControlCharacterFilter(LineFilter):
     _DROPPED: Final = dict.fromkeys(CONTROL_ESCAPES)
 
     def apply(self, segments: list[Segment], background: Color) -> list[Segment]:
+        if all(segment.text.isprintable() for segment in segments):
+            return segments
         return [Segment(text.translate(self._DROPPED), style, control) for text, style, control in segments]
 
 
@@ -44,9 +47,10 @@ class AdminApp(App[None], inherit_bindings=False):
     CSS_PATH = "app.tcss"
     BINDINGS: ClassVar[list[BindingType]] = [
         Binding("ctrl+c,ctrl+q", "quit", priority=True),
-        # With priority, a prompt opens before the keys that were typed ahead for it are dispatched.
+        # With priority, a prompt opens and closes before the keys that were typed ahead are dispatched.
         Binding("colon", "prompt('command')", priority=True),
         Binding("slash", "prompt('filter')", priority=True),
+        Binding("enter", "submit_prompt", priority=True),
     ]
 
     def __init__(
@@ -78,14 +82,27 @@ class AdminApp(App[None], inherit_bindings=False):
 
     def on_mount(self) -> None:
         self.theme_changed_signal.subscribe(self, self._palette.load, immediate=True)
-        self.theme_changed_signal.subscribe(self, lambda _: self.frame.redraw())
+        self.theme_changed_signal.subscribe(self, self._repaint)
+
+    def _repaint(self, _: Theme) -> None:
+        self.frame.redraw()
+        for widget in self.frame.query("Pane > *"):
+            widget.refresh()
 
     async def on_unmount(self) -> None:
         await asyncio.gather(self.connection.close(), *self._closing_connections)
 
     def check_action(self, action: str, parameters: tuple[object, ...]) -> bool | None:
         """In a prompt or a dialog, `:` and `/` are ordinary characters."""
-        return action != "prompt" or (self.screen is self.frame and not self.frame.is_prompting)
+        if action not in ("prompt", "submit_prompt"):
+            return True
+        return self.screen is self.frame and self.frame.is_prompting == (action == "submit_prompt")
+
+    async def action_submit_prompt(self) -> None:
+        has_all_keys = asyncio.Event()
+        if self.focused is not None and self.focused.call_later(has_all_keys.set):
+            await has_all_keys.wait()
+        self.frame.submit_prompt()
 
     def action_prompt(self, name: str) -> None:
         if name == "command":

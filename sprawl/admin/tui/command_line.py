@@ -9,7 +9,6 @@ from textual.app import ComposeResult
 from textual.containers import Vertical
 from textual.content import Content
 from textual.events import Key
-from textual.message import Message
 from textual.suggester import Suggester
 from textual.widgets import Input, Static
 
@@ -49,17 +48,13 @@ class _CommandInput(Input):
 
 
 class CommandLine(Vertical):
-    class Entered(Message):
-        def __init__(self, view: View | None) -> None:
-            """`view` is None if the line was empty."""
-            super().__init__()
-            self.view = view
-
     def __init__(self) -> None:
         super().__init__()
         self.border_title, self.border_subtitle = "Go to", "tab complete · enter open · esc cancel"
         self._choices = Static()
         self._input = _CommandInput()
+        self._invalid: str | None = None
+        """The line whose error is shown. Change events that arrive after Enter must not replace the error."""
 
     def compose(self) -> ComposeResult:
         yield from (self._choices, self._input)
@@ -72,18 +67,20 @@ class CommandLine(Vertical):
 
     def on_input_changed(self, event: Input.Changed) -> None:
         event.stop()
-        self._list_choices(event.value)
+        if self._input.value != self._invalid:
+            self._list_choices(self._input.value)
 
-    def on_input_submitted(self, event: Input.Submitted) -> None:
-        event.stop()
-        text = event.value.strip()
+    def entered_view(self) -> View | None:
+        """Returns None for an empty line and for `q`, which quits. Shows and raises `ValueError` for an invalid line."""
+        text = self._input.value.strip()
         if text in _QUIT:
             self.app.exit()
-            return
         try:
-            self.post_message(self.Entered(view_of(text) if text else None))
+            return view_of(text) if text and text not in _QUIT else None
         except ValueError as problem:
+            self._invalid = self._input.value
             self._choices.add_class("problem").update(Content(f"✖ {visible(problem)}"))
+            raise
 
     def _list_choices(self, text: str) -> None:
         """Lists all screens in columns while the line is empty, and then the matches with their descriptions."""

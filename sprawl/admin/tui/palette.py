@@ -68,8 +68,16 @@ class Palette:
         return Style(color=self._background.blend(self._colors[tone], strength).rich_color)
 
     def line(self, spans: Iterable[Styled], width: int, base: Style) -> Strip:
-        segments = [Segment(span.text, base + self[span.tone]) for span in spans]
-        return Strip(segments).adjust_cell_length(width, base).simplify()
+        """Merges spans into as few segments as possible, because Textual's cost of painting is per segment."""
+        texts, tones = [""], [Tone.PLAIN]
+        for text, tone, _ in spans:
+            if tone is tones[-1] or not text.strip():
+                texts[-1] += text
+            else:
+                texts.append(text)
+                tones.append(tone)
+        segments = [Segment(text, base + self[tone]) for text, tone in zip(texts, tones, strict=True)]
+        return Strip(segments).adjust_cell_length(width, base)
 
 
 def width_of(spans: Iterable[Styled]) -> int:

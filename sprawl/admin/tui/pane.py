@@ -97,6 +97,7 @@ class Pane(Vertical):
         self._charts = AreaCharts(palette)
         self._placeholder = Static(classes="placeholder")
         self._palette = palette
+        self._labels: list[Text] = []
         self.display = False
 
     def compose(self) -> ComposeResult:
@@ -145,7 +146,8 @@ class Pane(Vertical):
             Text.assemble(*((visible(span.text), self._palette[span.tone]) for span in spans))
             for spans in (title, footer)
         ]
-        self.border_title, self.border_subtitle = texts
+        if texts != self._labels:  # setting them repaints the whole pane
+            self.border_title, self.border_subtitle = self._labels = texts
 
 
 def _placeholder_text(live: LiveView) -> str:

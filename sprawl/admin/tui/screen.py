@@ -416,13 +416,6 @@ class FrameScreen(Screen[None]):
     def open_command_line(self) -> None:
         self._command_line.open(self.admin.completions())
 
-    def on_command_line_entered(self, event: CommandLine.Entered) -> None:
-        self._close_prompts()
-        if event.view is None:
-            self.redraw()
-        else:
-            self.go_to(event.view)
-
     def open_filter(self) -> None:
         self.page.is_focus_chosen = True
         self._filter.value = self.page.focused.listing.words
@@ -434,9 +427,20 @@ class FrameScreen(Screen[None]):
             self.page.focused.listing.filter(event.value)
             self.redraw()
 
-    def on_input_submitted(self) -> None:
+    def submit_prompt(self) -> None:
+        view = None
+        if self._filter.display:
+            self.page.focused.listing.filter(self._filter.value)
+        else:
+            try:
+                view = self._command_line.entered_view()
+            except ValueError:
+                return  # the prompt stays open, and shows the error
         self._close_prompts()
-        self.redraw()
+        if view is None:
+            self.redraw()
+        else:
+            self.go_to(view)
 
     def _close_prompts(self) -> None:
         self._filter.display = self._command_line.display = False

@@ -5,9 +5,10 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import ClassVar, Final
 
+from rich.style import Style
 from textual.binding import Binding, BindingType
 from textual.events import Click
-from textual.geometry import Size
+from textual.geometry import Region, Size
 from textual.message import Message
 from textual.scroll_view import ScrollView
 from textual.strip import Strip
@@ -47,9 +48,14 @@ class Table(ScrollView, can_focus=True):
         self._palette = palette
         self._widths: list[int] = []
         self._gap = GAP
+        self._state: object = None
+        self._base_style = Style()
 
     def show(self, listing: Listing) -> None:
-        self.listing = listing
+        state = listing.shown, listing.cursor, listing.sorted_by, listing.descending, self.size, self.keeps_cursor
+        if listing is self.listing and state == self._state:
+            return
+        self.listing, self._state = listing, state
         has_scrollbar = len(listing.shown) + listing.header_height > self.size.height
         room = max(self.size.width - _MARGINS - has_scrollbar, 1)
         self._widths = listing.widths(room)
@@ -91,8 +97,12 @@ class Table(ScrollView, can_focus=True):
         self.listing.sort_next(step)
         self._moved()
 
+    def render_lines(self, crop: Region) -> list[Strip]:
+        self._base_style = self.rich_style  # takes longer to compute than a line takes to draw
+        return super().render_lines(crop)
+
     def render_line(self, y: int) -> Strip:
-        listing, style = self.listing, self.rich_style
+        listing, style = self.listing, self._base_style
         index = y - listing.header_height + self.scroll_offset.y
         if y < listing.header_height:
             spans = self._spans([self._title(column) for column in range(len(self._widths))], Tone.PLAIN)
@@ -124,8 +134,7 @@ class Table(ScrollView, can_focus=True):
             self._moved()
 
     def _moved(self) -> None:
-        self._reveal_cursor()
-        self.refresh()
+        self.show(self.listing)
         self.post_message(self.Moved())
 
     def _reveal_cursor(self) -> None:

@@ -9,6 +9,7 @@ from pathlib import Path
 
 import pytest
 from rich.cells import cell_len
+from textual.events import Key
 
 from sprawl.admin.operations.groups.seeking import seek
 from sprawl.admin.operations.records.record_lines import RecordLine
@@ -19,6 +20,7 @@ from sprawl.node.alerts.catalog import CORE_RULES
 from sprawl.testing import Cluster
 from sprawl_protocol.compression import Codec
 from tests.admin.tui.pilot import Hands, screens
+from tools.harness.sprawl_server import SprawlServer
 
 UNTRUSTED = "[b]x[/i][@click=app.quit]漢字🙂\x1b[2J\u202e"
 ESCAPED = r"[b]x[/i][@click=app.quit]漢字🙂\x1b[2J\u202e"
@@ -139,17 +141,19 @@ async def test_panes_that_need_the_http_api_give_up_their_space() -> None:
 
 
 @pytest.mark.long
-async def test_user_who_may_not_read_alerts_never_sees_healthy() -> None:
-    settings = {
-        "authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
-        "super.users": "User:root",
-    }
-    async with (
-        Cluster(1, settings, in_memory=True, console=True) as cluster,
-        screens(cluster.bootstrap_servers) as hands,
-    ):
-        await hands.shows("? Unknown", "alerts unavailable", "Storage tiers ─ ? permission denied", "1 of 1 online")
-        assert_intact(hands)
+async def test_user_who_may_not_read_alerts_never_sees_healthy(tmp_path: Path) -> None:
+    authorizer = "org.apache.kafka.metadata.authorizer.StandardAuthorizer"
+    with SprawlServer(tmp_path, settings={"authorizer.class.name": authorizer, "super.users": "User:root"}) as server:
+        async with screens(server.bootstrap) as hands:
+            await hands.shows("? Unknown", "alerts unavailable", "Storage tiers ─ ? permission denied", "1 of 1 online")
+            assert_intact(hands)
+
+
+async def test_keys_that_arrive_in_one_burst_reach_the_right_prompt(cluster: Cluster) -> None:
+    async with screens(cluster.bootstrap_servers) as hands:
+        for key in ("colon", *"topics", "enter", "slash", *"ord", "enter"):
+            hands.app.post_message(Key(key, key if len(key) == 1 else None))
+        await hands.until(lambda: (hands.screen.view.name, hands.screen.listing.words) == ("topics", "ord"), "filtered")
 
 
 async def test_no_color_uses_no_colors_and_still_marks_the_cursor(

@@ -233,7 +233,7 @@ class GroupOffsetsView(View):
         records = sum(position.lag or 0 for position in progress.positions.values())
         silent = sum(position.lag is None for position in progress.positions.values())
         missing = f", not counting {counted(silent, 'unavailable partition')}" if silent else ""
-        lag = f"{records:,} records{missing}" + (
+        lag = f"{counted(records, 'record')}{missing}" + (
             f", {lasted(max(known) * 1000)}" if known else ", delay unknown" * bool(records)
         )
         members = counted(len(progress.group.members), "member")

@@ -127,7 +127,7 @@ class LagPanel(View):
 async def _unmeasured(access: ClusterAccess, measured: Container[str]) -> list[str]:
     """Returns groups that are new, or whose coordinator has just changed, so that they do not count as without lag."""
     groups = await access.survey.group_names.peek(access.session)
-    return [group.name for group in groups or () if group.name not in measured and group.protocol_type != "connect"]
+    return [group.name for group in groups or () if group.name not in measured and group.protocol != "connect"]
 
 
 class AlertsPanel(View):
@@ -147,11 +147,14 @@ class AlertsPanel(View):
         failure = survey.alerts.failure
         if failure is not None and not health.problems and not events:
             raise failure
-        problems = [(level, Row(text, (marked(level, ""), text, ""))) for level, text in health.problems]
-        problems += [
-            (Level.ADVICE if alert.silenced_until else alert.level, _alert_row(alert))
-            for alert in merge_identical(alerts or ())
+        firing = merge_identical(alerts or ())
+        headlines = {alert.headline for alert in firing if not alert.silenced_until}
+        problems = [
+            (level, Row(text, (marked(level, ""), text, "")))
+            for level, text in health.problems
+            if text not in headlines
         ]
+        problems += [(Level.ADVICE if alert.silenced_until else alert.level, _alert_row(alert)) for alert in firing]
         rows = [row for _, row in sorted(problems, key=lambda problem: problem[0].rank)]
         history = [
             *(event for event in events or () if event.kind not in _ALERT_EVENTS),

@@ -82,7 +82,9 @@ class StoragePanel(StorageView):
         return (
             topic.name,
             _tier_bar(topic),
-            None if topic.records is None else Styled(f"{compact(topic.records)} records", order=topic.records),
+            None
+            if topic.records is None
+            else Styled(f"{compact(topic.records)} record{'s' * (topic.records != 1)}", order=topic.records),
         )
 
     def _notes(self, topics: Sequence[ActiveTopic], backup: ClusterBackup | None) -> tuple[Note, ...]:
