@@ -71,7 +71,7 @@ class CommandLine(Vertical):
             self._list_choices(self._input.value)
 
     def entered_view(self) -> View | None:
-        """Returns None for an empty line and for `q`, which quits. Shows and raises `ValueError` for an invalid line."""
+        """Returns None for an empty line, and for `q`, which quits. Raises `ValueError` after showing it."""
         text = self._input.value.strip()
         if text in _QUIT:
             self.app.exit()

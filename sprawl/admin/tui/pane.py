@@ -108,7 +108,7 @@ class Pane(Vertical):
         return self.table if self.live is not None and self.live.view.columns else self.notes
 
     def show(self, live: LiveView, region: Region, *, is_compact: bool) -> None:
-        """A compact pane, as on the overview, gives its table priority over notes and charts."""
+        """A compact pane, as on the overview, gives its table priority when it is short of room."""
         if live is not self.live:
             self.notes.scroll_to(y=0, animate=False, immediate=True)
         self.live, self.display = live, True
@@ -122,7 +122,7 @@ class Pane(Vertical):
 
         room = max(region.height - _BORDER, 0)
         rows = len(listing.shown) + listing.header_height if listing.shown else 0
-        reserved = min(rows, room if is_compact and not problem else room - room // 2)
+        reserved = min(rows, room if is_compact and room <= MIN_CHART_HEIGHT and not problem else room - room // 2)
         notes = min(len(self.notes.lines), room - reserved)
         room -= notes
         charts = room - rows if content.plots else 0
