@@ -682,16 +682,26 @@ class BrokerNode:
 
     def _run(self, work: Coroutine[Any, Any, str | None], name: str) -> None:
         """Runs a task until the node stops. If the task ends before, the node fails with the reason that it returns."""
+        is_stopping = False
 
         def ended(task: asyncio.Task[str | None]) -> None:
-            if not task.cancelled() and not self._failure.done():
+            if self._failure.done():
+                return
+            if not task.cancelled():
                 problem = task.exception()
                 reason = f"{name} failed: {problem!r}" if problem is not None else task.result() or f"{name} ended"
                 self._failure.set_result(reason)
+            elif not is_stopping:  # a cancellation has leaked out of something that the task awaited
+                self._failure.set_result(f"{name} was cancelled unexpectedly")
+
+        async def stop() -> None:
+            nonlocal is_stopping
+            is_stopping = True
+            await cancel_all([task])
 
         task = asyncio.create_task(work, name=name)
         task.add_done_callback(ended)
-        self._undo.push_async_callback(cancel_all, [task])
+        self._undo.push_async_callback(stop)
 
 
 def _free_bytes(runtime: Runtime, directory: str) -> int | None:

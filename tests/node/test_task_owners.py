@@ -58,3 +58,17 @@ def test_no_task_stays_down_in_a_running_node() -> None:
     assert {"gossip timers", "retention", "heartbeats", "sweep SASL_PLAINTEXT"} <= set(broken)
     assert any(name.startswith("follow node") for name in broken)
     assert not down
+
+
+@pytest.mark.long
+def test_broker_fails_if_one_of_its_tasks_is_cancelled_by_accident() -> None:
+    async def story(stage: PairedStage) -> str | None:
+        await stage.start()
+        tasks_of(stage.entry)["membership"].cancel()
+        await asyncio.sleep(0.1)
+        failure = stage.entry.node.failure
+        stage.cluster.stop()
+        return failure
+
+    with Simulation(1, strict=False) as world:
+        assert world.run(story(PairedStage(world, "any"))) == "membership was cancelled unexpectedly"

@@ -101,7 +101,7 @@ class EventLog:
         self.dropped = 0
         """Number of events that were dropped from the queue."""
 
-    def observe(self, kind: str, subject: str, reason: str, **more: Any) -> None:
+    def record(self, kind: str, subject: str, reason: str, **more: Any) -> None:
         """Records an action of this node on `subject`."""
         log.info("%s %s: %s %s", kind, subject, reason, more or "")
         now, id_ = self._runtime.clock.agreed_ms(), self._runtime.token_bytes(8).hex()
@@ -110,7 +110,7 @@ class EventLog:
     def audit(self, kind: str, subject: str, reason: str, **more: Any) -> None:
         """Records an act of a client. Without access control, only losses are worth a topic."""
         if self._audits or self._topic.exists or kind in LOSSES:
-            self.observe(kind, subject, reason, **more)
+            self.record(kind, subject, reason, **more)
         else:
             log.debug("%s %s: %s %s", kind, subject, reason, more)
 
@@ -280,7 +280,7 @@ class Audit:
         if not times:
             return
         what = word(operation)
-        self._events.observe(
+        self._events.record(
             "denied",
             str(resource),
             f"{principal} may not {what} it",

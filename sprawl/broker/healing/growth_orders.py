@@ -54,4 +54,4 @@ def _why_left_out(image: MetadataImage, topic: TopicImage) -> str:
 
 
 def _records(notes: Sequence[WantedReplicas], _: DecisionContext) -> list[MetadataRecord]:
-    return [wanted.observe() for wanted in notes]
+    return [wanted.to_record() for wanted in notes]

@@ -136,7 +136,7 @@ class HealingService:
         (outcome,) = await self._controller.reassign([action.reassignment])
         if outcome is not None:
             raise outcome
-        self._events.observe(
+        self._events.record(
             "move",
             f"{action.reassignment.topic}-{action.reassignment.partition}",
             action.reason,
@@ -148,7 +148,7 @@ class HealingService:
         await self._controller.set_config(
             ConfigKind.BROKER, str(action.broker_id), RAMP, None if action.percent is None else str(action.percent)
         )
-        self._events.observe("weight", f"node {action.broker_id}", action.reason, percent=action.percent or 100)
+        self._events.record("weight", f"node {action.broker_id}", action.reason, percent=action.percent or 100)
 
 
 def _copies(image: MetadataImage, action: HealingAction) -> list[ReplicaCopy]:

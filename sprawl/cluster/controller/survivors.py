@@ -233,7 +233,7 @@ def _replica_entries(image: MetadataImage, partitions: Collection[SurvivingParti
         before = len(Move.of(part.topic.partitions[part.index]).target)
         if len(part.replicas) < before and not part.topic.is_own:
             wanted[part.topic.id] = max(before, wanted.get(part.topic.id, former_replicas_of(image, part.topic.id)))
-    return [WantedReplicas(topic_id, count, Shortage.RECOVERY).observe() for topic_id, count in wanted.items()]
+    return [WantedReplicas(topic_id, count, Shortage.RECOVERY).to_record() for topic_id, count in wanted.items()]
 
 
 def _change(image: MetadataImage, part: SurvivingPartition) -> PartitionChangeRecord:

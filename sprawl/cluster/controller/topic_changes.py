@@ -104,7 +104,7 @@ def create_topic(
     records += admit(None, replace(new, partitions=len(homes), replicas=len(homes[0])), by).records
     records += _partition_records(context, topic, new.config, 0, homes)
     if follows_machines and request.replication_factor < WANTED_REPLICAS and not topic.is_own:
-        records.append(WantedReplicas(topic_id, WANTED_REPLICAS, Shortage.MACHINES).observe())
+        records.append(WantedReplicas(topic_id, WANTED_REPLICAS, Shortage.MACHINES).to_record())
     return records
 
 

@@ -44,7 +44,7 @@ class WantedReplicas:
     count: int
     shortage: Shortage
 
-    def observe(self) -> MetadataRecord:
+    def to_record(self) -> MetadataRecord:
         return self.shortage.notes.put(self.topic_id, self.count)
 
     def end(self) -> MetadataRecord:

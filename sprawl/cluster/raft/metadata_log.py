@@ -138,10 +138,10 @@ class MetadataLog:
         first offset of batches that could not be written and were rolled back."""
 
         def durable() -> None:
-            self._acknowledged.observe(self.durable_offset)
+            self._acknowledged.store(self.durable_offset)
             advanced()
 
-        self._acknowledged.observe(self.durable_offset)
+        self._acknowledged.store(self.durable_offset)
         self._replica.owner = LogCallbacks(advanced=durable, rejected=rejected)
 
     def append(self, batch: bytearray, epoch: int) -> int:
@@ -354,7 +354,7 @@ class Acknowledged:
         lines = self._files.read_bytes(self.path).splitlines(keepends=True)
         return next((int(line[:20]) for line in reversed(lines) if line == _line(line[:20])), 0)
 
-    def observe(self, offset: int) -> None:
+    def store(self, offset: int) -> None:
         """Stores an offset. A lower one than before means that the log is about to be truncated there."""
         if offset == self._recorded:
             return

@@ -145,7 +145,7 @@ class LinksFeature(OptionalFeature):
             node.runtime.clock,
             self._raise_epochs,
             partial(self._mark, link_calls.STOP_MIRROR, "mirror-stopped"),
-            self._metadata.events.observe,
+            self._metadata.events.record,
             self._follows_start,
             partial(self._mark, link_calls.MARK_STALE, "mirror-stale"),
             self._report_gap,
@@ -341,7 +341,7 @@ class LinksFeature(OptionalFeature):
 
     async def _mark(self, call: NodeCall[MirrorProblem, None], event: str, partition: Partition, reason: str) -> None:
         await self._metadata.calls.ask_controller(call, MirrorProblem(partition.topic, reason))
-        self._metadata.events.observe(event, partition.topic, reason)
+        self._metadata.events.record(event, partition.topic, reason)
 
     def _follows_start(self, topic: str) -> bool:
         return topic_settings(self._node.image(), topic).follows_retention

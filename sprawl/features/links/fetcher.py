@@ -79,7 +79,7 @@ class MirrorEvents:
     """Asks the controller for a new leader epoch of this node. Raises `ApiError`, `ClientError`."""
     stop: Callable[[Partition, str], Awaitable[None]]
     """Stops the mirror, which cannot go on by itself. Raises `ApiError`, `ClientError`."""
-    observe: Callable[[str, str, str], None]
+    record: Callable[[str, str, str], None]
     """Writes an event: its kind, its subject, the reason."""
     follows_start: Callable[[str], bool]
     """Returns True if the source decides which old records the topic keeps."""
@@ -346,7 +346,7 @@ class MirrorFetcher:
             await self._events.stale(partition, LOST_SUCCESSORS)
         await self._events.new_epoch(partition)
         await partition.replica.truncate_to(offset)
-        self._events.observe("mirror-truncated", str(partition), f"{lost}, because the source has lost them")
+        self._events.record("mirror-truncated", str(partition), f"{lost}, because the source has lost them")
 
     async def _fill_gap(self, partition: Partition, offset: int) -> None:
         """Raises `ApiError`, `ClientError`."""
@@ -361,7 +361,7 @@ class MirrorFetcher:
         reason = (
             f"offsets {begin} to {offset - 1} are missing: the source deleted these records before they were copied"
         )
-        self._events.observe("mirror-gap", str(partition), reason)
+        self._events.record("mirror-gap", str(partition), reason)
 
     async def _bounds(self, partition: Partition, epoch: int) -> tuple[int, int]:
         """Returns where the source's log begins and ends. Raises `ApiError`, `ClientError`."""

@@ -47,7 +47,7 @@ class TablesFeature(OptionalFeature):
         self._node = node
         self.node_id = node.identity.node_id
         self._registry = node.registry
-        self._record_event = metadata.events.observe
+        self._record_event = metadata.events.record
         self.cluster = NodeRequests(metadata.topic_dependencies, node.groups.service.topic, node.records.partitions)
         self._tiers = node.tiers
         self._calls = metadata.calls

@@ -202,4 +202,4 @@ async def make_move(controller: Controller, events: EventLog, image: MetadataIma
         (refusal,) = await controller.elect_leaders([election])
     if refusal is not None and refusal.code is not ErrorCode.ELECTION_NOT_NEEDED:
         raise refusal
-    events.observe(MOVED, move.subject, move.reason, **move.event_fields())
+    events.record(MOVED, move.subject, move.reason, **move.event_fields())

@@ -167,7 +167,7 @@ class BalancerService:
         balancer = await self._of_this_term()
         reverts = verdict.has_harmed and self.mode is BalancerMode.AUTO and not self.paused
         step = "; `sprawl-admin balancer undo` reverts them" if verdict.has_harmed and not reverts else ""
-        self._events.observe(
+        self._events.record(
             CHECKED,
             f"plan {verdict.plan}",
             verdict.text + step,
@@ -196,7 +196,7 @@ class BalancerService:
             elif proposal.id != self._proposed:
                 self._proposed = proposal.id
                 moves = [move.event_fields() for move in proposal.moves]
-                self._events.observe(PLANNED, f"plan {proposal.id}", proposal.moves[0].reason, moves=moves)
+                self._events.record(PLANNED, f"plan {proposal.id}", proposal.moves[0].reason, moves=moves)
 
     # -- requests of operators ------------------------------------------------------------------------------------
 
@@ -301,4 +301,4 @@ class BalancerService:
 
         assert self._balancer is not None, "the evaluation has created it"
         for made, used in self._balancer.outcomes(poll.time_ms, poll.survey):
-            self._events.observe(OUTCOME, made.subject, outcome_in_words(made, used), move=made.id, used=list(used))
+            self._events.record(OUTCOME, made.subject, outcome_in_words(made, used), move=made.id, used=list(used))

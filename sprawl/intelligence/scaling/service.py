@@ -97,7 +97,7 @@ class ScalingService:
         advice = self.advice
         if advice is not None and advice.nodes != before:
             hours = {str(hour): nodes for hour, nodes in advice.hours.items()}
-            self._events.observe(ADVICE, "cluster", advice.reason, nodes=advice.nodes, present=self.nodes, hours=hours)
+            self._events.record(ADVICE, "cluster", advice.reason, nodes=advice.nodes, present=self.nodes, hours=hours)
 
     async def run(self) -> None:
         """Runs until the node stops."""
@@ -120,16 +120,16 @@ class ScalingService:
             self._steps = Steps(_leaving(await self._events.past(_PAST)))
         match step := self._steps.next(self._runtime.clock.monotonic(), self._nodes(), advice.nodes):
             case DrainNode(node):
-                self._events.observe(STEP, f"node {node}", f"draining: {advice.reason}", act="drain", broker=node)
+                self._events.record(STEP, f"node {node}", f"draining: {advice.reason}", act="drain", broker=node)
                 await self._weigh(node, "0")
             case KeepNode(node):
                 await self._weigh(node, None)
-                self._events.observe(STEP, f"node {node}", f"still needed: {advice.reason}", act="keep", broker=node)
+                self._events.record(STEP, f"node {node}", f"still needed: {advice.reason}", act="keep", broker=node)
             case ForgetNode(node):
                 await self._weigh(node, None)
                 if node in self._quorum.image.brokers:
                     await self._controller.brokers.unregister(node)
-                self._events.observe(STEP, f"node {node}", "has left", act="forget", broker=node)
+                self._events.record(STEP, f"node {node}", "has left", act="forget", broker=node)
             case CallCommand():
                 await self._call(step, advice)
 
@@ -147,7 +147,7 @@ class ScalingService:
         except OSError as problem:
             outcome = f"could not be started: {problem}"
         reason = f"{call.nodes} nodes are wanted: {advice.reason}"
-        self._events.observe(
+        self._events.record(
             STEP, "cluster", reason, act="call", outcome=outcome, nodes=call.nodes, leaving=call.leaving
         )
 

@@ -42,7 +42,7 @@ class GroupLosses:
                 for loss in alike[:_MAX_LISTED]
             ]
             kind = _EVENTS.get(reason, UNREAD_DELETED)
-            self._events.observe(kind, f"group {group}", reason.sentence(alike), offsets=offsets)
+            self._events.record(kind, f"group {group}", reason.sentence(alike), offsets=offsets)
 
     async def report_vanished(self, present: Mapping[str, GroupFacts], resting: Container[str]) -> None:
         """Reports the unread records of the former look whose topic or offset is gone."""

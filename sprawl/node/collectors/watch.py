@@ -303,7 +303,7 @@ class Watch:
         kind, severity = "alert" if change.firing else "alert-over", str(alert.level)
         now, events = self._runtime.clock.monotonic(), self.services.metadata.events
         duration = {} if change.firing else {"seconds": round(now - change.since)}
-        events.observe(kind, subject, change.text(now), alert=alert.kind, severity=severity, **duration)
+        events.record(kind, subject, change.text(now), alert=alert.kind, severity=severity, **duration)
 
     async def _run(self) -> None:
         while True:

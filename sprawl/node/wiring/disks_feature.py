@@ -198,7 +198,7 @@ class DisksFeature(NodeFeature):
             disk = SlowDisk(node, times.get(node), {other: times[other] for other in times if other != node})
             more = {"broker": node, "sync_ms": {str(broker): round(ms, 1) for broker, ms in times.items()}}
             kind = "stepped-aside" if node in slow else "stepped-back"
-            events.observe(kind, f"node {node}", disk.times_text(), **more)
+            events.record(kind, f"node {node}", disk.times_text(), **more)
 
     async def _relieve(self) -> None:
         """Raises `ApiError`."""

@@ -157,4 +157,4 @@ class GroupPauseCalls:
         self._reload_shares(query.group)
 
     def _observe(self, kind: str, requester: Requester, query: OneGroup, act: str) -> None:
-        self._metadata.events.observe(kind, f"group {query.group}", f"{requester.principal} {act}")
+        self._metadata.events.record(kind, f"group {query.group}", f"{requester.principal} {act}")

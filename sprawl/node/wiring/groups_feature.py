@@ -86,7 +86,7 @@ class GroupsFeature(NodeFeature):
             self.service.topic.leader_of,
             records.partitions.find,
             lambda: 0.0 if node.logs.full else files.free_bytes(directory) / max(files.total_bytes(directory), 1),
-            metadata.events.observe,
+            metadata.events.record,
         )
         metadata.calls.serve(COMMIT_TIMES, self._commit_times)
         metadata.calls.serve(REBALANCES, self._rebalances)

@@ -180,9 +180,9 @@ class NetworkFeature(NodeFeature):
         for broker in sorted(cuts.cut_off - before.cut_off):
             others = cuts.others(broker)
             reason = f"it cannot exchange data with nodes {others}, so other replicas lead its partitions"
-            self._metadata.events.observe("cut-off", f"node {broker}", reason, broker=broker, others=others)
+            self._metadata.events.record("cut-off", f"node {broker}", reason, broker=broker, others=others)
         for broker in sorted(before.cut_off - cuts.cut_off):
-            self._metadata.events.observe("cut-over", f"node {broker}", "it may lead partitions again", broker=broker)
+            self._metadata.events.record("cut-over", f"node {broker}", "it may lead partitions again", broker=broker)
 
     async def _judge_cuts(self) -> None:
         settled: tuple[MetadataImage, NetworkCuts] | None = None

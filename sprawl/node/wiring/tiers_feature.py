@@ -77,7 +77,7 @@ class TiersFeature(NodeFeature):
             node.present,
             lambda: KeyedLog(TIER_TOPIC, later.records.router, node.runtime.clock),
             lambda: later.groups.service.records(),
-            metadata.events.observe,
+            metadata.events.record,
             lambda: later.records.lifecycle.has_session_lease,
             unwritten.begin,
             metadata.calls,
@@ -138,7 +138,7 @@ class TiersFeature(NodeFeature):
             code = ErrorCode.REQUEST_TIMED_OUT if isinstance(problem, StoreUnavailable) else ErrorCode.INVALID_REQUEST
             raise ApiError(code, str(problem)) from problem
         if result.done:
-            self._events.observe(event, result.url, f"requested by {requester.principal}")
+            self._events.record(event, result.url, f"requested by {requester.principal}")
         return result
 
     async def check_may_join(self) -> None:

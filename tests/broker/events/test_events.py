@@ -114,7 +114,7 @@ def test_events_are_queued_while_event_topic_is_unavailable() -> None:
     async def story(world: Simulation) -> None:
         one = Writing(world, FakeTopic(down=True))
         one.fence(2)
-        one.log.observe("move", "t-0", "node left")
+        one.log.record("move", "t-0", "node left")
         await asyncio.sleep(100)
         one.unfence(2)
         assert (one.topic.values, one.log.due) == ([], 3)
@@ -183,7 +183,7 @@ def test_beyond_the_bound_the_oldest_are_lost_and_counted() -> None:
     async def story(world: Simulation) -> None:
         one = Writing(world, FakeTopic(down=True))
         for number in range(MAX_WAITING + 7):
-            one.log.observe("move", f"t-{number}", "node left")
+            one.log.record("move", f"t-{number}", "node left")
         assert one.log.dropped == 7
         one.topic.down = False
         await asyncio.sleep(5)
@@ -196,7 +196,7 @@ def test_large_events_are_written_in_several_batches() -> None:
     async def story(world: Simulation) -> None:
         one = Writing(world, FakeTopic(down=True))
         for number in range(5):
-            one.log.observe("move", f"t-{number}", "node left", partitions="x" * (700_000 if number == 2 else 300_000))
+            one.log.record("move", f"t-{number}", "node left", partitions="x" * (700_000 if number == 2 else 300_000))
         one.topic.down = False
         await asyncio.sleep(5)
         assert [each["subject"] for each in one.topic.values] == [f"t-{n}" for n in range(5)]
@@ -208,7 +208,7 @@ def test_a_node_that_is_no_controller_writes_what_it_did_itself() -> None:
     async def story(world: Simulation) -> None:
         one = Writing(world, FakeTopic(), leading=False)
         one.fence(2)
-        one.log.observe("move", "t-0", "node left")
+        one.log.record("move", "t-0", "node left")
         await asyncio.sleep(5)
         assert one.topic.kinds() == ["move"]
 

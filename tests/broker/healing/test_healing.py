@@ -345,7 +345,7 @@ def test_growth_gives_each_machine_one_replica_until_an_operator_removes_one() -
     nodes = world.image.brokers
     in_pairs = {node: replace(nodes[node], listeners=nodes[1 if node < 3 else 3].listeners) for node in nodes}
     world.image = replace(world.image, brokers=in_pairs)
-    world.then([WantedReplicas(TOPIC, 3, Shortage.MACHINES).observe()])
+    world.then([WantedReplicas(TOPIC, 3, Shortage.MACHINES).to_record()])
     world.until_quiet()
     assert sorted(world.image.topics["orders"].partitions[0].replicas) == [1, 3]
     assert any(all_wanted(world.image))
@@ -355,7 +355,7 @@ def test_growth_gives_each_machine_one_replica_until_an_operator_removes_one() -
 
 def test_notes_of_grown_and_purged_topics_end() -> None:
     world = World(4, [(1,)])
-    world.then([WantedReplicas(topic, 3, why).observe() for topic in (TOPIC, UUID(int=8)) for why in Shortage])
+    world.then([WantedReplicas(topic, 3, why).to_record() for topic in (TOPIC, UUID(int=8)) for why in Shortage])
     assert sum(isinstance(action, MovePartition) for action in world.until_quiet()) == 1
     assert len(world.image.topics["orders"].partitions[0].replicas) == 3
     assert not any(all_wanted(world.image))
@@ -363,6 +363,6 @@ def test_notes_of_grown_and_purged_topics_end() -> None:
 
 def test_growth_spreads_preferred_leaders() -> None:
     world = World(3, [(1,)] * 6)
-    world.then([WantedReplicas(TOPIC, 3, Shortage.MACHINES).observe()])
+    world.then([WantedReplicas(TOPIC, 3, Shortage.MACHINES).to_record()])
     world.until_quiet()
     assert Counter(part.replicas[0] for part in world.image.topics["orders"].partitions) == {1: 2, 2: 2, 3: 2}

@@ -39,16 +39,16 @@ async def test_the_history_has_starts_and_ends_of_alerts(tmp_path: Path) -> None
     async with asked(tmp_path) as api:
         assert await api.get("/v1/alerts/history") == []
         services = api.world.built[0]
-        services.metadata.events.observe("alert", "node 1", DISK.text, alert=DISK.kind, severity="warning")
-        services.metadata.events.observe("other", "node 1", "no alert")
-        services.metadata.events.observe("alert-over", "node 1", DISK.text, alert=DISK.kind, severity="warning")
+        services.metadata.events.record("alert", "node 1", DISK.text, alert=DISK.kind, severity="warning")
+        services.metadata.events.record("other", "node 1", "no alert")
+        services.metadata.events.record("alert-over", "node 1", DISK.text, alert=DISK.kind, severity="warning")
         while services.metadata.events.due:
             await asyncio.sleep(0.01)
         found = await api.get("/v1/alerts/history")
         assert [(each["name"], each["state"]) for each in found] == [(DISK.kind, "firing"), (DISK.kind, "resolved")]
         assert [each["text"] for each in found] == [DISK.text, "ended"], "as version 0.2.0 has recorded it"
         assert [each["state"] for each in await api.get("/v1/alerts/history?limit=1")] == ["resolved"]
-        services.metadata.events.observe("alert-over", "node 1", "", alert=DISK.kind, severity="warning", seconds=720)
+        services.metadata.events.record("alert-over", "node 1", "", alert=DISK.kind, severity="warning", seconds=720)
         while services.metadata.events.due:
             await asyncio.sleep(0.01)
         assert (await api.get("/v1/alerts/history"))[-1]["text"] == "ended after 12 minutes"

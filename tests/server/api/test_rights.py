@@ -58,7 +58,7 @@ async def test_a_super_user_sees_and_may_do_all(tmp_path: Path) -> None:
 async def test_incidents_need_no_right_to_read_events(tmp_path: Path) -> None:
     async with asked(tmp_path, **RESTRICTED) as api:
         events = api.world.built[0].metadata.events
-        events.observe("other", "node 1", "creates the topic")
+        events.record("other", "node 1", "creates the topic")
         while events.due:
             await asyncio.sleep(0.01)
         await api.allow("User:admin", "__sprawl_events", "read")  # and so nobody else may

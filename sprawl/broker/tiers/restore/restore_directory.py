@@ -138,7 +138,7 @@ def _image(runtime: Runtime, plan: RestorePlan, restored: Restored, identity: Id
         homes = _Homes(identity, restored.others, topic.topic.replicas)
         records += _topic(topic.topic.name, topic.topic.id, epochs, homes)
         if len(homes.of(0)) < topic.topic.replicas and topic.topic.name != SCHEMAS_TOPIC:
-            records.append(WantedReplicas(topic.topic.id, topic.topic.replicas, Shortage.RECOVERY).observe())
+            records.append(WantedReplicas(topic.topic.id, topic.topic.replicas, Shortage.RECOVERY).to_record())
     taken = {topic.topic.id for topic in plan.topics}
     own = _Homes(identity, restored.others, _REPLICAS)
     records += _topic(TIER_TOPIC, new_uuid(runtime.token_bytes, taken), [0] * PARTITIONS, own)

@@ -18,7 +18,7 @@ from sprawl.broker.tiers.backup.backup_reading import newest_backed_cluster
 from sprawl.broker.tiers.catalog.segments import LOG
 from sprawl.cluster.calls.node_calls import CallUser
 from sprawl.cluster.metadata.capabilities import Capability
-from sprawl_protocol.errors import ApiError
+from sprawl_protocol.errors import ApiError, ErrorCode
 from tests.broker.tiers.restore.test_restore_simulated import DISKLESS, lose_disk_and_restore, write
 from tests.broker.tiers.world import SECOND, tell
 from tools.simulate.clients import TOPIC, check, read_whole
@@ -76,6 +76,20 @@ def test_broker_with_an_empty_store_serves_from_disk_and_resumes_with_a_copy_of_
         assert [offset for offset, _ in records] == list(range(world.leader.log.log_end_offset))
 
     tell(1, story, settings=SOON)
+
+
+@pytest.mark.parametrize("action", ["reset_bucket", "reclaim_bucket"])
+def test_reset_and_reclaim_are_denied_without_alter_on_the_cluster(action):
+    async def story(world):
+        await world.start()
+        member = world.cluster.members[1]
+        carry_out = getattr(member.node.services.tiers, action)
+        with pytest.raises(ApiError) as denied:
+            await member.machine.run(carry_out(CallUser(Principal("User", "eve")), BucketOrder(execute=True)))
+        assert denied.value.code == ErrorCode.CLUSTER_AUTHORIZATION_FAILED
+
+    access = {"authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer"}
+    tell(1, story, settings=SOON | access | {"super.users": "User:ANONYMOUS"})
 
 
 def test_reset_loses_what_its_plan_lists_and_the_new_bucket_can_be_restored():
