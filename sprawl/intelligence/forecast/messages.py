@@ -114,10 +114,10 @@ def question(data: bytes) -> Question:
     fields, body = _split(data)
     match fields["kind"]:
         case "Begin":
-            return Begin(fields["most"], body.decode())
+            return Begin(fields["maximum"], body.decode())
         case "Take":
             return Take(fields["now_ms"], body)
-        case "Foresee":
+        case "Predict":
             return Predict(fields["now_ms"])
         case "Learn":
             return Learn()
