@@ -18,64 +18,75 @@ plugins:
 hooks: [tools/docs/site.py]
 nav:
   - Home: [index.md]
-  - Start: [demo.md, tour.md, differences.md]
-  - How to:
-      - how-to/from-kafka.md
+  - Getting started:
+      - demo.md
+      - tour.md
+      - differences.md
+      - packaging.md
       - how-to/compose.md
-      - how-to/connect.md
-      - how-to/cdc.md
-      - how-to/three-nodes.md
-      - how-to/tls-and-users.md
-      - how-to/load-balancer.md
-      - how-to/leaked-credential.md
-      - how-to/new-authority.md
-      - how-to/new-addresses.md
-      - how-to/topics-in-git.md
-      - how-to/cloud-tier.md
-      - how-to/work-queue.md
-      - how-to/consumer-behind.md
-      - how-to/pause-a-group.md
-      - how-to/scale-consumers.md
-      - how-to/diskless.md
-      - how-to/sql.md
-      - how-to/tables.md
-  - Use:
-      - console.md
-      - admin.md
-      - undo.md
-      - erasure.md
-      - tui.md
-      - schema-registry.md
+      - testing.md
+  - Guides:
+      - Migration:
+          - how-to/from-kafka.md
+          - import.md
+      - Cluster setup:
+          - how-to/three-nodes.md
+          - how-to/tls-and-users.md
+          - how-to/load-balancer.md
+          - how-to/cloud-tier.md
+          - how-to/diskless.md
+          - how-to/topics-in-git.md
+      - Consumers:
+          - how-to/consumer-behind.md
+          - how-to/pause-a-group.md
+          - how-to/scale-consumers.md
+          - how-to/work-queue.md
+      - Data integration:
+          - how-to/connect.md
+          - how-to/cdc.md
+          - how-to/sql.md
+          - how-to/tables.md
+      - Tools:
+          - admin.md
+          - tui.md
+          - console.md
+          - http-api.md
+  - Concepts:
+      - cluster.md
+      - storage.md
+      - tiers.md
+      - hotspots.md
+      - balancer.md
       - transactions.md
       - share-groups.md
       - streams-groups.md
-      - testing.md
-      - import.md
-  - Operate:
-      - planning.md
-      - operations.md
-      - security.md
-      - monitoring.md
-      - packaging.md
-      - cluster.md
-      - hotspots.md
-      - balancer.md
-      - storage.md
-      - tiers.md
-      - bucket.md
-      - audits.md
-      - snapshots.md
-  - Look up:
-      - glossary.md
-      - alerts.md
+      - schema-registry.md
+  - Operations:
+      - Running a cluster:
+          - planning.md
+          - monitoring.md
+          - operations.md
+          - how-to/new-addresses.md
+      - Security:
+          - security.md
+          - how-to/leaked-credential.md
+          - how-to/new-authority.md
+          - erasure.md
+      - Backup and recovery:
+          - undo.md
+          - bucket.md
+          - audits.md
+          - snapshots.md
+  - Reference:
       - configuration.md
       - commands.md
-      - protocol.md
-      - http-api.md
+      - alerts.md
       - http-routes.md
+      - protocol.md
       - compatibility.md
       - performance.md
       - evidence.md
+      - glossary.md
   - Inside:
       - architecture.md
       - inside/replication.md
