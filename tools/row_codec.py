@@ -214,9 +214,9 @@ class _CodecSource:
             f"_read_{name}(reader: FieldReader, version: int) -> {annotation}",
             "count = reader.length()",
             *(_block("if count == NULL:", ["return None"]) if is_nullable else ()),
-            f"least = {_by_version({version: array.minimum for version, array in arrays.items()})}",
+            f"minimum = {_by_version({version: array.minimum for version, array in arrays.items()})}",
             f"cost = {_by_version({version: object_cost(element) for version, element in elements.items()})}",
-            "reader.admit_elements(count, least, cost)",
+            "reader.admit_elements(count, minimum, cost)",
             f"return [{read} for _ in range(count)]",
         )
         self._add(

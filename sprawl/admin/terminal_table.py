@@ -32,7 +32,7 @@ _STATE_STYLES: Final = {
 
 def print_terminal_table(rows: Sequence[Row]) -> None:
     """A narrow terminal loses the frame first, then empty columns, and then the last columns. Words stay whole."""
-    console = Console()
+    console = _console()
     columns = [_Column.of(name, [row.get(name) for row in rows]) for name in rows[0]]
     if sum(column.width + 3 for column in columns) + 1 <= console.width:
         console.print(_table(columns, box.ROUNDED, gap=1))
@@ -55,7 +55,13 @@ def print_terminal_facts(facts: Mapping[str, str | float | Mapping[str, str] | N
     for name, value in facts.items():
         text = "\n".join(f"{key}={setting}" for key, setting in value.items()) if isinstance(value, Mapping) else value
         grid.add_row(Text(name.replace("_", " ")), _cell(name, text))
-    Console().print(grid, "")
+    _console().print(grid, "")
+
+
+def _console() -> Console:
+    """Under NO_COLOR, rich would still print bold and dim text."""
+    console = Console()
+    return Console(color_system=None) if console.no_color else console
 
 
 @dataclass(frozen=True, slots=True, eq=False)

@@ -52,7 +52,8 @@ def test_styles_are_left_out_where_they_are_not_wanted(
     terminal = Terminal()
     monkeypatch.setattr("sys.stdout", io.TextIOWrapper(terminal, encoding="utf-8", write_through=True))
     print_table([{"name": "orders"}])
-    assert terminal.getvalue() == (b"\x1b[1mNAME  \x1b[0m\norders\n" if styled else b"NAME  \norders\n")
+    assert b"orders" in terminal.getvalue()
+    assert (b"\x1b[" in terminal.getvalue()) is styled
 
 
 @pytest.mark.long

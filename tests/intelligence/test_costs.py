@@ -9,7 +9,6 @@ from dataclasses import replace
 import numpy as np
 import pytest
 
-from sprawl.base.reporting.metrics import Registry
 from sprawl.cluster.metadata.image import MetadataImage
 from sprawl.intelligence.balancer.balancer import Balancer, Proposal
 from sprawl.intelligence.balancer.move_history import CHECKED, MoveHistory
@@ -21,7 +20,7 @@ from sprawl.intelligence.load.meter import PartitionTraffic, Span
 from sprawl.intelligence.load.picture import ClusterLoad
 from sprawl.intelligence.load.present import Present, with_forecast
 from sprawl.intelligence.load.report import pack, parse
-from sprawl.intelligence.metrics import ExpectedLoadMetrics
+from sprawl.intelligence.metrics import expected_core_shares
 from sprawl.intelligence.scaling.advice import ScalingRules, Sizing, demand_of
 from sprawl_protocol.records import Record, build_batch
 from tests.cluster.controller.placed import TOPIC, at, placed
@@ -187,7 +186,7 @@ def test_traffic_far_beyond_the_past_gives_a_range_and_no_alert() -> None:
     outlook = forecast(reported(([0.03, 0.03, 0.04], traffic(10, 1000)), image=image), 200)
     median, upper = leader_ahead(outlook, image)
     assert median < 0.2 < 1 < upper
-    assert ExpectedLoadMetrics(Registry(), lambda: outlook, lambda: image).hottest()["t", 0] < 0.2
+    assert expected_core_shares(outlook, image)["t", 0] < 0.2
     sizing = Sizing()
     *_, advice = [sizing.poll(300.0 * poll, demand_of(of(image, outlook)), ScalingRules()) for poll in range(3)]
     assert advice is not None

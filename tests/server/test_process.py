@@ -40,7 +40,9 @@ class StandIn:
     is_given_up = False
     made: list[StandIn]
 
-    def __init__(self, config: BrokerConfig, runtime: Runtime, *, metrics: Registry, **_: object) -> None:
+    def __init__(
+        self, config: BrokerConfig, runtime: Runtime, features: object, *, metrics: Registry, **_: object
+    ) -> None:
         self.config = config
         self.metrics = metrics
         self.ready = False

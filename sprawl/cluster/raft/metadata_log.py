@@ -372,7 +372,7 @@ class Acknowledged:
 
     def lower(self, offset: int) -> None:
         if offset < self._recorded:
-            self.observe(offset)
+            self.store(offset)
 
     def close(self) -> None:
         """Closes the file, because the broker is releasing its directory."""

@@ -24,7 +24,7 @@ async def turns(number: int) -> None:
 @pytest.fixture
 def endless_patience(monkeypatch: pytest.MonkeyPatch) -> None:
     """For tests that count turns of a real loop, which take any time on a busy machine."""
-    monkeypatch.setattr("sprawl.broker.pending.read_scheduler.PATIENCE", 3600)
+    monkeypatch.setattr("sprawl.broker.pending.read_scheduler.WAIT_LIMIT_SECONDS", 3600)
 
 
 @pytest.mark.usefixtures("endless_patience")

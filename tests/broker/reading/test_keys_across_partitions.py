@@ -47,7 +47,7 @@ async def erase(api, *words):
     async def get(session, path, answer, seconds):
         return msgspec.convert(await asyncio.wrap_future(asyncio.run_coroutine_threadsafe(api.get(path), loop)), answer)
 
-    with patch.object(Session, "_get_if_served", get):
+    with patch.object(Session, "get_if_served", get):
         return await command(api, "erase", "t", *words)
 
 

@@ -37,7 +37,7 @@ async def test_a_node_without_the_extra_for_tables_names_it(monkeypatch: pytest.
         monkeypatch.setitem(sys.modules, module, None)  # as if the extra were missing
     services: Any = SimpleNamespace(
         metadata=SimpleNamespace(old_rights=SimpleNamespace(apply_to=lambda caller: False)),
-        tables=SimpleNamespace(begun=no_tables),
+        feature=lambda _: SimpleNamespace(begun=no_tables),
     )
     page = await HttpFront(TablesHttp(lambda: services, identify, token), local=True).answer(
         HttpRequest("GET", "/iceberg/v1/config")
@@ -66,7 +66,7 @@ async def test_hidden_tables_are_left_out_of_lists_without_a_denial_in_the_log()
     services: Any = SimpleNamespace(
         image=lambda: image,
         metadata=SimpleNamespace(authorizer=OnlyOrders(), old_rights=SimpleNamespace(apply_to=lambda caller: False)),
-        tables=SimpleNamespace(begun=tables),
+        feature=lambda _: SimpleNamespace(begun=tables),
         runtime=SimpleNamespace(clock=clock),
     )
     http = HttpFront(TablesHttp(lambda: services, identify, token), local=True)

@@ -76,7 +76,8 @@ class ExpectedBucket:
         if own.cluster_id in marker.former:
             raise BucketTaken(
                 f"{url} belongs to the cluster {marker.cluster_id} now, which was restored from it",
-                f"If the restored cluster was never started, run `{self._command('reclaim')}` against this running "
+                f"If the restored cluster was never started, run "
+                f"`{self._for_region('sprawl-admin tier reclaim')}` against this running "
                 "cluster. Otherwise stop this cluster, and continue with the restored one",
             )
         if marker.cluster_id != own.cluster_id:
@@ -92,8 +93,8 @@ class ExpectedBucket:
         return ForeignBucket(
             cause,
             f"Correct {self.region.setting} or the mount, so that all brokers share the same bucket. If the bucket is "
-            f"lost, start over with `{self._command('reset')}`",
+            f"lost, start over with `{self._for_region('sprawl-admin tier reset')}`",
         )
 
-    def _command(self, name: str) -> str:
-        return f"sprawl-admin tier {name}" + " --second-region" * (self.region is Region.SECOND)
+    def _for_region(self, command: str) -> str:
+        return command + " --second-region" * (self.region is Region.SECOND)
