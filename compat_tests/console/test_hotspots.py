@@ -29,7 +29,7 @@ def test_heat_map_continues_into_the_forecast_and_keys_stay_text(page: Browser) 
         assert [kind for kind, _ in cells] == ["measured"] * 36 + ["expected"] * 6
         assert cells[39][1] == 1 > cells[35][1]
         page.click(".heat button", "orders.placed-1")
-        page.shows("no move and no added partition cures one hot key")
+        page.shows("Reassigning or adding partitions does not help with a single hot key")
         page.find("[aria-label^='Traffic of orders.placed-1'] canvas")
         assert page.problems() == []
 

@@ -37,6 +37,8 @@ def hotspots(where: NodeTarget, output: OutputOption = None) -> None:
         return
     if answer.hotspots:
         print_table([hotspot_cells(hotspot) for hotspot in answer.hotspots])
+        if sys.stdout.isatty():
+            say("Traffic is in+out, including replication, averaged over the last reported minute.")
     for hotspot in answer.hotspots:
         say("")
         _print_details(hotspot)

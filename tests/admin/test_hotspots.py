@@ -8,15 +8,17 @@ from unittest.mock import AsyncMock
 
 import pytest
 from click.testing import CliRunner
-from msgspec import convert
+from msgspec import convert, structs
 
 from sprawl.admin import cli
 from sprawl.admin.operations.cluster.gossip import joined_findings
+from sprawl.admin.operations.cluster.hotspots import hotspot_cells
 from sprawl.admin.tui.view import ClusterAccess
 from sprawl.admin.tui.views.hotspots import HotspotsView
 from sprawl.base.contract.gossip import GossipFinding
-from sprawl.base.contract.hotspots import ClusterHotspots
+from sprawl.base.contract.hotspots import ClusterHotspots, LoadRise
 from sprawl.intelligence import hotspot_commands as hotspots
+from sprawl.intelligence.hotspots.hotspot_texts import hotspot_line
 from sprawl.testing import Cluster
 from tools.console.pretended_cluster import PretendedCluster
 
@@ -38,6 +40,16 @@ def test_wording_of_a_hotspot_with_its_chart_and_record(monkeypatch: pytest.Monk
     assert "expected |▂▃▆▇▇▆" in lines
     assert lines[-1].startswith("record: 7 predicted, 5 missed, 4 false alarms, 1 open since 2026-06-19")
     assert ANSWER.summary.startswith("clicks.placed-3 gets hot in about 10 min (85% sure): from 2.0 MB/s to 9.1 MB/s")
+
+
+def test_hotspot_whose_traffic_has_ended_states_both_periods() -> None:
+    rise = LoadRise(at=300_000, chance=None, reason=None, usual=26e3, peak=26e3)
+    ended = structs.replace(ANSWER.hotspots[1], rise=rise, traffic=0.0, topic_share=None)
+    periods = "26 KB/s in+out in the five minutes from 00:05 UTC, and 0 KB/s in the last reported minute"
+    assert f"was hot: {periods}" in hotspot_line(ended, 0)
+    assert hotspot_cells(ended)["hot"] == "recently"
+    ongoing = structs.replace(ended, traffic=26e3)
+    assert "is hot now: 26 KB/s in+out in the last reported minute" in hotspot_line(ongoing, 0)
 
 
 async def test_screen_has_a_heat_map_that_continues_into_the_forecast() -> None:

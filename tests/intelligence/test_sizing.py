@@ -32,12 +32,14 @@ def test_sizing_adds_nodes_only_after_two_high_measurements() -> None:
     assert after(sizing, demand(2.0), 1).nodes == 4
     grown = after(sizing, demand(4.0), 2)
     assert grown.nodes == 6, "4.0 of 0.85 each are five, and one may be away"
-    assert "cpu" in grown.reason
+    assert "CPU" in grown.reason
 
 
 def test_sizing_names_reason_while_nodes_are_missing() -> None:
     sizing = Sizing()
-    assert after(sizing, demand(2.9), 6).reason.startswith("the cpu of 2.9 nodes")
+    assert after(sizing, demand(2.9), 6).reason.startswith(
+        "forecast: 2.9 nodes of CPU within 30 minutes, plus one spare"
+    )
     assert after(sizing, demand(2.0), 1, 6 * LOOK).reason == "5 nodes were needed not long ago"
     assert after(sizing, demand(2.0, nodes=5), 1, 7 * LOOK).reason == "5 nodes are enough"
 

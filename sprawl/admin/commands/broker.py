@@ -13,6 +13,7 @@ from sprawl.admin.declarations import Argument, CommandSet, Option
 from sprawl.admin.errors import CommandExit, fail
 from sprawl.admin.operations.cluster.brokers import describe_broker, drain, last_copies, resume, unregister
 from sprawl.admin.operations.cluster.loads import client_name, costliest_clients, latency_caveat, list_loads
+from sprawl.admin.operations.cluster.quorum import is_majority_offline, known_voters
 from sprawl.admin.operations.errors import CONFLICT, USAGE, ClusterRefusedError
 from sprawl.admin.operations.machines import brokers_on, list_brokers_with_machines
 from sprawl.admin.options import (
@@ -30,7 +31,8 @@ from sprawl.admin.output import Cells, all_cells
 from sprawl.admin.session import Session, ask, run
 from sprawl.admin.target import Target
 from sprawl.admin.times import utc
-from sprawl.base.contract.brokers import ListedBroker
+from sprawl.base.contract.brokers import BrokerStatus, ListedBroker
+from sprawl.base.contract.diagnosis import brokers_named
 from sprawl.base.contract.gossip import GossipFinding
 from sprawl.base.contract.loads import ClientLoadRow, LoadRow
 
@@ -49,6 +51,13 @@ def broker_list(where: Target, output: OutputOption = None, watch: Watch = None)
 
     async def rows(session: Session) -> list[ListedBroker]:
         brokers = await list_brokers_with_machines(session)
+        if silent := [broker.id for broker in brokers if broker.state is BrokerStatus.SILENT]:
+            click.echo(f"incomplete: no response from {brokers_named(silent)}; version and drain unknown", err=True)
+            offline = [broker.id for broker in brokers if not broker.is_active]
+            if is_majority_offline(await known_voters(session), offline):
+                click.echo("The metadata quorum has no majority. See: sprawl-admin cluster doctor", err=True)
+                for broker in brokers:
+                    broker.controller = False
         if for_people(output):
             brokers.sort(key=lambda broker: (broker.rack or "", broker.machine or ""))
         return brokers

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Final
 
 from msgspec import structs
 
-from sprawl.admin.operations.errors import NOT_FOUND, ClusterRefusedError, must_succeed
+from sprawl.admin.operations.errors import NOT_FOUND, ClusterRefusedError, NoAnswerError, must_succeed
 from sprawl.admin.operations.layout import Placed, layout, led_by, replicas_on
 from sprawl.base.contract.brokers import ActiveBroker, BrokerRow, BrokerStatus, ClusterDescription, ListedBroker
 from sprawl.base.contract.groups import GroupRow
@@ -113,13 +113,15 @@ def broker_state(broker: DescribeClusterBroker, silent: Container[int] = ()) -> 
 
 
 async def list_broker_versions(cluster: ClusterQueries) -> list[ListedBroker]:
-    """Lists brokers with their version, and whether they are drained. Both are None if a broker does not tell them."""
+    """Lists brokers with their version, and whether they are drained. Both are None if a broker does not respond."""
     rows = [ListedBroker(*structs.astuple(broker)) for broker in await list_brokers(cluster)]
     for row in rows:
         settings: dict[str, str | None] = {}
         try:
             if row.is_active:
                 settings = await _broker_settings(cluster, row.id, [_VERSION, _HOST, WEIGHT], answered_by=row.id)
+        except NoAnswerError:
+            row.state = BrokerStatus.SILENT
         except ClusterRefusedError as problem:
             if problem.exit_code != NOT_FOUND:
                 raise

@@ -3,18 +3,20 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Collection, Sequence
+from collections.abc import Collection, Container, Sequence
 from dataclasses import dataclass, field
 from time import monotonic
 from typing import Final
 
 from sprawl.admin.operations.errors import USAGE
 from sprawl.admin.operations.layout import Placed
-from sprawl.admin.tui.cells import Styled, Tone, marked
+from sprawl.admin.operations.topics.partitions import state_of
+from sprawl.admin.tui.cells import Styled, Tone, marked, seconds_text
+from sprawl.admin.tui.survey import BACKUP, BrokerLiveness
 from sprawl.admin.tui.view import ClusterAccess
 from sprawl.base.contract.alerts import Alert
-from sprawl.base.contract.diagnosis import Level, counted, some_names
-from sprawl_protocol.messages import DescribeClusterBroker
+from sprawl.base.contract.diagnosis import Level, brokers_named, counted, some_names
+from sprawl.base.contract.loads import ClusterBackup
 
 _STATES: Final = {Level.CRITICAL: "Critical", Level.WARNING: "Warning", Level.UNKNOWN: "Unknown", Level.OK: "Healthy"}
 
@@ -42,50 +44,92 @@ class ClusterHealth:
 async def fetch_health(access: ClusterAccess) -> ClusterHealth:
     """Raises `ClusterRefusedError` if brokers or partitions cannot be listed."""
     survey, session = access.survey, access.session
-    (controller, brokers), placed, silent = await asyncio.gather(
-        survey.brokers.get(session), survey.layout.get(session), survey.silent.get(session)
-    )
+    liveness, placed = await asyncio.gather(survey.liveness(session), survey.layout.get(session))
     alerts, verdicts, backup, _ = await asyncio.gather(
         survey.alerts.peek(session),
         survey.verdicts.peek(session),
         survey.backup.peek(session),
         survey.routes.peek(session),
     )
-    problems, facts = replication_health(placed, controller, brokers, silent)
+    problems, facts = replication_health(placed, liveness)
     levels = {Level.WARNING for verdict in verdicts or () if verdict.level is Level.WARNING}
-    if backup is not None and (backup.problems or backup.without_bucket):
-        levels.add(Level.CRITICAL)
-    elif backup is not None and backup.overdue:
-        levels.add(Level.WARNING)
+    if backup is not None:
+        backup_level, _ = backup_state(backup)
+        levels.add(backup_level)
+        if backup_level is Level.UNKNOWN:  # no alert explains this state
+            problems.append((backup_level, f"Backup age is unknown: {backup.unknown}"))
+    elif BACKUP in (survey.paths or ()):
+        levels.add(Level.UNKNOWN)
     if alerts is not None:
-        return ClusterHealth(problems, facts, alert_summary(alerts), levels | alert_levels(alerts))
+        summary = alert_summary(alerts, is_complete=not liveness.unreachable)
+        return ClusterHealth(problems, facts, summary, levels | alert_levels(alerts))
     if (failure := survey.alerts.failure) is not None and failure.exit_code == USAGE:
         return ClusterHealth(problems, facts, Styled("no alerts API", Tone.FAINT), levels)
     missing = "loading alerts" if failure is None else "alerts unavailable"
     return ClusterHealth(problems, facts, Styled(missing, Tone.WARNING), {*levels, Level.UNKNOWN})
 
 
+def backup_state(backup: ClusterBackup) -> tuple[Level, str]:
+    if not backup.enabled:
+        return Level.ADVICE, "no backup: tiering is off"
+    if backup.without_bucket:
+        return Level.CRITICAL, f"no backup on {brokers_named(missing.broker for missing in backup.without_bucket)}"
+    if backup.problems:
+        return Level.CRITICAL, "backup at risk"
+    if backup.overdue:
+        age = "" if backup.age_seconds is None else f" ({seconds_text(backup.age_seconds)} old)"
+        return Level.WARNING, f"backup overdue{age}"
+    if backup.age_seconds is None:
+        return Level.UNKNOWN, "backup age unknown"
+    age = seconds_text(backup.age_seconds)
+    if excluded := len(backup.topics_without_backup):
+        return Level.ADVICE, f"backup {age} old, lacks {counted(excluded, 'topic')}"
+    return Level.OK, f"backup current ({age} old)"
+
+
+def partition_state(partition: Placed, silent: Container[int]) -> str:
+    """Returns the state in the metadata, or `unavailable` if the leader does not respond.
+
+    A silent follower does not count as in sync, although the ISR lists it until the controller removes it.
+    """
+    if partition.leader in silent:
+        return "unavailable"
+    state = state_of(partition)
+    return "under-replicated" if state == "ok" and _is_under_replicated(partition, silent) else state
+
+
+def _is_under_replicated(partition: Placed, silent: Container[int]) -> bool:
+    in_sync = partition.in_sync
+    return len(in_sync) < len(partition.replicas) or (bool(silent) and any(broker in silent for broker in in_sync))
+
+
 def replication_health(
-    placed: Sequence[Placed], controller: int, brokers: Sequence[DescribeClusterBroker], silent: Collection[int]
+    placed: Sequence[Placed], liveness: BrokerLiveness
 ) -> tuple[list[tuple[Level, str]], list[Styled]]:
     """Returns the problems, and the figures for the header.
 
     Older Kafka brokers do not list fenced brokers, so an unlisted broker with replicas counts as offline too.
     """
+    brokers = liveness.brokers
     active = {broker.broker_id for broker in brokers if not broker.is_fenced}
     known = {broker.broker_id for broker in brokers}.union(*{partition.replicas for partition in placed})
-    unresponsive = active.intersection(silent)
+    unresponsive = active.intersection(liveness.silent)
     offline = sum(partition.leader < 0 for partition in placed)
-    under_replicated = sum(len(partition.in_sync) < len(partition.replicas) for partition in placed)
+    unavailable = sum(partition.leader in unresponsive for partition in placed)
+    under_replicated = sum(_is_under_replicated(partition, unresponsive) for partition in placed)
     problems = [
         (Level.CRITICAL, f"{_brokers_are(ids)} {state}")
         for ids, state in ((known - active, "offline"), (unresponsive, "not responding"))
         if ids
     ]
-    if controller < 0:
+    if liveness.has_lost_quorum:
+        problems.insert(0, (Level.CRITICAL, "Metadata quorum has no majority"))
+    elif liveness.controller is None:
         problems.append((Level.CRITICAL, "No active controller"))
     if offline:
         problems.append((Level.CRITICAL, counted(offline, "offline partition")))
+    if unavailable:
+        problems.append((Level.CRITICAL, f"{counted(unavailable, 'unavailable partition')}: leader not responding"))
     if under_replicated:
         problems.append((Level.WARNING, counted(under_replicated, "under-replicated partition")))
     online = len(active - unresponsive)
@@ -95,6 +139,7 @@ def replication_health(
         Styled(counted(len(set(user_topics)), "topic")),
         Styled(counted(len(user_topics), "partition")),
         Styled(f"{offline:,} offline", Tone.BAD if offline else Tone.FAINT),
+        *([Styled(f"{unavailable:,} unavailable", Tone.BAD)] if unavailable else []),
         Styled(f"{under_replicated:,} under-replicated", Tone.WARNING if under_replicated else Tone.FAINT),
     ]
 
@@ -105,7 +150,8 @@ def alert_levels(alerts: Sequence[Alert]) -> set[Level]:
     return {lowered.get(alert.level, Level.OK) if alert.silenced_until else alert.level for alert in alerts}
 
 
-def alert_summary(alerts: Sequence[Alert]) -> Styled:
+def alert_summary(alerts: Sequence[Alert], *, is_complete: bool) -> Styled:
+    """Each broker evaluates its own alerts, so the list is incomplete while any broker is unreachable."""
     audible = [alert.level for alert in alerts if not alert.silenced_until]
     critical, warnings, silenced = (
         audible.count(Level.CRITICAL),
@@ -118,6 +164,10 @@ def alert_summary(alerts: Sequence[Alert]) -> Styled:
         silenced and f"{silenced:,} silenced",
     )
     text = ", ".join(count for count in counts if count)
+    if not is_complete:
+        if not audible:
+            return marked(Level.UNKNOWN, "alerts incomplete")
+        text = f"≥ {text}"
     if not audible:
         return Styled(text or "no alerts", Tone.FAINT)
     return marked(Level.CRITICAL if critical else Level.WARNING, text)

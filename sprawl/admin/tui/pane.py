@@ -27,7 +27,7 @@ from sprawl.admin.tui.view import Note, View, ViewContent
 from sprawl.base.contract.diagnosis import Level
 
 STALE_SECONDS: Final = 6.0
-"""Data counts as stale once a refresh has been pending for this long."""
+"""Data counts as stale once its refresh is late by this long."""
 _URGENCY: Final = {Tone.BAD: 20, Tone.WARNING: 10}
 _BORDER: Final = 2
 
@@ -43,14 +43,17 @@ class LiveView:
         self.exit_code: int | None = None
         """The kind of the problem, as in `ClusterRefusedError`."""
         self.due = 0.0
+        self._updated_at = math.inf
         self.pending_since = math.inf
         self.is_catching_up = False
         """True if the next fetch comes early, because the cache was being refreshed during the last one."""
         if content is not None:
             self.update(content)
+            self._updated_at = content.created
 
     def update(self, content: ViewContent) -> None:
         self.content, self.problem, self.exit_code = content, "", None
+        self._updated_at = monotonic()
         self.listing.update(content.rows)
 
     @property
@@ -60,7 +63,9 @@ class LiveView:
 
     @property
     def is_stale(self) -> bool:
-        return self.content is not None and (bool(self.problem) or monotonic() - self.pending_since > STALE_SECONDS)
+        """True after an error, and if the refresh is late, as it is when the user returns to a hidden view."""
+        refresh_due = min(self.pending_since, self._updated_at + self.view.interval)
+        return self.content is not None and (bool(self.problem) or monotonic() - refresh_due > STALE_SECONDS)
 
     @property
     def is_unsupported(self) -> bool:

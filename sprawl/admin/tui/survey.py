@@ -1,16 +1,19 @@
 """Caches the data that several views share, and limits how often the brokers are asked for it.
 
-A view gets the previous response immediately while a slow refresh runs in the background. Requests whose cost grows
-with the cluster are repeated less often on large clusters, which keeps an open TUI below 2% of a broker's core.
+A view gets the previous response immediately while a slow refresh runs in the background, unless that response is
+outdated. Requests whose cost grows with the cluster are repeated less often on large clusters, which keeps an open TUI
+below 2% of a broker's core.
 """
 
 from __future__ import annotations
 
 import asyncio
+import math
 from asyncio.tasks import sleep
 from collections import defaultdict, deque
 from collections.abc import Awaitable, Callable, Container, Mapping, Sequence
 from contextlib import suppress
+from dataclasses import dataclass
 from typing import Final, Generic, TypeVar
 
 from msgspec import Struct
@@ -19,6 +22,7 @@ from sprawl.admin.operations.cluster.alerts import list_alerts
 from sprawl.admin.operations.cluster.events import events
 from sprawl.admin.operations.cluster.hotspots import HOTSPOTS_ROUTE
 from sprawl.admin.operations.cluster.loads import list_loads
+from sprawl.admin.operations.cluster.quorum import is_majority_offline, known_voters
 from sprawl.admin.operations.doctor.examination import facts_of
 from sprawl.admin.operations.doctor.facts import Facts
 from sprawl.admin.operations.errors import DENIED, USAGE, ClusterRefusedError
@@ -45,9 +49,12 @@ DRAWN: Final = 0.25
 """Delay of a slow refresh. Parsing a large response any sooner would hold the GIL while the screen is drawn."""
 DENIED_SECONDS: Final = 60.0
 """Pause after a denial, because brokers audit each denied request."""
+BACKUP: Final = "/v1/backup"
 PEERS: Final = "/v1/peers"
 TRAFFIC: Final = "/v1/traffic?minutes=10"
 _FIRST_PEEK: Final = 1.0
+_MAX_OVERDUE_SECONDS: Final = 10.0
+"""A response whose refresh is overdue by this long is no longer served, because a view would show it as current."""
 _MAX_BUSY_FRACTION: Final = 0.1
 _PARTITIONS_PER_SECOND: Final = 150
 """Pace of the requests that cover all partitions: with 4,500 partitions, each is repeated every 30 s."""
@@ -68,12 +75,13 @@ class CachedQuery(Generic[T]):
         self._pace = pace
         self._latest: list[T] = []
         self._due = 0.0
+        self._outdated_at = math.inf
         self._is_slow = False
         self._session: Session | None = None
         self._refresh: asyncio.Task[ClusterRefusedError | None] | None = None
 
     async def get(self, session: Session) -> T:
-        """Waits for the first response. Raises `ClusterRefusedError` if the latest request failed."""
+        """Waits unless a current response is cached. Raises `ClusterRefusedError` if the latest request failed."""
         await self._update(session, None)
         return self._latest[0]
 
@@ -81,7 +89,7 @@ class CachedQuery(Generic[T]):
         """Returns None instead of failing or waiting long. Use it for data that a view can do without."""
         with suppress(ClusterRefusedError):
             await self._update(session, WAIT_LIMIT_SECONDS + _FIRST_PEEK)
-            return self.latest
+            return None if self._is_outdated else self.latest
         return None
 
     @property
@@ -92,6 +100,10 @@ class CachedQuery(Generic[T]):
     def is_refreshing(self) -> bool:
         return self._refresh is not None and not self._refresh.done()
 
+    @property
+    def _is_outdated(self) -> bool:
+        return asyncio.get_running_loop().time() > self._outdated_at
+
     def expire(self) -> None:
         self._due, self._is_slow = 0.0, False
 
@@ -101,8 +113,11 @@ class CachedQuery(Generic[T]):
         if not self.is_refreshing and asyncio.get_running_loop().time() >= self._due:
             self._refresh = asyncio.create_task(self._refreshed(session))
         refresh = self._refresh
-        if refresh is not None and not refresh.done() and not self._is_slow:
-            await asyncio.wait({refresh}, timeout=WAIT_LIMIT_SECONDS if self._latest or self.failure else first_timeout)
+        if refresh is not None and not refresh.done():
+            if not self.failure and (not self._latest or self._is_outdated):
+                await asyncio.wait({refresh}, timeout=first_timeout)
+            elif not self._is_slow:
+                await asyncio.wait({refresh}, timeout=WAIT_LIMIT_SECONDS)
         if failure := refresh.result() if refresh is not None and refresh.done() else self.failure:
             raise failure.with_traceback(None)
 
@@ -121,6 +136,7 @@ class CachedQuery(Generic[T]):
         backoff = min(spent / _MAX_BUSY_FRACTION, 5 * self._interval)
         self.failure, self._is_slow = None, spent > WAIT_LIMIT_SECONDS
         self._due = clock() + max(self._interval, self._pace(), backoff)
+        self._outdated_at = self._due + _MAX_OVERDUE_SECONDS
         return None
 
 
@@ -130,6 +146,31 @@ class _OpenApiDocument(Struct):
 
 def _route(path: str, answer: type[T]) -> Callable[[Session], Awaitable[T]]:
     return lambda session: session.http("GET", path, answer=answer)
+
+
+@dataclass(frozen=True, slots=True)
+class BrokerLiveness:
+    """The registered brokers, checked against which of them respond. Without a quorum, the metadata is frozen."""
+
+    brokers: Sequence[DescribeClusterBroker]
+    reported_controller: int
+    silent: Sequence[int]
+    voters: Sequence[int] = ()
+    """Empty if unknown, or if no broker is silent: without a quorum, the last voter to fail cannot be fenced."""
+
+    @property
+    def unreachable(self) -> set[int]:
+        """The fenced and the silent brokers."""
+        return {*self.silent, *(broker.broker_id for broker in self.brokers if broker.is_fenced)}
+
+    @property
+    def has_lost_quorum(self) -> bool:
+        return is_majority_offline(self.voters, self.unreachable)
+
+    @property
+    def controller(self) -> int | None:
+        is_missing = self.reported_controller < 0 or self.reported_controller in self.silent or self.has_lost_quorum
+        return None if is_missing else self.reported_controller
 
 
 class Survey:
@@ -143,6 +184,7 @@ class Survey:
         self.brokers = CachedQuery(self._fetch_brokers, 1.5)
         self.silent = CachedQuery(self._fetch_silent, 4)
         """Brokers that do not respond, but are not fenced yet."""
+        self.voters = CachedQuery(known_voters, 10)
         self.layout = CachedQuery(self._fetch_layout, 1, pace)
         self.ends = CachedQuery(self._fetch_ends, 1, pace)
         self.begins = CachedQuery(self._fetch_begins, 10, lambda: 3 * pace())
@@ -161,10 +203,15 @@ class Survey:
         self.hotspots = CachedQuery(_route(HOTSPOTS_ROUTE, ClusterHotspots), 10)
         self.peers = CachedQuery(_route(PEERS, list[PeerStatus]), 3, lambda: pace() / 3)
         self.gossip = CachedQuery(_route("/v1/gossip", list[GossipFinding]), 10)
-        self.backup = CachedQuery(_route("/v1/backup", ClusterBackup), 10, pace)
+        self.backup = CachedQuery(_route(BACKUP, ClusterBackup), 10, pace)
         self.disks = CachedQuery(_route("/v1/disks", list[DiskRow]), 30, lambda: 2 * pace())
         self._queries = [query for query in vars(self).values() if isinstance(query, CachedQuery)]
         self._queries.remove(self.routes)
+
+    async def liveness(self, session: Session) -> BrokerLiveness:
+        """Raises `ClusterRefusedError`."""
+        (controller, brokers), silent = await asyncio.gather(self.brokers.get(session), self.silent.get(session))
+        return BrokerLiveness(brokers, controller, silent, await self.voters.get(session) if silent else ())
 
     async def group_lags(self, session: Session) -> list[GroupLagSummary]:
         """Raises `ClusterRefusedError`."""

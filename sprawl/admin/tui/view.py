@@ -35,6 +35,10 @@ class ClusterAccess:
     async def layout(self) -> Sequence[Placed]:
         return await self.survey.layout.get(self.session)
 
+    async def silent(self) -> Sequence[int]:
+        """Returns the brokers that do not respond, although the metadata lists them as active."""
+        return await self.survey.silent.get(self.session)
+
     async def begins(self) -> Mapping[Partition, int]:
         """Omits partitions whose leaders do not respond, as `ends` does."""
         return await self.survey.begins.get(self.session)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from sprawl.base.contract.hotspots import HotspotReason, HotspotSource, LoadMeasure
+from sprawl.base.contract.hotspots import Hotspot, HotspotReason, HotspotSource, LoadMeasure
 
 SOURCES: Final = {
     HotspotSource.SHIPPED: "LightGBM (shipped model)",
@@ -20,6 +20,13 @@ REASONS: Final = {
     HotspotReason.RISING: "its traffic is rising",
     HotspotReason.UNSTEADY: "its traffic has varied that much",
 }
+
+
+def has_subsided(hotspot: Hotspot) -> bool:
+    """Returns True if the latest five-minute step was hot, but the last minute had less than half of its traffic."""
+    rise = hotspot.rise
+    is_hot_by_step = rise.chance is None and hotspot.topic_share is None
+    return is_hot_by_step and hotspot.traffic is not None and hotspot.traffic < rise.peak / 2
 
 
 def clock_text(time_ms: int) -> str:

@@ -7,7 +7,7 @@ from typing import Final
 
 from sprawl.base.contract.balancer import BalancerState, MoveRow
 from sprawl.base.contract.diagnosis import Diagnosis, Level, Subject
-from sprawl.base.contract.hotspot_labels import REASONS, SOURCES, clock_text, rate_text
+from sprawl.base.contract.hotspot_labels import REASONS, SOURCES, clock_text, has_subsided, rate_text
 from sprawl.base.contract.hotspots import Hotspot, HotspotCause, HotspotSource, LoadMeasure, NodePeak
 
 DISABLED: Final = "no forecast: sprawl.forecast.enable is false"
@@ -46,9 +46,14 @@ def hotspot_line(hotspot: Hotspot, now_ms: int) -> str:
         peak = "" if hotspot.peak_at is None else f" at {clock_text(hotspot.peak_at)}"
         why = f"{REASONS[rise.reason]}, by {SOURCES[course.source]}"
         return f"{hotspot.name} gets hot {when} ({rise.chance:.0%} sure): {change}{peak}, {why}"
-    line = (
-        f"{hotspot.name} is hot now: {change if rise.peak > 1.1 * rise.usual else rate_text(rise.peak, course.measure)}"
-    )
+    rate = change if rise.peak > 1.1 * rise.usual else rate_text(rise.peak, course.measure)
+    line = f"{hotspot.name} {'was hot' if has_subsided(hotspot) else 'is hot now'}: {rate} in+out"
+    if hotspot.traffic == rise.peak:
+        line += " in the last reported minute"
+    else:
+        line += f" in the five minutes from {clock_text(rise.at)}"
+        if hotspot.traffic is not None:
+            line += f", and {rate_text(hotspot.traffic, course.measure)} in the last reported minute"
     if hotspot.topic_share is not None:
         line += f", {hotspot.topic_share:.0%} of its topic"
     if step is None:
@@ -63,6 +68,8 @@ def diagnosis_of(hotspot: Hotspot, now_ms: int) -> Diagnosis:
     """Leaves out keys, which are users' data. A hotspot is only a warning if its leader is short of capacity."""
     is_hot_now = hotspot.rise.chance is None or hotspot.topic_share is not None
     state = "is hot" if is_hot_now else f"is predicted to be hot at {clock_text(hotspot.rise.at)}"
+    if has_subsided(hotspot):
+        state = "was hot recently"
     return Diagnosis(
         kind="hotspot" if is_hot_now else "predicted-hotspot",
         level=Level.ADVICE if has_room(hotspot.leader_peak) else Level.WARNING,
@@ -81,7 +88,9 @@ def advice(hotspot: Hotspot, cause: HotspotCause) -> str:
         reads = "consumers read more than is written: let them catch up, or give the largest a quota"
         return reads + ("; one key has most of the writes: split it" if has_hot_key and cause.written else "")
     if has_hot_key:
-        return "split the first key in the producers; no move and no added partition cures one hot key"
+        return (
+            "split the top key in the producers. Reassigning or adding partitions does not help with a single hot key"
+        )
     if hotspot.course.measure is LoadMeasure.BATCHES:
         return "the batches are small: raise linger.ms in the producers"
     if hotspot.topic_share is not None:

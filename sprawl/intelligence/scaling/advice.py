@@ -177,10 +177,9 @@ def _why(demand: Demand, rules: ScalingRules, current: int, wanted: int, which: 
     """`wanted` is the number of nodes for the resource `which`, whatever the rules allow."""
     use = demand.uses[which]
     if wanted >= current and wanted > demand.nodes and wanted > demand.replicas:
-        away = ", and one may be away" if demand.replicas > 1 else ""
-        reason = (
-            f"the {which} of {use.soon + use.fixed * demand.nodes:.1f} nodes may be in use within half an hour{away}"
-        )
+        spare = ", plus one spare" if demand.replicas > 1 else ""
+        resource = "CPU" if which == _CPU else which
+        reason = f"forecast: {use.soon + use.fixed * demand.nodes:.1f} nodes of {resource} within 30 minutes{spare}"
         if wanted > rules.maximum:
             reason += f"; that needs {wanted} nodes, but sprawl.autoscale.nodes.max is {rules.maximum}"
         elif wanted > current:

@@ -30,6 +30,8 @@ async def test_brokers_whose_alerts_are_missing_are_named() -> None:
     (note,) = (await AlertsView().fetch(access([], silent=(2,), fenced=(3,)))).notes
     assert "no alerts from brokers 2, 3" in note.text
     assert (await AlertsView().fetch(access([]))).notes == ()
+    assert (await AlertsView().fetch(access([], silent=(2,)))).summary.text == "? alerts incomplete"
+    assert (await AlertsView().fetch(access([ALERT], fenced=(3,)))).summary.text.endswith("≥ 1 critical")
 
 
 async def test_identical_alerts_from_several_brokers_share_a_row() -> None:

@@ -43,7 +43,7 @@ async def test_each_partition_is_shown_with_what_it_will_carry() -> None:
     }
     found = await ForecastView().fetch(cast("ClusterAccess", Answer(answer)))
     assert texts(found.rows[0])[:8] == ["orders-3", "12.5%", "17", "1 KB/s", "1.5 KB/s", "2 KB/s", "4 KB/s", "9 KB/s"]
-    assert [note.text for note in found.notes] == ["model", "model 12%"]
+    assert [note.text for note in found.notes] == ["LightGBM model", "model 12%"]
 
 
 async def test_forecast_view_is_empty_before_first_forecast() -> None:

@@ -34,6 +34,10 @@ async def test_the_worst_group_comes_first():
     assert texts(rows[0])[:5] == ["d", "▲ paused", "3", "7", "orders"]
 
 
+def test_idle_group_is_neutral():
+    assert groups.verdict_cell(verdict_of(VerdictKind.IDLE, level=Level.OK)).text == "○ idle"
+
+
 async def test_a_group_shows_its_last_member_its_next_record_and_its_cure(monkeypatch):
     cure = Cure("resume", "orders")
     crash = GroupMemberChange(MemberChangeKind.TIMED_OUT, 0, "app", "10.0.0.1")

@@ -126,6 +126,20 @@ async def test_old_response_is_not_served_as_fresh_while_a_failed_request_is_ret
 
 
 @on_virtual_time
+async def test_outdated_response_is_not_served_while_it_is_refreshed() -> None:
+    fetch = AsyncMock(return_value="old")
+    query = CachedQuery(fetch, interval=10)
+    assert await query.get(FIRST) == "old"
+    await asyncio.sleep(35)
+    question = Question()
+    fetch.side_effect = question.__call__
+    reader = asyncio.create_task(query.get(FIRST))
+    assert await query.peek(FIRST) is None
+    question.asked[0].set_result("new")
+    assert await reader == "new"
+
+
+@on_virtual_time
 async def test_denied_request_is_repeated_only_once_a_minute() -> None:
     fetch = AsyncMock(side_effect=ClusterRefusedError("denied", DENIED))
     query = CachedQuery(fetch)

@@ -53,5 +53,5 @@ def test_an_unknown_age_of_the_backup_is_no_figure():
     backup = {"age_seconds": 300, "oldest": "orders-0", "overdue": False, "topics_without_backup": ["payments"]}
     tone, figure, explanation = computed("backupAge(value)", backup, "views/overview.mjs")
     assert (tone, figure, explanation.endswith("Not in the backup: payments.")) == ("", "5 minutes", True)
-    unknown = backup | {"age_seconds": None, "unknown": "broker 2 does not tell its part"}
+    unknown = backup | {"age_seconds": None, "unknown": "broker 2 has not reported its backup status"}
     assert computed("backupAge(value)", unknown, "views/overview.mjs")[:2] == ["warn", "unknown"]

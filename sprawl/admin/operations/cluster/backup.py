@@ -21,7 +21,7 @@ def backup_row(
     `needed`: the nodes that must answer. `leaderless`: tiered partitions without a leader, whose age no node knows.
     """
     parts = {node: answer for node, answer in answers.items() if answer is not None}
-    unknown = [f"broker {node} does not tell its part" for node in sorted(needed) if node not in parts]
+    unknown = [f"broker {node} has not reported its backup status" for node in sorted(needed) if node not in parts]
     unknown += [f"{name} has no leader" for name in leaderless]
     unknown += [f"broker {node}: {part.unknown}" for node, part in sorted(parts.items()) if part.unknown]
     oldest = max(parts.values(), key=lambda part: part.age_seconds, default=None)
@@ -60,7 +60,7 @@ def usage_in(parts: Iterable[NodeBackup | None]) -> BucketUsage | None:
 
 
 def bytes_by_topic(parts: Iterable[Mapping[UUID, int] | None], names: Mapping[UUID, str]) -> dict[str, int] | None:
-    """Returns the sums for the topics in `names`; None if a node does not tell its part."""
+    """Returns the sums for the topics in `names`; None if a broker has not reported its sizes."""
     sizes = Counter[UUID]()
     for part in parts:
         if part is None:

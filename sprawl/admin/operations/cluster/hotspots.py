@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from typing import Final
 
 from sprawl.admin.operations.cluster.events import time_text
-from sprawl.base.contract.hotspot_labels import REASONS, SOURCES, clock_text, rate_text
+from sprawl.base.contract.hotspot_labels import REASONS, SOURCES, clock_text, has_subsided, rate_text
 from sprawl.base.contract.hotspots import ClusterHotspots, CourseOfPartition, HotClient, HotKey, Hotspot, HotspotRecord
 
 HOTSPOTS_ROUTE: Final = "/v1/hotspots"
@@ -22,6 +22,8 @@ def record_text(record: HotspotRecord) -> str:
 
 def when_text(hotspot: Hotspot) -> str:
     rise = hotspot.rise
+    if has_subsided(hotspot):
+        return "recently"
     return "now" if rise.chance is None or hotspot.topic_share else f"at {clock_text(rise.at)} ({rise.chance:.0%})"
 
 

@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from typing import Final
 
 from sprawl.admin.operations.cluster_queries import ClusterQueries
-from sprawl.admin.operations.errors import ClusterRefusedError, must_succeed
+from sprawl.admin.operations.errors import UNREACHABLE, ClusterRefusedError, must_succeed
 from sprawl.base.config.listeners import address
 from sprawl.base.contract.brokers import QuorumMember, QuorumOverview
 from sprawl_protocol.identifiers import text_of, uuid_of
@@ -47,6 +47,24 @@ async def last_known_voters(cluster: ClusterQueries) -> list[int]:
     request = DescribeClusterRequest(endpoint_type=_CONTROLLERS, include_fenced_brokers=True)
     answer = await cluster.ask(request, DescribeClusterResponse)
     return sorted(broker.broker_id for broker in answer.brokers)
+
+
+async def known_voters(cluster: ClusterQueries) -> list[int]:
+    """Like `last_known_voters`, but also returns nothing if the broker is too old for the request."""
+    try:
+        return await last_known_voters(cluster)
+    except ClusterRefusedError as problem:
+        if problem.exit_code == UNREACHABLE:
+            raise
+        return []
+
+
+def is_majority_offline(voters: Collection[int], offline: Collection[int]) -> bool:
+    """Returns True if too few voters are left to elect a controller, and False if the voters are unknown.
+
+    Metadata and DescribeCluster do not reveal this, because they report any live broker as a stand-in controller.
+    """
+    return 0 < len(voters) <= 2 * sum(voter in offline for voter in voters)
 
 
 async def describe_quorum(cluster: ClusterQueries) -> QuorumOverview:

@@ -12,7 +12,7 @@ from typing import Final, TypeVar
 from sprawl.admin.operations.access.acl_reasons import TOPIC_RULES, Settings, access_settings, delay_targets
 from sprawl.admin.operations.access.acls import entries
 from sprawl.admin.operations.cluster.features import list_features
-from sprawl.admin.operations.cluster.quorum import last_known_voters, quorum_state
+from sprawl.admin.operations.cluster.quorum import is_majority_offline, last_known_voters, quorum_state
 from sprawl.admin.operations.cluster_queries import ClusterQueries
 from sprawl.admin.operations.configs import topic_settings
 from sprawl.admin.operations.disks import disks_of
@@ -261,7 +261,7 @@ async def _quorum(cluster: ClusterQueries, away: set[int]) -> tuple[int | None, 
         if not found_none and problem.exit_code != UNREACHABLE:
             raise
         known = await last_known_voters(cluster)
-        if not found_none and not 0 < len(known) <= 2 * len(away.intersection(known)):
+        if not found_none and not is_majority_offline(known, away):
             raise
         return NO_CONTROLLER, tuple(VoterLag(node, None) for node in known), None
     after = cluster.now_ms()

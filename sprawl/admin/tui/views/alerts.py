@@ -50,11 +50,12 @@ class AlertsView(View):
 
     async def fetch(self, access: ClusterAccess) -> ViewContent:
         survey, session = access.survey, access.session
-        alerts, (_, brokers) = await survey.alerts.get(session), await survey.brokers.get(session)
-        missing = {*await survey.silent.get(session), *(broker.broker_id for broker in brokers if broker.is_fenced)}
+        alerts = await survey.alerts.get(session)
+        missing = (await survey.liveness(session)).unreachable
         warning = missing and f"Incomplete: no alerts from {brokers_named(missing)} (offline or not responding)."
         notes = (Note("", warning, Tone.WARNING),) if warning else ()
-        return ViewContent(tuple(map(_alert_row, merge_identical(alerts))), notes, summary=alert_summary(alerts))
+        summary = alert_summary(alerts, is_complete=not missing)
+        return ViewContent(tuple(map(_alert_row, merge_identical(alerts))), notes, summary=summary)
 
     def open(self, row: Row) -> View:
         return alert_view(row.source)

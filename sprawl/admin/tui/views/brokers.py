@@ -58,10 +58,9 @@ class _BrokerFacts:
 
 async def _brokers(access: ClusterAccess) -> list[_BrokerFacts]:
     survey, session = access.survey, access.session
-    (controller, brokers), placed, silent, peers, loads = await asyncio.gather(
-        survey.brokers.get(session),
+    liveness, placed, peers, loads = await asyncio.gather(
+        survey.liveness(session),
         access.layout(),
-        survey.silent.get(session),
         survey.peers.peek(session),
         survey.loads.peek(session),
     )
@@ -69,17 +68,23 @@ async def _brokers(access: ClusterAccess) -> list[_BrokerFacts]:
     replicas = Counter(replica for partition in placed for replica in partition.replicas)
     peer_of, load_of = {peer.id: peer for peer in peers or ()}, {load.node: load for load in loads or ()}
     facts = []
-    for broker in brokers:
+    for broker in liveness.brokers:
         node_id = broker.broker_id
-        duties = node_id == controller, leaders[node_id], replicas[node_id]
-        row = BrokerRow(node_id, broker.host, broker.port, broker.rack, broker_state(broker, silent), *duties)
+        duties = node_id == liveness.controller, leaders[node_id], replicas[node_id]
+        state = broker_state(broker, liveness.silent)
+        row = BrokerRow(node_id, broker.host, broker.port, broker.rack, state, *duties)
         facts.append(_BrokerFacts(row, peer_of.get(node_id), load_of.get(node_id)))
     return facts
 
 
 def _online_summary(brokers: Sequence[_BrokerFacts]) -> Styled:
     online = sum(broker.row.is_active for broker in brokers)
-    return marked(Level.OK if online == len(brokers) else Level.CRITICAL, f"{online} of {len(brokers)} online")
+    text = f"{online} of {len(brokers)} online"
+    if online == len(brokers):
+        return marked(Level.OK, text)
+    return marked(
+        Level.CRITICAL, text if any(broker.row.controller for broker in brokers) else f"{text}, no controller"
+    )
 
 
 class BrokersView(View):
@@ -177,11 +182,14 @@ class DhtView(View):
         peers = await access.survey.peers.get(access.session)
         replicas = _shares([(peer.replicas, peer.dht_replicas) for peer in peers], Tone.PRIMARY)
         leaders = _shares([(peer.leaders, peer.dht_leaders) for peer in peers], Tone.SECONDARY)
+        summary = Styled("actual / fair share", Tone.FAINT)
+        if (await access.survey.liveness(access.session)).has_lost_quorum:  # the frozen metadata lists former leaders
+            leaders = [(f"? / {peer.dht_leaders:,.0f}", None) for peer in peers]
+            summary = marked(Level.UNKNOWN, "leaders unknown without a quorum")
         rows = (
             Row(str(peer.id), (str(peer.id), *held, *led, f"{peer.weight:g}"))
             for peer, held, led in zip(peers, replicas, leaders, strict=True)
         )
-        summary = Styled("actual / fair share", Tone.FAINT)
         return ViewContent(tuple(rows), summary=summary, legend=(Styled("┃ fair share", Tone.FAINT),))
 
 

@@ -14,6 +14,7 @@ from sprawl.admin.tui.view import ClusterAccess, Note, Plot, TextView, View, Vie
 from sprawl.admin.tui.views.alerts import diagnosis_notes
 from sprawl.admin.tui.views.partitions import PartitionsView, ReplicasView
 from sprawl.base.contract.diagnosis import Level
+from sprawl.base.contract.hotspot_labels import has_subsided
 from sprawl.base.contract.hotspots import ClusterHotspots, CourseOfPartition, Hotspot, LoadCourse, LoadMeasure
 
 _STEP_SECONDS: Final = 300
@@ -30,7 +31,7 @@ class HotspotsView(View):
     name = "hotspots"
     command = "hotspots"
     has_detail = True
-    columns = header("PARTITION", "LAST HOUR│+30 MIN~", "HOT", "TRAFFIC>", "KEY", "(CLIENT)", "(PEAK)", "(CAUSED BY)")
+    columns = header("PARTITION", "LAST HOUR│+30 MIN~", "HOT", "IN+OUT>", "KEY", "(CLIENT)", "(PEAK)", "(CAUSED BY)")
 
     async def fetch(self, access: ClusterAccess) -> ViewContent:
         answer = await access.survey.hotspots.get(access.session)
@@ -107,7 +108,11 @@ class HotspotsPanel(HotspotsView):
                 Row(row.name, (row.name, _trend(row, answer), _traffic(row), _why(row)), source=row)
                 for row in partitions
             ]
-            legend = (Styled("last hour", Tone.MUTED), Styled("next 30 min", Tone.ACCENT))
+            legend = (
+                Styled("mean in+out", Tone.FAINT),
+                Styled("last hour", Tone.MUTED),
+                Styled("next 30 min", Tone.ACCENT),
+            )
             notes = (Note("", answer.note, Tone.FAINT),) if answer.note else ()
             return ViewContent(tuple(rows), notes, plots=_plots(partitions[0]), summary=_summary(answer), legend=legend)
         rows = []
@@ -163,6 +168,8 @@ def _reason(hotspot: Hotspot) -> str:
 
 def _when(hotspot: Hotspot) -> str:
     rise = hotspot.rise
+    if has_subsided(hotspot):
+        return "recently"
     return "now" if rise.chance is None or hotspot.topic_share else f"at {_clock(rise.at)} ({rise.chance:.0%})"
 
 
@@ -182,8 +189,12 @@ def _trend(partition: CourseOfPartition, answer: ClusterHotspots) -> TrendLine:
 
 
 def _traffic(partition: CourseOfPartition) -> Styled | None:
-    rate = partition.traffic if isinstance(partition, Hotspot) else next(reversed(_past(partition.course)), None)
-    return None if rate is None else Styled(_rate_text(partition.course.measure, rate), order=rate)
+    """Returns the latest mean of in+out, with the period that it covers."""
+    if isinstance(partition, Hotspot):
+        rate, period = partition.traffic, "1 min"
+    else:
+        rate, period = next(reversed(_past(partition.course)), None), "5 min"
+    return None if rate is None else Styled(f"{_rate_text(partition.course.measure, rate)} ({period})", order=rate)
 
 
 def _plots(partition: CourseOfPartition) -> tuple[Plot, ...]:

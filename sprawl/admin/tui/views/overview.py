@@ -33,6 +33,7 @@ _GETTING_STARTED: Final = (
     Note("List all keys", "Press ?."),
 )
 _LAG_SAMPLES: Final = 120
+_OFFSETS_TOPIC: Final = "__consumer_offsets"
 _ALERT_EVENTS: Final = ("alert", "alert-over")
 
 
@@ -100,25 +101,31 @@ class LagPanel(View):
             lag: Cell = Styled(f"≥ {records:,}", order=records) if is_partial else records
             rows.append(Row(group, (group, lag, seconds_cell(seconds), verdict_cell(worst.get(group)))))
         unmeasured = [] if measured is None else await _unmeasured(access, {lag.group for lag in measured})
-        rows += [Row(name, (name, None, None, Styled("not measured yet", Tone.FAINT))) for name in unmeasured]
+        rows += [Row(name, (name, None, None, Styled("not measured", Tone.FAINT))) for name in unmeasured]
+        gap = await _coordinator_gap(access)
+        self.empty = f"Consumer lag is unknown: {gap}." if gap else LagPanel.empty
+        notes = (Note("", f"Groups may be missing: {gap}.", Tone.WARNING),) if gap and rows else ()
         if not lags:
             text = f"? lag of {counted(len(unmeasured), 'group')} unknown" if unmeasured else "no groups"
-            return ViewContent(tuple(rows), summary=Styled(text, Tone.FAINT))
-        group, records, _, _ = lags[0]
+            summary = marked(Level.UNKNOWN, "unavailable") if gap else Styled(text, Tone.FAINT)
+            return ViewContent(tuple(rows), notes, summary=summary)
+        group, records, _, is_partial = lags[0]
+        is_complete = not (gap or unmeasured or any(lag[3] for lag in lags))
         lagging = sum(verdict.level is Level.WARNING for verdict in worst.values())
         if lagging:
             more = f" and {lagging - 1:,} more" if lagging > 1 else ""
             summary = marked(Level.WARNING, f"{group}{more} lagging")
+        elif records:
+            summary = Styled(f"{counted(len(lags), 'group')}, {group} lags by {'≥ ' * is_partial}{records:,}")
         else:
-            summary = Styled(
-                f"{counted(len(lags), 'group')}, {f'{group} lags by {records:,}' if records else 'no lag'}"
-            )
-        if unmeasured:
-            summary = Styled(f"{summary.text}, {len(unmeasured):,} unknown", summary.tone)
+            summary = Styled(f"{counted(len(lags), 'group')}, {'no lag' if is_complete else 'lag partly unknown'}")
+        if unmeasured or gap:
+            missing = "incomplete" if gap else f"{len(unmeasured):,} unknown"
+            summary = Styled(f"{summary.text}, {missing}", summary.tone)
         self._totals.append(sum(lag[1] for lag in lags))
         own_history = (Plot("total lag in records", tuple(self._totals), self.interval, tone=Tone.ACCENT),)
         plots = own_history if measured is None else await lag_plots(access, group)
-        return ViewContent(tuple(rows), plots=plots, summary=summary)
+        return ViewContent(tuple(rows), notes, plots, summary)
 
     def open(self, row: Row) -> View:
         return GroupOffsetsView(row.key)
@@ -126,8 +133,19 @@ class LagPanel(View):
 
 async def _unmeasured(access: ClusterAccess, measured: Container[str]) -> list[str]:
     """Returns groups that are new, or whose coordinator has just changed, so that they do not count as without lag."""
-    groups = await access.survey.group_names.peek(access.session)
+    names = access.survey.group_names
+    await names.peek(access.session)
+    groups = names.latest  # during an outage, these are the groups from before it
     return [group.name for group in groups or () if group.name not in measured and group.protocol != "connect"]
+
+
+async def _coordinator_gap(access: ClusterAccess) -> str:
+    """Returns why some groups may have no coordinator that reports them, or an empty string."""
+    placed, silent = await asyncio.gather(access.layout(), access.silent())
+    if silent:
+        return f"no response from {brokers_named(silent)}"
+    offline = sum(partition.leader < 0 for partition in placed if partition.topic == _OFFSETS_TOPIC)
+    return f"{_OFFSETS_TOPIC} has {counted(offline, 'offline partition')}" if offline else ""
 
 
 class AlertsPanel(View):

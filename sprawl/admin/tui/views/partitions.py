@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Sequence
+from collections.abc import Container, Sequence
 from typing import Final, NamedTuple, Self
 from urllib.parse import quote
 
 from sprawl.admin.operations.errors import CONFLICT, NOT_FOUND, ClusterRefusedError
 from sprawl.admin.operations.layout import Placed
-from sprawl.admin.operations.topics.partitions import describe_partition, elect, move, placed_at, plan_move, state_of
+from sprawl.admin.operations.topics.partitions import describe_partition, elect, move, placed_at, plan_move
 from sprawl.admin.times import lasted, local
 from sprawl.admin.tui.cells import (
     Styled,
@@ -19,6 +19,7 @@ from sprawl.admin.tui.cells import (
     size_text,
     text_of,
 )
+from sprawl.admin.tui.health import partition_state
 from sprawl.admin.tui.listing import Row, header
 from sprawl.admin.tui.view import Change, ClusterAccess, Jump, Note, Plan, View, ViewContent, selected
 from sprawl.admin.tui.views.messages import MessagesView
@@ -30,6 +31,7 @@ from sprawl.base.contract.topics import LocatedSegment, Tier
 
 STATES: Final = {
     "offline": marked(Level.CRITICAL, "offline"),
+    "unavailable": marked(Level.CRITICAL, "unavailable"),
     "under-replicated": marked(Level.WARNING, "under-replicated"),
     "ok": marked(Level.OK, "ok"),
 }
@@ -50,7 +52,9 @@ class PartitionsView(View):
         self.command = "partition list" + (some if broker is None else f" --broker {broker}")
 
     async def fetch(self, access: ClusterAccess) -> ViewContent:
-        placed, begins, ends = await asyncio.gather(access.layout(), access.begins(), access.ends())
+        placed, begins, ends, silent = await asyncio.gather(
+            access.layout(), access.begins(), access.ends(), access.silent()
+        )
         if self._topic is not None:
             placed = [place for place in placed if place.topic == self._topic]
             if not placed:
@@ -65,7 +69,7 @@ class PartitionsView(View):
             part = topic, partition = place.topic, place.partition
             key = place.leader, place.replicas, place.in_sync
             if key not in known:
-                known[key] = _Placement.of(place)
+                known[key] = _Placement.of(place, silent)
             placement = known[key]
             cells = (
                 topic,
@@ -114,9 +118,10 @@ class _Placement(NamedTuple):
     state: Styled
 
     @classmethod
-    def of(cls, place: Placed) -> _Placement:
+    def of(cls, place: Placed, silent: Container[int]) -> _Placement:
         replicas, in_sync = (",".join(map(str, brokers)) for brokers in (place.replicas, place.in_sync))
-        return cls("none" if place.leader < 0 else str(place.leader), replicas, in_sync, STATES[state_of(place)])
+        leader = "none" if place.leader < 0 else str(place.leader)
+        return cls(leader, replicas, in_sync, STATES[partition_state(place, silent)])
 
 
 class ReplicasView(View):
@@ -133,9 +138,10 @@ class ReplicasView(View):
         self.command = f"partition describe {topic} {partition}"
 
     async def fetch(self, access: ClusterAccess) -> ViewContent:
-        partition, rankings, _ = await asyncio.gather(
+        partition, rankings, silent, _ = await asyncio.gather(
             describe_partition(access.session, self._topic, self._partition),
             access.get_optional(f"/v1/topics/{quote(self._topic)}/ranking", answer=list[PartitionRanking]),
+            access.silent(),
             access.ends(),
         )
         ranking = next((row.brokers for row in rankings or () if row.partition == self._partition), [])
@@ -146,15 +152,18 @@ class ReplicasView(View):
             notes.append(Note("DHT ranking", " › ".join(f"broker {node_id}" for node_id in ranking)))
         rates = access.survey.rates
         plots = rate_plots(rates.of_partition((self._topic, self._partition)), rates.step)
-        return ViewContent(tuple(_replica_row(replica, ranking) for replica in partition.replicas), tuple(notes), plots)
+        rows = tuple(_replica_row(replica, ranking, silent) for replica in partition.replicas)
+        return ViewContent(rows, tuple(notes), plots)
 
     def open(self, row: Row) -> View:
         return SegmentsView(self._topic, self._partition)
 
 
-def _replica_row(replica: StoredReplica, ranking: Sequence[int]) -> Row:
+def _replica_row(replica: StoredReplica, ranking: Sequence[int], silent: Container[int]) -> Row:
     broker, role = str(replica.broker), "leader" if replica.leader else "follower"
     in_sync = marked(Level.OK, "yes") if replica.in_sync else marked(Level.WARNING, "no")
+    if replica.broker in silent:
+        in_sync = marked(Level.CRITICAL, "not responding")
     rank = ranking.index(replica.broker) + 1 if replica.broker in ranking else None
     return Row(broker, (broker, role, in_sync, rank, size_cell(replica.bytes), replica.lag, replica.directory))
 

@@ -20,11 +20,12 @@ from sprawl.admin.tui.cells import (
     size_cell,
     size_text,
 )
+from sprawl.admin.tui.health import backup_state
 from sprawl.admin.tui.listing import Row, header
 from sprawl.admin.tui.view import ClusterAccess, Note, View, ViewContent
 from sprawl.admin.tui.views.partitions import PartitionsView, SegmentsView
 from sprawl.admin.tui.views.traffic import topic_traffic, traffic_plots
-from sprawl.base.contract.diagnosis import Level, brokers_named, counted, some_names
+from sprawl.base.contract.diagnosis import some_names
 from sprawl.base.contract.loads import ClusterBackup, DiskRow
 from sprawl.base.contract.topics import ActiveTopic
 
@@ -92,25 +93,7 @@ class StoragePanel(StorageView):
 
 
 def backup_summary(backup: ClusterBackup | None) -> Styled:
-    if backup is None:
-        return Styled("? backup unknown", Tone.FAINT)
-    if not backup.enabled:
-        return Styled("○ no backup: tiering is off")
-    if backup.without_bucket:
-        return marked(
-            Level.CRITICAL, f"no backup on {brokers_named(missing.broker for missing in backup.without_bucket)}"
-        )
-    if backup.problems:
-        return marked(Level.CRITICAL, "backup at risk")
-    if backup.overdue:
-        age = "" if backup.age_seconds is None else f" ({seconds_text(backup.age_seconds)} old)"
-        return marked(Level.WARNING, f"backup overdue{age}")
-    if backup.age_seconds is None:
-        return marked(Level.UNKNOWN, "backup age unknown")
-    age = seconds_text(backup.age_seconds)
-    if excluded := len(backup.topics_without_backup):
-        return marked(Level.ADVICE, f"backup {age} old, lacks {counted(excluded, 'topic')}")
-    return marked(Level.OK, f"backup current ({age} old)")
+    return Styled("? backup unknown", Tone.FAINT) if backup is None else marked(*backup_state(backup))
 
 
 def _backup_text(backup: ClusterBackup) -> str:

@@ -12,7 +12,7 @@ from sprawl.admin.operations.configs import KINDS, alter_settings, describe_sett
 from sprawl.admin.operations.errors import CONFLICT, ClusterRefusedError
 from sprawl.admin.operations.groups.unread import TopicReaders
 from sprawl.admin.operations.layout import Placed
-from sprawl.admin.operations.topics.partitions import set_replicas, state_of
+from sprawl.admin.operations.topics.partitions import set_replicas
 from sprawl.admin.operations.topics.topics import add_partitions, create_topic, delete_topics, plan_delete
 from sprawl.admin.tui.cells import (
     Tone,
@@ -21,6 +21,7 @@ from sprawl.admin.tui.cells import (
     size_cell,
     text_of,
 )
+from sprawl.admin.tui.health import partition_state
 from sprawl.admin.tui.listing import Row, header
 from sprawl.admin.tui.view import Change, ClusterAccess, Form, FormEntry, Jump, Plan, View, ViewContent, selected
 from sprawl.admin.tui.views.messages import MessagesView, assignments, new_record
@@ -46,8 +47,12 @@ class TopicsView(View):
     )
 
     async def fetch(self, access: ClusterAccess) -> ViewContent:
-        placed, begins, ends, activity = await asyncio.gather(
-            access.layout(), access.begins(), access.ends(), access.survey.activity.peek(access.session)
+        placed, begins, ends, silent, activity = await asyncio.gather(
+            access.layout(),
+            access.begins(),
+            access.ends(),
+            access.silent(),
+            access.survey.activity.peek(access.session),
         )
         sizes = {topic.name: (byte_rate_cell(topic.bytes_in), size_cell(topic.bytes)) for topic in activity or ()}
         by_topic: defaultdict[str, list[Placed]] = defaultdict(list)
@@ -57,7 +62,7 @@ class TopicsView(View):
         peak = access.survey.rates.peak(of_topics=True)
 
         def row(topic: str, partitions: list[Placed]) -> Row:
-            states = set(map(state_of, partitions))
+            states = {partition_state(partition, silent) for partition in partitions}
             state = next(cell for name, cell in STATES.items() if name in states)
             factor = max(len(partition.replicas) for partition in partitions)
             keys = [(topic, partition.partition) for partition in partitions]
