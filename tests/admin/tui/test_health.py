@@ -115,6 +115,7 @@ async def test_offline_broker_and_lost_quorum_show_on_all_screens() -> None:
             await hands.shows("Consumer lag ─ ? unavailable", "no response from broker 2")
             await hands.until(lambda: " unavailable" in hands.lines[0], "the header counts unavailable partitions")
             assert "no alerts" not in hands.lines[0]
+            await hands.until(lambda: "No records are being produced" not in hands.text, "unknown rates are not zero")
             await hands.press("4")
             await hands.shows("leaders unknown without a quorum", "✖ silent")
             assert not any(row.source.controller for row in hands.screen.listing.shown)

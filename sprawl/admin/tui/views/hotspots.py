@@ -13,7 +13,7 @@ from sprawl.admin.tui.listing import Row, header
 from sprawl.admin.tui.view import ClusterAccess, Note, Plot, TextView, View, ViewContent
 from sprawl.admin.tui.views.alerts import diagnosis_notes
 from sprawl.admin.tui.views.partitions import PartitionsView, ReplicasView
-from sprawl.base.contract.diagnosis import Level
+from sprawl.base.contract.diagnosis import Level, counted
 from sprawl.base.contract.hotspot_labels import has_subsided
 from sprawl.base.contract.hotspots import ClusterHotspots, CourseOfPartition, Hotspot, LoadCourse, LoadMeasure
 
@@ -128,12 +128,12 @@ class HotspotsPanel(HotspotsView):
 
 async def _busiest(view: View, access: ClusterAccess) -> list[tuple[tuple[str, int], float, float, TrendLine]]:
     """Returns partitions with their records/s, share of the total and trend. Also sets the view's empty text."""
-    await access.ends()
-    rates, internal = (
-        access.survey.rates,
-        {partition.topic for partition in await access.layout() if partition.internal},
-    )
-    view.empty = "No records are being produced." if rates.step else "Measuring rates…"
+    ends, placed, rates = await access.ends(), await access.layout(), access.survey.rates
+    internal = {partition.topic for partition in placed if partition.internal}
+    if unknown := sum(not place.internal and (place.topic, place.partition) not in ends for place in placed):
+        view.empty = f"The rate of {counted(unknown, 'partition')} is unknown."
+    else:
+        view.empty = "No records are being produced." if rates.step else "Measuring rates…"
     busiest = rates.busiest(without=internal, samples=_BUSIEST_SAMPLES)
     total, peak = sum(rate for _, rate in busiest), rates.peak()
     return [

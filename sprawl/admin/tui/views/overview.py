@@ -64,7 +64,7 @@ class OverviewView(View):
         if traffic is not None and (plots := traffic_plots(traffic)):
             legend = [Styled(f"without {brokers_named(traffic.missing)}", Tone.WARNING)] if traffic.missing else []
             if (records := traffic.points[-1].records_in) is not None:
-                legend.append(Styled(f"{records:,.0f} records/s in", Tone.FAINT))
+                legend.append(Styled(f"{'≥ ' * bool(traffic.missing)}{records:,.0f} records/s in", Tone.FAINT))
             return ViewContent(plots=plots, summary=traffic_summary(traffic), legend=tuple(legend))
         total = rates.total(without={partition.topic for partition in placed if partition.internal})
         summary = Styled(f"in {total[-1]:,.0f} records/s" if total else "")

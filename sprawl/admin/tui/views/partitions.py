@@ -90,6 +90,8 @@ class PartitionsView(View):
         traffic = await topic_traffic(access, self._topic)
         if traffic is not None and (plots := traffic_plots(traffic)):
             return ViewContent(tuple(rows), plots=plots, summary=traffic_summary(traffic))
+        if any((place.topic, place.partition) not in ends for place in placed):
+            return ViewContent(tuple(rows), summary=marked(Level.UNKNOWN, "rate unknown"))
         return ViewContent(tuple(rows), plots=rate_plots(rates.of_topic(self._topic), rates.step))
 
     def open(self, row: Row) -> View:

@@ -76,7 +76,7 @@ class TopicsView(View):
                 factor,
                 records,
                 rate,
-                TrendLine(rates, scale=peak),
+                None if records is None else TrendLine(rates, scale=peak),
                 state,
                 *sizes.get(topic, (None, None)),
             )
