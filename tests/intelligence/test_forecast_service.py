@@ -73,7 +73,7 @@ def recorded() -> Callable[[bytes], bytes]:
 def test_forecaster_process_is_fed_queried_and_restarted(
     monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
-    monkeypatch.setattr(forecast_service, "FUNCTION", f"{__name__}:noted")
+    monkeypatch.setattr(forecast_service, "FUNCTION", f"{__name__}:recorded")
     asked.clear()
 
     async def story() -> None:

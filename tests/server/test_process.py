@@ -41,7 +41,7 @@ class StandIn:
     made: list[StandIn]
 
     def __init__(
-        self, config: BrokerConfig, runtime: Runtime, features: object, *, metrics: Registry, **_: object
+        self, config: BrokerConfig, runtime: Runtime, features: object = (), *, metrics: Registry, **_: object
     ) -> None:
         self.config = config
         self.metrics = metrics

@@ -162,7 +162,7 @@ class Run:
         config = _TOPIC_CONFIG | {"segment.ms": str(int(roll * 1000))} | (store.TOPIC_CONFIG if plan.tier else {})
         self._observer.create(TOPIC, plan.partitions, REPLICAS, config)
         place = (self.cluster.bootstrap, TOPIC, plan.partitions, self.journals)
-        self.programs.append(Librdkafka(*place, rate=plan.rate, padding=plan.padding, note=self.timeline.note))
+        self.programs.append(Librdkafka(*place, rate=plan.rate, padding=plan.padding, note=self.timeline.observe))
         if plan.java:
             self.programs.append(java(*place, rate=plan.rate, padding=plan.padding))
         self.stage = "first records"

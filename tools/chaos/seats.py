@@ -27,7 +27,7 @@ _STACKS_SECONDS: Final = 30.0
 
 
 class TimelineNote(Protocol):
-    """`Timeline.note`."""
+    """`Timeline.observe`."""
 
     def __call__(self, what: str, /, **details: object) -> None: ...
 

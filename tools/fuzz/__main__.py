@@ -54,7 +54,7 @@ def main(
     run = _FuzzRun(ledger, name)
     seed = seed or len(before) + 1
     if guided and seconds > 0:
-        coverage.fuzz(TARGETS[name], seed, seconds, run.note, run.end)
+        coverage.fuzz(TARGETS[name], seed, seconds, run.observe, run.end)
     while seconds > 0:
         report = fuzz(TARGETS[name], seed, seconds=min(seconds, NOTED_SECONDS))
         run.observe(report)
