@@ -83,7 +83,7 @@ def chart_lines(plot: Plot, width: int, height: int) -> list[list[Styled]]:
             Styled("┤" if label else "│", Tone.TRACK),
         ]
         if not top and row == rows // 2:
-            line.append(Styled(("No activity" if past else "Collecting data…").center(columns), Tone.FAINT))
+            line.append(Styled(("No activity reported" if past else "Collecting data…").center(columns), Tone.FAINT))
         else:
             line.append(Styled(blocks(measured, row), plot.tone))
             line += [Styled("┊", Tone.FAINT), Styled(blocks(predicted, row), Tone.ACCENT)] if ahead else []

@@ -106,7 +106,7 @@ class LinksFeature(OptionalFeature):
         node.hooks.pass_on = self.pass_on
         node.hooks.sealed_metadata.append(self)
 
-    def _secrets(self) -> LinkSecrets:
+    def link_secrets(self) -> LinkSecrets:
         from sprawl.features.links.secrets import LinkSecrets  # imports `cryptography`, and few clusters have links
 
         return LinkSecrets(self._node.secrets, self._node.identity.cluster_id, self._node.runtime.token_bytes)
@@ -114,11 +114,11 @@ class LinksFeature(OptionalFeature):
     def resealing_records(self, image: MetadataImage) -> Iterator[MetadataRecord]:
         """Encrypts the passwords of all links with the signing secret."""
         for name in image.configured(ConfigKind.LINK):
-            yield from setting_records(ConfigKind.LINK, name, self._secrets().resealed(stored_link(image, name)))
+            yield from setting_records(ConfigKind.LINK, name, self.link_secrets().resealed(stored_link(image, name)))
 
     def secrets_in_use(self, image: MetadataImage) -> Iterator[bytes]:
         for name in image.configured(ConfigKind.LINK):
-            yield from self._secrets().in_use(stored_link(image, name))
+            yield from self.link_secrets().in_use(stored_link(image, name))
 
     def register_metrics(self, registry: Registry) -> None:
         measure_links(registry, self)
@@ -167,7 +167,7 @@ class LinksFeature(OptionalFeature):
             node.runtime,
             followers,
             groups,
-            self._secrets(),
+            self.link_secrets(),
             lambda link, source: survey(self._metadata.controller.context(), nodes, link, source),
         )
         metadata = self._metadata
@@ -175,7 +175,7 @@ class LinksFeature(OptionalFeature):
         broker = CallUser(Principal(NODE, str(node.identity.node_id)))
         in_thread = partial(node.long_requests.in_thread, broker)  # periodic verifications have no user
         verifier = self.verifier = LinkVerifier(
-            node.quorum, metadata.controller, node.runtime, self._secrets(), readers, self._findings_of, in_thread
+            node.quorum, metadata.controller, node.runtime, self.link_secrets(), readers, self._findings_of, in_thread
         )
         self._verify_orders = VerifyOrders(verifier, metadata.controller, metadata.audit.done)
         self._running.set()
@@ -253,7 +253,7 @@ class LinksFeature(OptionalFeature):
                 self._metadata.controller,
                 node.runtime,
                 lambda: self.service,
-                self._secrets(),
+                self.link_secrets(),
                 NodeChannel(self._metadata.topic_dependencies, _CHANNEL, _ORDER_SECONDS),
                 self._ask_leader,
             )

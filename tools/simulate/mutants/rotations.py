@@ -34,7 +34,7 @@ MUTANTS: Final = (
     _of_secret(
         "links-keep-old-secret",
         "sprawl.features.links.feature:LinksFeature.resealing_records",
-        "self._secrets().resealed(stored_link(image, name))",
+        "self.link_secrets().resealed(stored_link(image, name))",
         "{}",
     ),
     _of_addresses("moved-node-tells-nobody", f"{_SEARCH}.run", "has_moved or is_lasting", "False"),

@@ -17,6 +17,7 @@ from sprawl.base.wire.peers import PeerConnections
 from sprawl.cluster.metadata.addresses import peer_address
 from sprawl.cluster.metadata.link_settings import stored_link
 from sprawl.features.links.changes import create_link
+from sprawl.features.links.feature import LinksFeature
 from sprawl_protocol.messages import ApiVersionsRequest, ApiVersionsResponse
 from tools.simulate.cluster import CLUSTER_ID, DIRECTORY, PORT, SimulatedCluster, SimulatedMember
 from tools.simulate.links import names_of
@@ -128,7 +129,7 @@ class SecretStory(RotationStory):
         await self._maybe_crash()
         await self._until_ready()
         for services in map(services_of, self._members):
-            assert services.secret.link_secrets().open(stored_link(services.image(), "old")) == _LINK
+            assert services.feature(LinksFeature).link_secrets().open(stored_link(services.image(), "old")) == _LINK
         self.done["new secret"] += 1
 
     async def _create_link(self) -> None:
@@ -136,7 +137,7 @@ class SecretStory(RotationStory):
         services = services_of(controller)
 
         async def create() -> None:
-            sealed = services.secret.link_secrets().seal(_LINK)
+            sealed = services.feature(LinksFeature).link_secrets().seal(_LINK)
             await services.metadata.controller.commit(lambda context: create_link(context.image, "old", sealed))
 
         await controller.machine.run(create())
