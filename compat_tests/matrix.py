@@ -135,11 +135,10 @@ class Matrix:
         lines = [
             "# Compatibility with clients",
             "",
-            "`make compat` writes this page from the results of `compat_tests/`. Each test runs an unmodified client "
-            "against a broker of",
-            "`sprawl start`. The same tests pass with Apache Kafka (`SPRAWL_COMPAT_TARGET=kafka`),",
-            "and with [diskless topics](how-to/diskless.md) (`SPRAWL_COMPAT_TARGET=diskless`).",
-            "With `SPRAWL_COMPAT_TARGET=balanced`, they run on three nodes behind HAProxy.",
+            "Each test runs an unmodified client against a broker started with `sprawl start`. The same tests pass",
+            "against Apache Kafka (`SPRAWL_COMPAT_TARGET=kafka`) and with [diskless topics](how-to/diskless.md)",
+            "(`SPRAWL_COMPAT_TARGET=diskless`). With `SPRAWL_COMPAT_TARGET=balanced`, they run on three brokers behind",
+            "HAProxy. `make compat` generates this page from the results of `compat_tests/`.",
             "",
             f"Tested: {brokers.describe()}.",
             "",
@@ -151,7 +150,7 @@ class Matrix:
             lines.append(f"| {feature} | " + " | ".join(cells) + " |")
         lines += [
             "",
-            "The number is the count of passed tests. An empty cell means that there is no test.",
+            "Each cell shows the number of tests that passed. An empty cell means that no test exists.",
             "",
             "| client | version |",
             "|---|---|",

@@ -13,8 +13,8 @@ _INTRODUCTION: Final = """\
 
 <!-- Written by `make docs` from the help texts of the commands. Do not edit. -->
 
-`--help` behind any command explains its options, with an example. [sprawl-admin](admin.md) has the commands that are
-needed most, and describes output, profiles and exit codes.
+Add `--help` to any command for a description of its options and an example. For the most common commands, output
+formats, profiles and exit codes, see [sprawl-admin](admin.md).
 """
 _COMMON: Final = frozenset({"--help", "--bootstrap-server", "--timeout", "--output", "--http"})
 """Options of most commands."""
@@ -39,7 +39,7 @@ def _sections() -> Iterator[str]:
 
 
 def _table(before: str, commands: dict[str, Any]) -> str:
-    rows = ["| command | | options |", "| --- | --- | --- |"]
+    rows = ["| command | description | options |", "| --- | --- | --- |"]
     for name, command in commands.items():
         if command.hidden:
             continue

@@ -24,12 +24,17 @@ _INTRODUCTION: Final = """\
 <!-- Written by `make docs` from the declarations in protocol/sprawl_protocol/messages/, and from what a node answers to
 ApiVersions. Do not edit. -->
 
-A node supports Kafka's protocol as of Apache Kafka 4.4. Clients learn the supported APIs and versions with ApiVersions,
-so they report an unsupported API before they send a request. The minimum client versions are those of Kafka 4: Java and
-librdkafka from 2.1 on. [compatibility.md](compatibility.md) lists the tested clients.
+Sprawl implements the protocol of Apache Kafka 4.4. Clients discover the supported APIs and versions with ApiVersions,
+so they can report an unsupported API without sending the request. As with Kafka 4, the Java client and librdkafka must
+be version 2.1 or later. See the [tested clients](compatibility.md).
 
-Clients can use **{served} of {all}** APIs. *Between nodes* means that only nodes of the same cluster may use the API. A
-dash means that the API is not supported. The versions are those of Kafka, unless the table names others.
+Clients can use **{served} of {all}** APIs. The table lists the versions that a broker advertises, followed by Kafka's
+where they differ. *Between nodes* marks APIs that are restricted to the cluster's own brokers, and a dash marks those
+that are not advertised. GetTelemetrySubscriptions and PushTelemetry are supported, but are advertised only when the
+broker can export [client telemetry](monitoring.md#client-telemetry).
+
+**Produce versions 0 to 2 are advertised but rejected**, so clients must use version 3 or later. The broker advertises
+them only because librdkafka requires the range to start at 0 (KAFKA-18659).
 
 """
 

@@ -21,55 +21,54 @@ _INTRODUCTION: Final = """\
 
 <!-- Written by `make docs` from the definitions in sprawl/base/config/. Do not edit. -->
 
-Settings have the same names and meanings as in Kafka. Those with the prefix `sprawl.` exist only in Sprawl. If a
-setting has several values, the first of these sources applies:
+Settings have the same names and meanings as in Kafka, except that those with the prefix `sprawl.` exist only in Sprawl.
+If a setting is defined in several places, the first of these sources takes precedence:
 
-1. dynamic settings that you changed while brokers run, for one broker or for all (`sprawl-admin config alter broker`,
-   `kafka-configs --alter --entity-type brokers`). The tables below mark them as *Dynamic*;
-2. the command line: `--data-dir`, `--listeners`, `--http`, `--node-id`, `--seeds`, `--insecure`, and `--set key=value`;
-3. environment variables: `SPRAWL_*`, `KAFKA_*` and `KAFKA_CFG_*`. For example, `KAFKA_LOG_RETENTION_MS` is
-   `log.retention.ms`, `SPRAWL_DURABILITY` is `sprawl.durability`, and `SPRAWL_NODE_ID` is `node.id`. Two underscores
-   are an underscore, and three are a dash;
-4. the file in `--config`: `sprawl.toml` (keys at the top or in a table `[broker]`), or a Java properties file such as
-   Kafka's `server.properties`. The encoding is UTF-8, UTF-16 with a byte-order mark, or Latin-1 for properties;
-5. the defaults below.
+1. Dynamic settings, changed at runtime for one broker or for all (`sprawl-admin config alter broker`,
+   `kafka-configs --alter --entity-type brokers`). The tables below mark them as *Dynamic*.
+2. The command line: `--data-dir`, `--listeners`, `--http`, `--node-id`, `--seeds`, `--insecure`, and `--set key=value`.
+3. Environment variables: `SPRAWL_*`, `KAFKA_*` and `KAFKA_CFG_*`. For example, `KAFKA_LOG_RETENTION_MS` sets
+   `log.retention.ms`, `SPRAWL_DURABILITY` sets `sprawl.durability`, and `SPRAWL_NODE_ID` sets `node.id`. Write two
+   underscores for an underscore in the key, and three for a dash.
+4. The `--config` file: either `sprawl.toml` (with keys at the top level or in a `[broker]` table), or a Java properties
+   file such as Kafka's `server.properties`. It may be UTF-8, UTF-16 with a byte-order mark, or Latin-1 for properties.
+5. The defaults below.
 
-**Checks.** When a node starts, it logs one warning with all settings that are unknown or have no effect, and the
-reasons. `sprawl config check FILE` checks a file without starting a node, and lists all errors. Add `--insecure` if you
-start the node with `--insecure`. `sprawl config show` shows the source of each value.
+**Validation.** At startup, a broker logs one warning that lists all unknown or ineffective settings, with the reasons.
+`sprawl config check FILE` lists all errors in a file without starting a broker. Add `--insecure` if the broker runs
+with that option. `sprawl config show` shows the source of each value.
 
-**Secrets.** A value may refer to a secret, as with Kafka's config providers: `${env:NAME}` is an environment variable,
-`${file:PATH:KEY}` a key of a properties file, and `${directory:DIR:FILE}` the text of a file. A starting node replaces
-them by their values. The node refuses values in quotes, because Kafka's files would treat the quotes as part of the
-value.
+**Secrets.** A value can reference a secret, as with Kafka's config providers: `${env:NAME}` reads an environment
+variable, `${file:PATH:KEY}` a key in a properties file, and `${directory:DIR:FILE}` the contents of a file. References
+are resolved at startup. Quoted values are rejected, because Kafka's files treat the quotes as part of the value.
 
-**Listeners.** Other machines can use a listener only if it has encryption and logins, or with `--insecure`
-([security](security.md)). For a listener without a host, such as `PLAINTEXT://:9092`, the node advertises the machine's
-name, as in Kafka.
+**Listeners.** Other hosts can use a listener only if it has both encryption and authentication, or if the broker runs
+with `--insecure` (see [security](security.md)). As in Kafka, a listener without a host, such as `PLAINTEXT://:9092`,
+advertises the system's hostname.
 
 Some defaults [differ from Kafka's](differences.md#defaults).
 """
 _WITHOUT_EFFECT: Final = """\
 ## Kafka's broker settings without effect
 
-The broker accepts dynamic settings without effect, and names them in its log. It also accepts unknown names, because
-Kafka allows them for plug-ins, and hides their values in DescribeConfigs. It refuses unsupported settings of TLS and
-SASL.
+These settings are accepted so that an existing Kafka configuration works unchanged. The broker also accepts dynamic
+changes that have no effect, and logs them, but rejects those to unsupported TLS and SASL settings. Unknown names are
+accepted because Kafka allows them for plugins, and DescribeConfigs hides their values.
 """
 
 
 def page() -> str:
     sections = [
         _INTRODUCTION,
-        "## Topic settings\n\nSet them on a topic. The last column has the broker setting with the default.\n",
+        "## Topic settings\n\nThese apply per topic. The last column lists the broker defaults by precedence.\n",
         _table(TOPIC_DEFINITIONS, "Broker setting"),
-        "## Broker settings\n",
+        "## Broker settings\n\nTopic defaults whose names end in `.minutes` or `.hours` use that unit instead of ms.\n",
         _table({name: one for name, one in BROKER_DEFINITIONS.items() if one.acts}),
-        "## Group settings\n\nSet them on a group. They have priority over the broker's settings.\n",
+        "## Group settings\n\nThese apply per group, and override the corresponding broker settings.\n",
         _table({name: one for name, one in GROUP_DEFINITIONS.items() if not one.internal}),
-        "## Client metrics subscriptions\n\n[Client telemetry](monitoring.md#client-telemetry) explains them.\n",
+        "## Client metrics subscriptions\n\nThese configure [client telemetry](monitoring.md#client-telemetry).\n",
         _table(CLIENT_METRICS_DEFINITIONS),
-        "## Link settings\n\nSet them with `sprawl-admin link create` or `alter` ([links](how-to/from-kafka.md)).\n",
+        "## Link settings\n\nConfigure a [link](how-to/from-kafka.md) with `sprawl-admin link create` or `alter`.\n",
         _table(LINK_DEFINITIONS),
         _WITHOUT_EFFECT,
         *_reasons([*BROKER_DEFINITIONS.values(), *inert_definitions().values()]),
@@ -78,7 +77,7 @@ def page() -> str:
 
 
 def _table(definitions: Mapping[str, Definition], synonyms: str = "") -> str:
-    head = ["Key", "Values", "Default", "Meaning", *([synonyms] if synonyms else [])]
+    head = ["Key", "Values", "Default", "Description", *([synonyms] if synonyms else [])]
     rows = [head, ["---"] * len(head)]
     rows += [[*_row(one), *([_synonyms(one)] if synonyms else [])] for one in definitions.values()]
     return "\n".join("| " + " | ".join(row) + " |" for row in rows) + "\n"

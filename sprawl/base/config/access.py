@@ -38,25 +38,30 @@ class BearerConfig:
     sasl_oauthbearer_jwks_endpoint_url: str | None = setting(
         STRING,
         None,
-        "Location of the keys for bearer tokens (JWKS): `file:///PATH`, or a URL that "
-        "`sprawl.oauthbearer.allowed.urls` lists.",
+        "Location of the key set (JWKS) that verifies bearer tokens: `file:///PATH`, or a URL listed in "
+        "`sprawl.oauthbearer.allowed.urls`.",
     )
     sprawl_oauthbearer_allowed_urls: tuple[str, ...] = setting(
-        LIST, (), "The only URLs that this node requests for keys of bearer tokens."
+        LIST, (), "Allowlist of the URLs from which the broker may fetch keys for bearer tokens (JWKS)."
     )
     sasl_oauthbearer_jwks_endpoint_refresh_ms: int = setting(
-        LONG, 3_600_000, "Time after which the keys are fetched again.", at_least(1)
+        LONG, 3_600_000, "Interval, in ms, at which the broker refreshes the JWKS.", at_least(1)
     )
     sasl_oauthbearer_jwks_endpoint_retry_backoff_ms: int = setting(
-        LONG, 100, "Pause after a fetch that failed or lacked a key. Doubles each time.", at_least(1)
+        LONG,
+        100,
+        "Initial backoff, in ms, after a JWKS fetch that failed or lacked a required key. Doubles with each retry.",
+        at_least(1),
     )
     sasl_oauthbearer_jwks_endpoint_retry_backoff_max_ms: int = setting(
-        LONG, 10_000, "The longest pause between such fetches.", at_least(1)
+        LONG, 10_000, "Maximum backoff, in ms, between retries of a JWKS fetch.", at_least(1)
     )
     sasl_oauthbearer_expected_audience: tuple[str, ...] = setting(
-        LIST, (), "Audiences (`aud`) of this cluster. A token must name one of them."
+        LIST, (), "Accepted audiences. The `aud` claim of a bearer token must contain one of them."
     )
-    sasl_oauthbearer_expected_issuer: str | None = setting(STRING, None, "The issuer (`iss`) that a token must name.")
+    sasl_oauthbearer_expected_issuer: str | None = setting(
+        STRING, None, "Issuer that the `iss` claim of a bearer token must match."
+    )
     sasl_oauthbearer_allow_unverified_audience: bool = setting(
         BOOLEAN, False, "Accepts tokens for any audience if `sasl.oauthbearer.expected.audience` is not set."
     )
@@ -64,14 +69,14 @@ class BearerConfig:
         BOOLEAN, False, "Accepts tokens of any issuer if `sasl.oauthbearer.expected.issuer` is not set."
     )
     sasl_oauthbearer_clock_skew_seconds: int = setting(
-        INT, 30, "Largest difference between the clocks of broker and issuer.", at_least(0)
+        INT, 30, "Tolerated clock skew between the broker and the token issuer, in seconds.", at_least(0)
     )
-    sasl_oauthbearer_sub_claim_name: str = setting(STRING, "sub", "The claim that holds the user's name.")
+    sasl_oauthbearer_sub_claim_name: str = setting(STRING, "sub", "Token claim that contains the user name.")
     sprawl_oauthbearer_groups_claim_name: str = setting(
         STRING,
         "groups",
-        "The claim that holds the user's groups, which ACLs name as `Group:NAME`: for Kafka clients and for the "
-        "console. Dots lead into objects, as in `realm_access.roles`. Empty: no groups.",
+        "Token claim that contains the user's groups, which ACLs refer to as `Group:NAME`. Applies to Kafka clients "
+        "and the console. Use dots for nested claims, as in `realm_access.roles`. Empty disables groups.",
     )
 
 
@@ -154,7 +159,8 @@ class SaslConfig(BearerConfig):
     sasl_enabled_mechanisms: tuple[str, ...] = setting(
         LIST,
         ("GSSAPI",),
-        f"Login mechanisms of SASL listeners: {', '.join(MECHANISMS)}. Kafka's default, GSSAPI, is not supported.",
+        f"Authentication mechanisms of SASL listeners: {', '.join(MECHANISMS)}. Kafka's default, GSSAPI, is not "
+        "supported.",
     )
     sasl_jaas_config: str | None = setting(
         PASSWORD,
@@ -163,39 +169,47 @@ class SaslConfig(BearerConfig):
         "Usually set for one listener, as `listener.name.NAME.plain.sasl.jaas.config`.",
     )
     sasl_server_max_receive_size: int = setting(
-        INT, 65_536, "The largest request before login. (Kafka: 524288.)", at_least(1)
+        INT,
+        65_536,
+        "Maximum size of a request before authentication, in bytes. Kafka's default is 524288.",
+        at_least(1),
     )
     connections_max_reauth_ms: int = setting(
-        LONG, 0, "A client must log in again after this time, on the same connection (KIP-368); 0: never."
+        LONG,
+        0,
+        "Time, in ms, after which a client must reauthenticate on its connection (KIP-368). 0 disables "
+        "reauthentication.",
     )
     connection_failed_authentication_delay_ms: int = setting(
         INT,
         100,
-        "Delay of the answer to a failed login. From the eleventh from one address on it doubles each time, up to 5 s.",
+        "Delay, in ms, before the broker responds to a failed authentication. From the eleventh failure from one "
+        "address, it doubles each time, up to 5 seconds.",
         at_least(0),
     )
     delegation_token_secret_key: str | None = setting(
         PASSWORD,
         None,
-        "Key from which the passwords of delegation tokens are derived, the same on all nodes. Not set: no tokens.",
+        "Key from which the passwords of delegation tokens are derived. Must be the same on all brokers. If not set, "
+        "delegation tokens are disabled.",
     )
     delegation_token_max_lifetime_ms: int = setting(
-        LONG, 604_800_000, "Longest lifetime of a delegation token, including renewals.", at_least(1)
+        LONG, 604_800_000, "Maximum lifetime of a delegation token in ms, including renewals.", at_least(1)
     )
     delegation_token_expiry_time_ms: int = setting(
-        LONG, 86_400_000, "A delegation token expires after this time unless renewed.", at_least(1)
+        LONG, 86_400_000, "Time, in ms, after which a delegation token expires unless it is renewed.", at_least(1)
     )
     delegation_token_expiry_check_interval_ms: int = setting(
-        LONG, 3_600_000, "Time between two removals of expired delegation tokens.", at_least(1)
+        LONG, 3_600_000, "Interval, in ms, between removals of expired delegation tokens.", at_least(1)
     )
     sprawl_initial_users_file: str = setting(
         STRING,
         "",
-        "File with the SCRAM users of a new cluster, one NAME:PASSWORD per line. The node that creates the "
-        "cluster reads it once.",
+        "File with the initial SCRAM users, one `NAME:PASSWORD` per line. Read only once, by the broker that creates "
+        "the cluster.",
     )
     sprawl_login_timeout_ms: int = setting(
-        INT, 10_000, "Time after which a client without a login is disconnected.", at_least(1)
+        INT, 10_000, "Time, in ms, that a client has to authenticate before it is disconnected.", at_least(1)
     )
 
 
@@ -372,8 +386,8 @@ class AccessConfig:
     authorizer_class_name: str = setting(
         STRING,
         "",
-        "Enables access control lists (ACLs): `StandardAuthorizer`, or Kafka's full class name. Empty: all "
-        "clients may do everything.",
+        "Enables access control lists (ACLs) when set to `StandardAuthorizer` or its full Kafka class name. If "
+        "empty, all clients have all permissions.",
         Allowed(
             "empty or StandardAuthorizer, because Sprawl cannot load Java classes",
             lambda name: not name or name in _AUTHORIZERS,
@@ -382,14 +396,16 @@ class AccessConfig:
     super_users: str = setting(
         STRING,
         "",
-        "Principals that may do everything without ACLs, separated by semicolons, such as "
+        "Principals that bypass ACLs, separated by semicolons, such as "
         "`User:admin;User:CN=ops,O=Example;Group:operators`.",
         Allowed(
             "principals such as User:admin, separated by semicolons",
             lambda text: all(_PRINCIPAL.fullmatch(principal) for principal in principals_in(text)),
         ),
     )
-    allow_everyone_if_no_acl_found: bool = setting(BOOLEAN, False, "Allows everything on resources without ACLs.")
+    allow_everyone_if_no_acl_found: bool = setting(
+        BOOLEAN, False, "Allows all operations on resources that have no ACLs."
+    )
 
     @property
     def has_authorizer(self) -> bool:

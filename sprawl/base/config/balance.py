@@ -26,56 +26,59 @@ class BalanceConfig:
     sprawl_balancer_mode: BalancerMode = setting(
         STRING,
         BalancerMode.ADVISE,
-        "`auto`: the balancer moves leaders and replicas before nodes are overloaded; `advise`: it proposes "
-        "moves, and makes them after your approval; `off`: the balancer does not run.",
+        "With `auto`, the balancer moves leaders and replicas before brokers become overloaded. With `advise`, it "
+        "proposes moves and applies them after your approval. `off` disables it.",
         enum=BalancerMode,
         dynamic=True,
     )
     sprawl_balancer_paused: bool = setting(
-        BOOLEAN, False, "Pauses the balancer in every mode, so that it moves nothing by itself.", dynamic=True
+        BOOLEAN, False, "Pauses the balancer in any mode, so that it makes no automatic moves.", dynamic=True
     )
     sprawl_balancer_interval_ms: int = setting(
         LONG,
         300_000,
-        "Time between two plans of the balancer. Each moves at most two leaders and one replica.",
+        "Interval, in ms, between balancer plans. Each plan moves at most two leaders and one replica.",
         at_least(100),
     )
     sprawl_autoscale_command: str = setting(
         STRING,
         "",
-        "Command that starts and stops nodes. The active controller runs it without a shell, and replaces "
-        "`{nodes}` by the recommended number of nodes. Empty: the number is only a recommendation.",
+        "Command that scales the cluster. The active controller runs it without a shell, replacing `{nodes}` with "
+        "the recommended number of brokers. If empty, the number is only a recommendation.",
         Allowed("a command whose quotes match", lambda value: not value or _can_be_split(value)),
     )
     sprawl_autoscale_timeout_ms: int = setting(
-        LONG, 120_000, "Longest run time of this command. Then the node kills it.", at_least(1)
+        LONG,
+        120_000,
+        "Time, in ms, after which `sprawl.autoscale.command` is killed if it is still running.",
+        at_least(1),
     )
     sprawl_autoscale_nodes_min: int = setting(
-        INT, 1, "Smallest number of nodes that the controller recommends.", at_least(1), dynamic=True
+        INT, 1, "Minimum number of brokers that the controller recommends.", at_least(1), dynamic=True
     )
     sprawl_autoscale_nodes_max: int = setting(
-        INT, 100, "Largest number of nodes that the controller recommends.", at_least(1), dynamic=True
+        INT, 100, "Maximum number of brokers that the controller recommends.", at_least(1), dynamic=True
     )
     sprawl_autoscale_calm_ms: int = setting(
         LONG,
         3_600_000,
-        "Time for which one node fewer must have been enough before a node is stopped.",
+        "How long one broker fewer must have been sufficient, in ms, before the cluster scales in.",
         at_least(0),
         dynamic=True,
     )
     sprawl_capacity_latency_ms: int = setting(
         LONG,
         100,
-        "Median time from a producer to its consumers at which a node counts as full, without `linger.ms`. "
-        "The overload alert, the balancer and the recommended number of nodes follow it.",
+        "End-to-end latency (p50, in ms, excluding `linger.ms`) at which a broker counts as fully loaded. The "
+        "overload alert, the balancer and the recommended number of brokers all depend on it.",
         at_least(10),
         dynamic=True,
     )
     sprawl_capacity_network_bytes: int = setting(
         LONG,
         0,
-        "Network capacity of a node in bytes per second, in and out together. 0: unknown, so that the balancer "
-        "ignores the network's load.",
+        "Network capacity of a broker in bytes/s, inbound and outbound combined. 0 means unknown, in which case the "
+        "balancer ignores network load.",
         at_least(0),
         dynamic=True,
     )
@@ -86,18 +89,20 @@ class ForecastConfig:
     sprawl_forecast_enable: bool = setting(
         BOOLEAN,
         True,
-        "Lets nodes report the load of their partitions, and the controller forecast it. The balancer needs both.",
+        "Enables load forecasting, which the balancer requires: brokers report the load of their partitions, and the "
+        "controller forecasts it.",
     )
     sprawl_forecast_note: str = setting(
         STRING,
         "",
-        "Text that commands and screens show beside hotspots, for example to say that the history is a load test.",
+        "Text that commands and screens display next to hotspots, for example to point out that the history comes "
+        "from a load test.",
         dynamic=True,
     )
     sprawl_forecast_memory_bytes: int = setting(
         LONG,
         1_073_741_824,
-        "Memory for the controller's forecaster process. It makes forecasts for the busiest partitions, about "
-        "2,600 with the default. The load of other partitions is expected to stay the same.",
+        "Memory, in bytes, for the controller's forecaster process. It determines how many of the busiest partitions "
+        "are forecast (about 2,600 by default). The load of the others is assumed to stay constant.",
         at_least(536_870_912),
     )

@@ -99,132 +99,152 @@ class BrokerConfig(
     TopicDefaults,
 ):
     # Identity and addresses
-    node_id: int = setting(INT, 1, "Number of this node, unique in the cluster.", at_least(0))
-    broker_id: int = setting(INT, -1, "Older name of `node.id`, used if that is not set.", at_least(-1))
-    broker_rack: str | None = setting(STRING, None, "Rack or zone label of this node.")
-    log_dirs: tuple[str, ...] | None = setting(LIST, None, "The data directory. One per node.")
-    log_dir: tuple[str, ...] = setting(LIST, ("data",), "The data directory if `log.dirs` is not set.")
+    node_id: int = setting(INT, 1, "ID of this broker, which must be unique in the cluster.", at_least(0))
+    broker_id: int = setting(INT, -1, "Older name of `node.id`. Applies only if `node.id` is not set.", at_least(-1))
+    broker_rack: str | None = setting(STRING, None, "Rack or availability zone of this broker.")
+    log_dirs: tuple[str, ...] | None = setting(LIST, None, "Data directory. Each broker has exactly one.")
+    log_dir: tuple[str, ...] = setting(LIST, ("data",), "Data directory to use if `log.dirs` is not set.")
     listeners: tuple[str, ...] = setting(
         LIST, ("PLAINTEXT://127.0.0.1:9092",), "Addresses to listen on: `NAME://host:port`, separated by commas."
     )
     advertised_listeners: tuple[str, ...] | None = setting(
-        LIST, None, "Addresses that clients use, by listener name. Not set: those of `listeners`."
+        LIST,
+        None,
+        "Addresses that the broker advertises to clients, as `NAME://host:port` for each listener. Defaults to the "
+        "addresses in `listeners`.",
     )
     listener_security_protocol_map: str = setting(
         STRING,
         "SASL_SSL:SASL_SSL,PLAINTEXT:PLAINTEXT,SSL:SSL,SASL_PLAINTEXT:SASL_PLAINTEXT",
-        "Security protocol of each listener, by listener name.",
+        "Security protocol of each listener, as `NAME:PROTOCOL` pairs separated by commas.",
     )
     inter_broker_listener_name: str | None = setting(
-        STRING, None, "The listener that other nodes connect to. Not set: the first of `listeners`."
+        STRING, None, "Listener that other brokers connect to. Defaults to the first of `listeners`."
     )
     controller_listener_names: tuple[str, ...] = setting(
         LIST,
         (),
-        "Listeners, out of `listeners`, that serve only the APIs of Kafka's controllers: for `--bootstrap-controller`.",
+        "Names of those `listeners` that serve only Kafka's controller APIs, for tools that use "
+        "`--bootstrap-controller`.",
     )
     sprawl_version: str = setting(
         STRING,
         __version__,
-        "Version of the node, for `sprawl-admin broker list`. You cannot change it.",
+        "Sprawl version of this broker, as shown by `sprawl-admin broker list`. Read-only.",
         one_of(__version__),
     )
     sprawl_start_command: str = setting(
         STRING,
         "",
-        "Command that starts this node again, such as `systemctl start sprawl`. The doctor and the console show it "
-        "while the node is down. Empty: the command that has started it.",
+        "Command that restarts this broker, such as `systemctl start sprawl`. The doctor and the console show it "
+        "while the broker is offline. Defaults to the command that started the broker.",
     )
     sprawl_insecure: bool = setting(
-        BOOLEAN, False, "Allows other machines to use listeners without encryption or without a login."
+        BOOLEAN, False, "Allows other hosts to use listeners that lack encryption or authentication."
     )
     sprawl_routing: Routing = setting(
         STRING,
         Routing.DIRECT,
-        "`direct`: clients connect to the partition leaders; `any`: clients use the address to which they "
-        "connected first, and every node answers all requests. `listener.name.NAME.sprawl.routing` sets it for one "
-        "listener.",
+        "How clients reach partitions. With `direct`, they connect to the partition leaders. With `any`, they stay "
+        "on their bootstrap address, and every broker serves all requests. Override it for one listener with "
+        "`listener.name.NAME.sprawl.routing`.",
         enum=Routing,
     )
     sprawl_trusted_proxies: tuple[str, ...] = setting(
         LIST,
         (),
-        "Addresses or ranges of load balancers that name each client with the PROXY protocol, version 1 or 2. They "
-        "must send the header, and others must not. `listener.name.NAME.sprawl.trusted.proxies` sets it for one "
-        "listener.",
+        "IP addresses or ranges of load balancers that pass on client addresses with the PROXY protocol, version 1 "
+        "or 2. These must send the PROXY header, and all others must not. Override it for one listener with "
+        "`listener.name.NAME.sprawl.trusted.proxies`.",
         ADDRESS_RANGES,
     )
     sprawl_host: str = setting(
         STRING,
         "",
-        "Name of the machine. Replicas of a partition are placed on different machines. Empty: the host name.",
+        "Name of this broker's host as a failure domain: the replicas of a partition are placed on different hosts. "
+        "Defaults to the system's hostname.",
     )
     sprawl_peer_host: str = setting(
         STRING,
         "",
-        "Host at which other nodes reach this one. Empty: that of the first listener; for `0.0.0.0`, its advertised "
-        "host, or `sprawl.host` with `sprawl.routing=any`.",
+        "Hostname or IP address at which other brokers reach this one. Defaults to the host of the first listener. "
+        "If that is `0.0.0.0`, its advertised host applies, or `sprawl.host` with `sprawl.routing=any`.",
     )
     sprawl_node_id_step: int = setting(
-        INT, 1, "With `--nodes` and `node.id`: the distance between the ids of this machine's nodes.", at_least(1)
+        INT,
+        1,
+        "Increment between the IDs of the brokers that `--nodes` starts on this host, beginning at `node.id`.",
+        at_least(1),
     )
     sprawl_follow: tuple[str, ...] = setting(
         LIST,
         (),
-        "Addresses of another Kafka cluster. The first start creates the link `source`, which follows all of its "
-        "topics. Later starts ignore this.",
+        "Bootstrap servers of another Kafka cluster. The first startup creates the link `source`, which mirrors all "
+        "of that cluster's topics. Ignored on later startups.",
     )
     sprawl_follow_config: str = setting(
-        STRING, "", "Properties file of a Kafka client, with the addresses, TLS and login for `sprawl.follow`."
+        STRING,
+        "",
+        "Kafka client properties file with the bootstrap servers and the TLS and SASL settings for `sprawl.follow`.",
     )
     sprawl_seeds: tuple[str, ...] = setting(
-        LIST, (), "Kafka addresses of other nodes of the cluster, `host:port`, with which this node joins."
+        LIST, (), "Kafka addresses (`host:port`) of other brokers, which this broker contacts to join their cluster."
     )
     sprawl_expected_nodes: int = setting(
-        INT, 1, "Number of nodes that must have joined before a node is ready at its first start.", at_least(1)
+        INT,
+        1,
+        "Number of brokers that must have joined the cluster before this broker becomes ready on its first startup.",
+        at_least(1),
     )
     sprawl_cluster_secret_file: str = setting(
         STRING,
         "",
-        "Secret by which the nodes of a cluster recognize each other. Empty: `cluster.secret` in the data directory.",
+        "File with the shared secret that brokers use to authenticate each other. Defaults to `cluster.secret` in "
+        "the data directory.",
     )
     sprawl_log_level: str = setting(
-        STRING, "info", "Lowest level of messages in the log.", one_of("debug", "info", "warning", "error")
+        STRING,
+        "info",
+        "Minimum severity of the messages that the broker logs.",
+        one_of("debug", "info", "warning", "error"),
     )
     sprawl_shutdown_timeout_ms: int = setting(
         INT,
         5000,
-        "Longest time for which a stopping node hands over its partitions and completes requests.",
+        "Maximum time, in ms, that a stopping broker spends on handing over its partitions and completing requests.",
         at_least(0),
     )
 
     # Connections and requests
-    socket_request_max_bytes: int = setting(INT, 100 * MIB, "The largest request accepted.", at_least(1))
+    socket_request_max_bytes: int = setting(INT, 100 * MIB, "Maximum size of a request in bytes.", at_least(1))
     socket_listen_backlog_size: int = setting(
-        INT, 50, "Largest number of connections that wait to be accepted.", at_least(1)
+        INT, 50, "Maximum number of connections that can wait to be accepted.", at_least(1)
     )
     sprawl_produce_pacing_enable: bool = setting(
         BOOLEAN,
         True,
-        "Lets a node with a standing queue of requests slow down its producers' small batches, so that they gather "
-        "larger ones.",
+        "Throttles producers that send small batches while the broker has a persistent request backlog, so that they "
+        "build larger batches.",
         dynamic=True,
     )
     connections_max_idle_ms: int = setting(
-        LONG, 600_000, "Time without a request after which a connection is closed; negative: never."
+        LONG,
+        600_000,
+        "Time without a request, in ms, after which the broker closes a connection. A negative value disables the "
+        "timeout.",
     )
     max_connections: int = setting(
         INT,
         2**31 - 1,
-        "Largest number of connections of the node; others wait. The limit is never more than half of the open "
-        "files that the system allows. `listener.name.NAME.max.connections` limits one listener.",
+        "Maximum number of connections to the broker, capped at half of the open file limit. Further connections "
+        "wait. Limit one listener with `listener.name.NAME.max.connections`.",
         at_least(0),
         dynamic=True,
     )
     max_connections_per_ip: int = setting(
         INT,
         2**31 - 1,
-        "Largest number of connections from one address. 0 refuses all except those in "
+        "Maximum number of connections from one IP address. 0 rejects all addresses except those in "
         "`max.connections.per.ip.overrides`.",
         at_least(0),
         dynamic=True,
@@ -232,68 +252,70 @@ class BrokerConfig(
     queued_max_requests: int = setting(
         INT,
         500,
-        "Largest number of unanswered requests of a connection. The node reads further requests after it has "
-        "answered some.",
+        "Maximum number of in-flight requests per connection. At the limit, the broker stops reading from the "
+        "connection until it has sent responses.",
         at_least(1),
     )
     queued_max_request_bytes: int = setting(
         LONG,
         -1,
-        "Size of all requests in memory at which the node stops reading more; -1: a quarter of "
-        "`sprawl.memory.bytes`, but at least `socket.request.max.bytes`.",
+        "Total size, in bytes, of the requests in memory at which the broker stops reading new ones. -1 uses a "
+        "quarter of `sprawl.memory.bytes`, but at least `socket.request.max.bytes`.",
         UNSET_OR_POSITIVE,
     )
     sprawl_request_read_timeout_ms: int = setting(
         INT,
         30_000,
-        "While there is too little memory for requests or answers, a client that uses some of it must continue to "
-        "send or read within this time. Otherwise its connection is closed.",
+        "How long a client may stall while sending a request or reading a response, in ms, before it is "
+        "disconnected. Applies only while the broker is short of memory for requests or responses and the client "
+        "holds some of it.",
         at_least(1),
     )
     fetch_max_bytes: int = setting(
-        INT, 55 * MIB, "Largest fetch response, even if the client requests more.", at_least(1024)
+        INT, 55 * MIB, "Maximum size of a fetch response in bytes, even if the client requests more.", at_least(1024)
     )
     max_incremental_fetch_session_cache_slots: int = setting(
-        INT, 1000, "Largest number of fetch sessions of the node.", at_least(0)
+        INT, 1000, "Maximum number of fetch sessions on the broker.", at_least(0)
     )
     max_request_partition_size_limit: int = setting(
-        INT, 2000, "Largest number of partitions in a response to DescribeTopicPartitions.", at_least(1)
+        INT, 2000, "Maximum number of partitions in a DescribeTopicPartitions response.", at_least(1)
     )
 
     # Topics
     auto_create_topics_enable: bool = setting(
-        BOOLEAN, False, "Creates a topic when a client first requests it. (Kafka: true.)"
+        BOOLEAN, False, "Creates a topic automatically when a client first requests it. Kafka's default is true."
     )
     delete_topic_enable: bool = setting(BOOLEAN, True, "Allows topics to be deleted.")
     sprawl_deleted_topic_retention_ms: int = setting(
         LONG,
         86_400_000,
-        "Time for which `topic undelete` can bring a deleted topic back, unless a disk gets full; 0: its records go at "
-        "once.",
+        "How long `topic undelete` can restore a deleted topic, in ms, unless a disk fills up first. 0 deletes the "
+        "records immediately.",
         at_least(0),
         dynamic=True,
     )
     num_partitions: int = setting(
-        INT, 1, "Number of partitions of a new topic, if the request does not specify it.", at_least(1)
+        INT, 1, "Partition count of a new topic whose request does not specify one.", at_least(1)
     )
     default_replication_factor: int = setting(
         INT,
         1,
-        "Replicas of a new topic whose request names no number. Unless it is set, such topics get one for each "
-        "machine, up to 3, also when machines join later. -1: each request must name a number.",
+        "Replication factor of a new topic whose request does not specify one. If not set, such topics get one "
+        "replica per host, up to 3, and gain replicas when hosts join later. -1 requires every request to specify "
+        "it.",
         at_least(-1),
     )
     sprawl_topic_replicas_min: int = setting(
         INT,
         1,
-        "Smallest number of replicas of a new topic. It does not concern internal topics, diskless topics and mirrors.",
+        "Minimum replication factor of a new topic. Internal topics, diskless topics and mirrors are exempt.",
         at_least(1),
         dynamic=True,
     )
     sprawl_topic_partitions_max: int = setting(
         INT,
         2**31 - 1,
-        "Largest number of partitions that a topic can get. It does not concern internal topics and mirrors.",
+        "Maximum number of partitions per topic. Internal topics and mirrors are exempt.",
         at_least(1),
         dynamic=True,
     )
@@ -302,46 +324,57 @@ class BrokerConfig(
     sprawl_memory_bytes: int = setting(
         LONG,
         64 * MIB,
-        "Size of the newest records that the node keeps in memory, for all partitions together.",
+        "Memory, in bytes, in which the broker keeps the most recent records. All partitions share it.",
         at_least(MIB),
     )
     sprawl_disk_reserve_bytes: int = setting(
-        LONG, 16 * MIB, "After the disk was full, the node refuses writes until this many bytes are free.", at_least(0)
+        LONG,
+        16 * MIB,
+        "Free disk space, in bytes, that the broker requires before it accepts writes again after a full disk.",
+        at_least(0),
     )
     log_retention_check_interval_ms: int = setting(
-        LONG, 300_000, "Time between two checks for segments to delete.", at_least(1)
+        LONG, 300_000, "Interval, in ms, between checks for segments that have exceeded their retention.", at_least(1)
     )
-    metadata_log_segment_bytes: int = setting(INT, 1024 * MIB, "Segment size of the metadata log.", at_least(8 * MIB))
+    metadata_log_segment_bytes: int = setting(
+        INT, 1024 * MIB, "Segment size of the metadata log in bytes.", at_least(8 * MIB)
+    )
     metadata_log_max_record_bytes_between_snapshots: int = setting(
-        LONG, 20 * MIB, "Size of new metadata records after which the node writes a snapshot.", at_least(1)
+        LONG, 20 * MIB, "Bytes of new metadata records after which the broker writes a metadata snapshot.", at_least(1)
     )
     metadata_log_max_snapshot_interval_ms: int = setting(
-        LONG, 3_600_000, "Longest time between two snapshots of the metadata; 0: no limit.", at_least(0)
+        LONG, 3_600_000, "Maximum interval between metadata snapshots, in ms. 0 means no limit.", at_least(0)
     )
     producer_id_expiration_ms: int = setting(
         INT,
         86_400_000,
-        "Time without new records after which a partition removes the state of a producer.",
+        "Time without writes, in ms, after which a partition discards a producer's state.",
         at_least(1),
         dynamic=True,
     )
 
     # Groups
     group_initial_rebalance_delay_ms: int = setting(
-        INT, 3000, "Time for which an empty group waits for more members before its first rebalance."
+        INT, 3000, "How long an empty classic group waits for more members before its first rebalance, in ms."
     )
-    group_min_session_timeout_ms: int = setting(INT, 6000, "Shortest session timeout that a member may request.")
-    group_max_session_timeout_ms: int = setting(INT, 1_800_000, "Longest session timeout that a member may request.")
-    group_max_size: int = setting(INT, 2**31 - 1, "Largest number of members of a group.", at_least(1))
-    offset_metadata_max_bytes: int = setting(INT, 4096, "Largest metadata text of a committed offset.")
+    group_min_session_timeout_ms: int = setting(
+        INT, 6000, "Minimum session timeout, in ms, that a member of a classic group may request."
+    )
+    group_max_session_timeout_ms: int = setting(
+        INT, 1_800_000, "Maximum session timeout, in ms, that a member of a classic group may request."
+    )
+    group_max_size: int = setting(INT, 2**31 - 1, "Maximum number of members in a classic group.", at_least(1))
+    offset_metadata_max_bytes: int = setting(
+        INT, 4096, "Maximum size, in bytes, of the metadata string in an offset commit."
+    )
     offsets_commit_timeout_ms: int = setting(
-        INT, 5000, "Longest time for which an offset commit waits for its replicas.", at_least(1)
+        INT, 5000, "Maximum time, in ms, that an offset commit waits for replication.", at_least(1)
     )
     offsets_retention_minutes: int = setting(
-        INT, 10_080, "Time after which the offsets of an empty group are deleted.", at_least(1)
+        INT, 10_080, "How long the committed offsets of an empty group are kept, in minutes.", at_least(1)
     )
     offsets_retention_check_interval_ms: int = setting(
-        LONG, 600_000, "Time between two checks for expired offsets.", at_least(1)
+        LONG, 600_000, "Interval, in ms, between checks for expired offsets.", at_least(1)
     )
     offsets_topic_num_partitions: int = setting(
         INT,
@@ -350,9 +383,11 @@ class BrokerConfig(
         at_least(1),
     )
     offsets_topic_replication_factor: int = setting(
-        SHORT, 3, "Replicas of `__consumer_offsets`: this many, or as many as there are nodes.", at_least(1)
+        SHORT, 3, "Replication factor of `__consumer_offsets`, capped at the number of brokers.", at_least(1)
     )
-    offsets_topic_segment_bytes: int = setting(INT, 100 * MIB, "Segment size of `__consumer_offsets`.", at_least(MIB))
+    offsets_topic_segment_bytes: int = setting(
+        INT, 100 * MIB, "Segment size of `__consumer_offsets` in bytes.", at_least(MIB)
+    )
 
     given: Mapping[str, str] = field(default_factory=dict, repr=False, compare=False)
     """Every key that was set, known or not, as text."""

@@ -93,58 +93,72 @@ class GroupSettingChecks:
 
 def lowest(default: int, name: str, allowed: Allowed = _ONE, *, internal: bool = False) -> Any:
     """Declares the lower limit of a setting of groups."""
-    return setting(INT, default, f"The least `group.{name}`.", allowed, internal=internal)
+    return setting(INT, default, f"Lower limit for `group.{name}`.", allowed, internal=internal)
 
 
 def highest(default: int, name: str, allowed: Allowed = _ONE) -> Any:
-    return setting(INT, default, f"The greatest `group.{name}`.", allowed)
+    return setting(INT, default, f"Upper limit for `group.{name}`.", allowed)
 
 
 @dataclass(frozen=True, kw_only=True)
 class ConsumerGroupConfig(GroupSettingChecks):
     group_consumer_session_timeout_ms: int = setting(
-        INT, 45_000, "Time without a heartbeat after which a member is removed from its group.", at_least(1)
+        INT,
+        45_000,
+        "Time without a heartbeat, in ms, after which a member is removed from a group that uses the consumer "
+        "protocol.",
+        at_least(1),
     )
     group_consumer_min_session_timeout_ms: int = lowest(45_000, SESSION_TIMEOUT)
     group_consumer_max_session_timeout_ms: int = highest(60_000, SESSION_TIMEOUT)
     group_consumer_heartbeat_interval_ms: int = setting(
-        INT, 5_000, "Time between two heartbeats of a member.", at_least(1)
+        INT, 5_000, "Heartbeat interval, in ms, for members of groups that use the consumer protocol.", at_least(1)
     )
     group_consumer_min_heartbeat_interval_ms: int = lowest(5_000, HEARTBEAT_INTERVAL)
     group_consumer_max_heartbeat_interval_ms: int = highest(15_000, HEARTBEAT_INTERVAL)
     group_consumer_max_size: int = setting(
-        INT, 2**31 - 1, "Largest number of members of a group with the consumer protocol.", at_least(1)
+        INT, 2**31 - 1, "Maximum number of members in a group that uses the consumer protocol.", at_least(1)
     )
     group_consumer_assignors: tuple[str, ...] = setting(
         LIST,
         ("uniform", "range"),
-        "Assignors that members may request. The first one is the default.",
+        "Server-side assignors that members of consumer groups may request. The first is the default.",
         Allowed("a list of uniform, range", lambda value: all(name in _ASSIGNORS for name in value)),
     )
     group_consumer_assignment_interval_ms: int = setting(
-        INT, 1_000, "Shortest time between two assignments of a group.", between(0, 15_000), dynamic=True
+        INT,
+        1_000,
+        "Minimum interval, in ms, between assignment computations for a consumer group.",
+        between(0, 15_000),
+        dynamic=True,
     )
     group_consumer_migration_policy: str = setting(
         STRING,
         "bidirectional",
-        "Directions in which a group with members may change between the classic and the consumer protocol.",
+        "Directions in which a non-empty group may migrate: from the classic to the consumer protocol (`upgrade`), "
+        "back (`downgrade`), both (`bidirectional`) or neither (`disabled`).",
         Allowed(f"one of {', '.join(MigrationPolicy)}", lambda value: value.lower() in frozenset(MigrationPolicy)),
     )
     group_consumer_assignor_offload_enable: bool = setting(
-        BOOLEAN, True, "Computes large assignments in a thread, not on the event loop.", internal=True, dynamic=True
+        BOOLEAN,
+        True,
+        "Computes large assignments of consumer groups in a thread instead of on the event loop.",
+        internal=True,
+        dynamic=True,
     )
     group_consumer_regex_refresh_interval_ms: int = setting(
         INT,
         600_000,
-        "Regular expressions of members are matched with the cluster's topics again after this time.",
+        "Interval, in ms, at which regex subscriptions are matched against the cluster's topics again.",
         at_least(10_000),
         internal=True,
     )
     sprawl_group_max_delay_ms: int = setting(
         LONG,
         900_000,
-        "Time that a group's oldest unread record may wait without a warning; -1: any time. Recurring delays raise "
-        "it, and a group's `sprawl.max.delay.ms` replaces it.",
+        "Consumer lag that triggers a warning, measured as the age in ms of a group's oldest unread record. "
+        "Recurring delays raise the limit, and a group's `sprawl.max.delay.ms` overrides it. -1 disables the "
+        "warning.",
         at_least(-1),
     )
 

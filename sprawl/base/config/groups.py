@@ -39,9 +39,9 @@ _OFFSET_RESETS: Final = Allowed("latest, earliest or by_duration:<ISO 8601 durat
 _ISOLATION_LEVELS: Final = one_of("read_uncommitted", "read_committed")
 _KEY_ORDERS: Final = one_of("off", "strict", "batch")
 _BACKOFFS: Final = one_of("off", "fixed", "exponential")
-_HEARTBEAT: Final = "Time between two heartbeats of a member."
-_SESSION: Final = "Time without a heartbeat after which a member is removed."
-_INTERVAL: Final = "Shortest time between assignments."
+_HEARTBEAT: Final = "Heartbeat interval, in ms, for the group's members."
+_SESSION: Final = "Time without a heartbeat, in ms, after which a member is removed from the group."
+_INTERVAL: Final = "Minimum interval, in ms, between assignment computations for the group."
 
 _DEFINITIONS: Final = (
     Definition("consumer.assignment.interval.ms", INT, 1000, _INTERVAL, at_least(0)),
@@ -51,75 +51,144 @@ _DEFINITIONS: Final = (
         "errors.deadletterqueue.copy.record.enable",
         BOOLEAN,
         False,
-        "Copies the key and value of the record to the dead letter.",
+        "Includes the original record's key and value in its dead letter.",
     ),
-    Definition("errors.deadletterqueue.topic.name", STRING, "", "Topic for dead letters of archived records."),
+    Definition(
+        "errors.deadletterqueue.topic.name",
+        STRING,
+        "",
+        "Dead-letter queue topic for the records that the share group archives, or empty for none.",
+    ),
     Definition("share.assignment.interval.ms", INT, 1000, _INTERVAL, at_least(0)),
     Definition(
         "share.auto.offset.reset",
         STRING,
         "latest",
-        "Offset at which the group starts to read a new topic.",
+        "Where the share group starts to consume a partition for which it has no offset yet.",
         _OFFSET_RESETS,
     ),
-    Definition("share.delivery.count.limit", INT, 5, "Deliveries before a record is archived.", at_least(2)),
+    Definition(
+        "share.delivery.count.limit",
+        INT,
+        5,
+        "Maximum number of delivery attempts before a record is archived.",
+        at_least(2),
+    ),
     Definition("share.heartbeat.interval.ms", INT, 5000, _HEARTBEAT, at_least(1)),
     Definition(
         "share.isolation.level",
         STRING,
         "read_uncommitted",
-        "Decides if members get records of open and aborted transactions.",
+        "Whether members receive records of open and aborted transactions (`read_uncommitted`) or not "
+        "(`read_committed`).",
         _ISOLATION_LEVELS,
     ),
     Definition(
         "share.key.order.mode",
         STRING,
         "off",
-        "Order by key: members have one record of a key at a time (`strict`), or one member has several (`batch`).",
+        "Delivers the records of each key in order, unless `off`. With `strict`, one record per key is in flight. "
+        "With `batch`, a single member can hold several records of a key.",
         _KEY_ORDERS,
     ),
     Definition(
-        "share.partition.max.record.locks", INT, 2000, "Largest number of records being delivered.", at_least(100)
+        "share.partition.max.record.locks",
+        INT,
+        2000,
+        "Maximum number of in-flight records per partition.",
+        at_least(100),
     ),
-    Definition("share.record.lock.duration.ms", INT, 30_000, "Time to acknowledge a record.", at_least(1000)),
     Definition(
-        "share.release.backoff.max.ms", INT, 60_000, "Longest pause before a record is delivered again.", at_least(1)
+        "share.record.lock.duration.ms",
+        INT,
+        30_000,
+        "How long a member has to acknowledge a record before its lock expires, in ms.",
+        at_least(1000),
+    ),
+    Definition(
+        "share.release.backoff.max.ms",
+        INT,
+        60_000,
+        "Maximum backoff, in ms, before a record is redelivered.",
+        at_least(1),
     ),
     Definition(
         "share.release.backoff.mode",
         STRING,
         "off",
-        "Pause of a record after a delivery that failed. With `exponential`, each further delivery doubles it.",
+        "Backoff before a record is redelivered after a failed attempt: none (`off`), constant (`fixed`), or "
+        "doubling with each attempt (`exponential`).",
         _BACKOFFS,
     ),
-    Definition("share.release.backoff.ms", INT, 2000, "Pause after the first delivery that failed.", at_least(1)),
-    Definition("share.renew.acknowledge.enable", BOOLEAN, True, "Members may renew their locks."),
+    Definition(
+        "share.release.backoff.ms",
+        INT,
+        2000,
+        "Backoff, in ms, after a record's first failed delivery, unless `share.release.backoff.mode` is `off`.",
+        at_least(1),
+    ),
+    Definition("share.renew.acknowledge.enable", BOOLEAN, True, "Allows members to renew their record locks."),
     Definition("share.session.timeout.ms", INT, 45_000, _SESSION, at_least(1)),
     Definition(
         MAX_DELAY,
         LONG,
         900_000,
-        "Time that the oldest unread record may wait without a warning; -1: any time.",
+        "Consumer lag that triggers a warning, measured as the age in ms of the group's oldest unread record. -1 "
+        "disables the warning.",
         at_least(-1),
     ),
     Definition("streams.assignment.interval.ms", INT, 1000, _INTERVAL, at_least(0)),
-    Definition("streams.assignor.name", STRING, None, "Assignor that gives tasks to members.", one_of(STICKY)),
+    Definition(
+        "streams.assignor.name",
+        STRING,
+        None,
+        "Assignor that distributes the streams group's tasks among its members.",
+        one_of(STICKY),
+    ),
     Definition("streams.heartbeat.interval.ms", INT, 5000, _HEARTBEAT, at_least(1)),
     Definition(
-        "streams.initial.rebalance.delay.ms", INT, 3000, "Time that a new group waits for members.", at_least(0)
+        "streams.initial.rebalance.delay.ms",
+        INT,
+        3000,
+        "How long a new streams group waits for more members before its first assignment, in ms.",
+        at_least(0),
     ),
-    Definition("streams.num.standby.replicas", INT, 0, "Number of standby copies of each task.", at_least(0)),
-    Definition("streams.rack.aware.assignment.tags", LIST, (), "Client tags that each member must have."),
+    Definition("streams.num.standby.replicas", INT, 0, "Number of standby replicas of each task's state.", at_least(0)),
+    Definition(
+        "streams.rack.aware.assignment.tags",
+        LIST,
+        (),
+        "Client tags (`client.tag.*`) that each member of the streams group must have.",
+    ),
     Definition("streams.session.timeout.ms", INT, 45_000, _SESSION, at_least(1)),
 )
 _INTERNAL: Final = (
-    Definition("consumer.assignor.offload.enable", BOOLEAN, True, "Make large assignments in a thread."),
-    Definition("share.assignor.offload.enable", BOOLEAN, True, "Assign off the main thread.", inert=_NOT_OFFLOADED),
-    Definition("streams.acceptable.recovery.lag", LONG, 10_000, "Lag at which a task is caught up.", at_least(0)),
-    Definition("streams.assignor.offload.enable", BOOLEAN, True, "Make large assignments in a thread."),
-    Definition(WARM_UP_REPLICAS, INT, 2, "Extra copies while tasks move.", at_least(0), inert=NO_WARM_UP),
+    Definition("consumer.assignor.offload.enable", BOOLEAN, True, "Computes large assignments in a thread."),
     Definition(
-        "streams.task.offset.interval.ms", INT, 60_000, "Time between two reports of task offsets.", at_least(1)
+        "share.assignor.offload.enable", BOOLEAN, True, "Computes assignments in a thread.", inert=_NOT_OFFLOADED
+    ),
+    Definition(
+        "streams.acceptable.recovery.lag",
+        LONG,
+        10_000,
+        "Maximum changelog lag, in records, at which a task counts as caught up.",
+        at_least(0),
+    ),
+    Definition("streams.assignor.offload.enable", BOOLEAN, True, "Computes large assignments in a thread."),
+    Definition(
+        WARM_UP_REPLICAS,
+        INT,
+        2,
+        "Number of warm-up replicas for tasks that move between members.",
+        at_least(0),
+        inert=NO_WARM_UP,
+    ),
+    Definition(
+        "streams.task.offset.interval.ms",
+        INT,
+        60_000,
+        "Interval, in ms, at which members report their task offsets.",
+        at_least(1),
     ),
 )
 

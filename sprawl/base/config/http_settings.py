@@ -25,74 +25,74 @@ class HttpConfig:
     sprawl_http_listener: str = setting(
         STRING,
         "",
-        "Address for the console, the HTTP API, the schema registry, status and metrics: `host:port` or "
-        "`https://host:port`; empty: none. Not set: `sprawl start` takes 127.0.0.1, 552 ports above the first listener "
-        "(9644 for 9092), if that port is free.",
+        "Address of the console, HTTP API, schema registry, status and metrics: `host:port` or `https://host:port`. "
+        "An empty value disables it. If not set, `sprawl start` uses 127.0.0.1 and the first listener's port plus "
+        "552 (9644 for 9092), if that port is free.",
     )
     sprawl_http_names: tuple[str, ...] = setting(
         LIST,
         (),
-        "Names by which a proxy on this machine passes on requests, such as `kafka.example.com`. A node whose HTTP "
-        "address only this machine reaches, and that asks for no login, refuses other names, because a page in a "
-        "browser could use them to reach it.",
+        "Hostnames under which a local proxy forwards HTTP requests, such as `kafka.example.com`. An HTTP listener "
+        "that is local and unauthenticated rejects other names, because a web page could use them to reach it "
+        "through the browser.",
     )
     sprawl_http_trusted_proxies: tuple[str, ...] = setting(
         LIST,
         (),
-        "Addresses or ranges of proxies, such as `10.0.0.0/8`, whose headers `X-Forwarded-For`, `X-Forwarded-Proto` "
-        "and `X-Forwarded-Host` count. With them, a proxy may end TLS for the HTTP address.",
+        "IP addresses or ranges of proxies, such as `10.0.0.0/8`, whose `X-Forwarded-For`, `X-Forwarded-Proto` and "
+        "`X-Forwarded-Host` headers are trusted. These proxies may terminate TLS for the HTTP listener.",
         ADDRESS_RANGES,
     )
     sprawl_http_path_prefix: str = setting(
         STRING,
         "",
-        "Path under which a proxy shows this node, such as `/kafka`. The node serves all paths with and without it. "
-        "Empty: as in `sprawl.openid.redirect.url`, or none.",
+        "Path prefix under which a proxy exposes the HTTP listener, such as `/kafka`. All routes are served with and "
+        "without it. Defaults to the prefix in `sprawl.openid.redirect.url`, if any.",
         PATH_PREFIX,
     )
     sprawl_metrics_series_max: int = setting(
-        INT, 1000, "Largest number of label sets of a metric. Further ones are combined under `other`.", at_least(1)
+        INT, 1000, "Maximum number of label sets per metric. Further series are aggregated under `other`.", at_least(1)
     )
     sprawl_alerts_webhook_url: str = setting(
         PASSWORD,
         "",
-        "URL that receives alerts in the format of Alertmanager's webhooks; empty: none. It is hidden, because it "
-        "often contains a secret.",
+        "URL that receives alerts in Alertmanager's webhook format, or empty for none. The value is hidden, because "
+        "such URLs often contain a secret.",
     )
     sprawl_alerts_silenced: tuple[str, ...] = setting(
         LIST,
         (),
-        "Alerts that are not sent to the webhook until a time: `NAME@TIME` or `NAME/SUBJECT@TIME`. `sprawl-admin alert "
-        "silence` changes it.",
+        "Alerts that are withheld from the webhook until the given time, as `NAME@TIME` or `NAME/SUBJECT@TIME`. "
+        "Change it with `sprawl-admin alert silence`.",
         Allowed("a list of NAME@TIME or NAME/SUBJECT@TIME", lambda value: parses(AlertSilence.parse, *value)),
         dynamic=True,
     )
     sprawl_masked_fields: tuple[str, ...] = setting(
         LIST,
         (),
-        "Fields that the console and the HTTP API show only to users who may alter the topic: `TOPIC:PATH`, such as "
-        "`customers.*:value.card.number`.",
+        "Record fields that the console and the HTTP API mask, except for users who may alter the topic. Each entry "
+        "is `TOPIC:PATH`, such as `customers.*:value.card.number`.",
         Allowed("a list of TOPIC:PATH", lambda value: parses(MaskedField.parse, *value)),
         dynamic=True,
     )
     sprawl_schema_registry_url: str = setting(
         PASSWORD,
         "",
-        "Another schema registry for validation, tables, the console and commands: `http://HOST:PORT`, with "
-        "a login as `http://USER:PASSWORD@HOST:PORT`; empty: the cluster's own.",
+        "URL of an external schema registry for validation, tables, the console and commands: `http://HOST:PORT`, or "
+        "`http://USER:PASSWORD@HOST:PORT` with credentials. Defaults to the built-in registry.",
     )
-    confluent_schema_registry_url: str = setting(PASSWORD, "", "Another name for `sprawl.schema.registry.url`.")
+    confluent_schema_registry_url: str = setting(PASSWORD, "", "Alias of `sprawl.schema.registry.url`.")
     sprawl_schema_registry_listener: str = setting(
         STRING,
         "",
-        "Address for the schema registry alone: `host:port` or `https://host:port`, such as `127.0.0.1:8081`. Empty: "
-        "none; the HTTP address serves it, too.",
+        "Additional address that serves only the schema registry: `host:port` or `https://host:port`, such as "
+        "`127.0.0.1:8081`. If empty, the registry is available only on the HTTP listener.",
     )
     sprawl_connect_url: str = setting(
         PASSWORD,
         "",
-        "Kafka Connect for the web console: `http://HOST:PORT`, with a login as `http://USER:PASSWORD@HOST:PORT`. "
-        "Several workers are separated by commas. Empty: none.",
+        "URLs of the Kafka Connect workers for the console, separated by commas: `http://HOST:PORT`, or "
+        "`http://USER:PASSWORD@HOST:PORT` with credentials. Empty disables the integration.",
     )
 
 

@@ -23,31 +23,34 @@ class OpenIdConfig:
     sprawl_openid_issuer: str = setting(
         STRING,
         "",
-        "Identity provider with which people log in to the console: its issuer URL, such as "
-        "`https://id.example.com/realms/staff`. Empty: none.",
+        "Issuer URL of the OpenID Connect provider for single sign-on to the console, such as "
+        "`https://id.example.com/realms/staff`. Empty disables single sign-on.",
     )
     sprawl_openid_allowed: str = setting(
         STRING,
         "",
-        "People of the identity provider who may log in, separated by semicolons: `Group:NAME`, `User:NAME`, "
-        "`User:*@DOMAIN`, or `User:*` for all. Empty: users and groups that an ACL or `super.users` names.",
+        "Users of the identity provider who may log in to the console, separated by semicolons: `Group:NAME`, "
+        "`User:NAME`, `User:*@DOMAIN`, or `User:*` for all. Defaults to the users and groups that appear in an ACL "
+        "or in `super.users`.",
         Allowed(
             "Group:NAME, User:NAME, User:*@DOMAIN or User:*, separated by semicolons",
             lambda text: all(map(_ALLOWED.fullmatch, principals_in(text))),
         ),
     )
-    sprawl_openid_client_id: str = setting(STRING, "sprawl", "Name by which the identity provider knows the console.")
+    sprawl_openid_client_id: str = setting(STRING, "sprawl", "Client ID of the console at the identity provider.")
     sprawl_openid_client_secret: str = setting(
-        PASSWORD, "", "Secret of the console at the identity provider. Empty for a public client."
+        PASSWORD, "", "Client secret of the console at the identity provider. Leave it empty for a public client."
     )
     sprawl_openid_scopes: tuple[str, ...] = setting(
-        LIST, ("openid", "profile"), "Scopes that the console asks for. `openid` must be one of them."
+        LIST,
+        ("openid", "profile"),
+        "Scopes that the console requests from the identity provider. Must include `openid`.",
     )
     sprawl_openid_redirect_url: str = setting(
         STRING,
         "",
-        f"Address to which the identity provider sends people back, ending in `{CALLBACK}`. Empty: on the host that "
-        "the browser uses. Needed behind a proxy that does not tell it.",
+        f"URL to which the identity provider redirects after login, ending in `{CALLBACK}`. Defaults to the host that "
+        "the browser uses, so it is required behind a proxy that does not forward that host.",
     )
 
     @property

@@ -44,28 +44,36 @@ def usual_address(text: str) -> str | None:
 @dataclass(frozen=True, kw_only=True)
 class QuotaConfig:
     quota_window_num: int = setting(
-        INT, 11, "Number of time windows over which the rate of a client is averaged.", at_least(1)
+        INT, 11, "Number of time windows over which a client's rate is averaged for quotas.", at_least(1)
     )
-    quota_window_size_seconds: int = setting(INT, 1, "Length of each time window.", at_least(1))
+    quota_window_size_seconds: int = setting(
+        INT, 1, "Length, in seconds, of each time window for client quotas.", at_least(1)
+    )
     controller_quota_window_num: int = setting(
         INT,
         11,
-        "Number of time windows whose quota a client may use at once to create and delete partitions.",
+        "Number of time windows whose quota a client may spend in one burst of partition creations and deletions.",
         at_least(1),
     )
-    controller_quota_window_size_seconds: int = setting(INT, 1, "Length of each time window.", at_least(1))
+    controller_quota_window_size_seconds: int = setting(
+        INT,
+        1,
+        "Length, in seconds, of each time window for the quota on partition creations and deletions.",
+        at_least(1),
+    )
     max_connections_per_ip_overrides: str = setting(
         STRING,
         "",
-        "Largest number of connections from certain hosts: `ADDRESS:COUNT` or `NAME:COUNT`, separated by commas.",
+        "Connection limits for specific hosts, which override `max.connections.per.ip`: `ADDRESS:COUNT` or "
+        "`NAME:COUNT`, separated by commas.",
         Allowed("HOST:COUNT, several with commas", lambda value: counts_by_host(value) is not None),
         dynamic=True,
     )
     max_connection_creation_rate: int = setting(
         INT,
         UNLIMITED,
-        "Number of connections that the node accepts per second. Further ones wait. "
-        "`listener.name.NAME.max.connection.creation.rate` limits one listener.",
+        "Maximum number of new connections that the broker accepts per second. Further connections wait. Limit one "
+        "listener with `listener.name.NAME.max.connection.creation.rate`.",
         at_least(1),
         dynamic=True,
     )

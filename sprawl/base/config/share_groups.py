@@ -38,44 +38,55 @@ _BOUNDED: Final = (
 @dataclass(frozen=True, kw_only=True)
 class ShareGroupConfig(GroupSettingChecks):
     group_share_session_timeout_ms: int = setting(
-        INT, 45_000, "Time without a heartbeat after which a member is removed from its share group.", at_least(1)
+        INT,
+        45_000,
+        "Time without a heartbeat, in ms, after which a member is removed from its share group.",
+        at_least(1),
     )
     group_share_min_session_timeout_ms: int = lowest(45_000, SESSION_TIMEOUT)
     group_share_max_session_timeout_ms: int = highest(60_000, SESSION_TIMEOUT)
     group_share_heartbeat_interval_ms: int = setting(
-        INT, 5_000, "Time between two heartbeats of a member of a share group.", at_least(1)
+        INT, 5_000, "Heartbeat interval, in ms, for members of share groups.", at_least(1)
     )
     group_share_min_heartbeat_interval_ms: int = lowest(5_000, HEARTBEAT_INTERVAL)
     group_share_max_heartbeat_interval_ms: int = highest(15_000, HEARTBEAT_INTERVAL)
     group_share_assignment_interval_ms: int = setting(
-        INT, 1_000, "Shortest time between two assignments of a share group.", at_least(0), dynamic=True
+        INT,
+        1_000,
+        "Minimum interval, in ms, between assignment computations for a share group.",
+        at_least(0),
+        dynamic=True,
     )
     group_share_min_assignment_interval_ms: int = lowest(0, ASSIGNMENT_INTERVAL, at_least(0))
     group_share_max_assignment_interval_ms: int = highest(15_000, ASSIGNMENT_INTERVAL, at_least(0))
-    group_share_max_size: int = setting(INT, 200, "Largest number of members of a share group.", between(1, 1_000))
+    group_share_max_size: int = setting(INT, 200, "Maximum number of members in a share group.", between(1, 1_000))
     group_share_max_share_sessions: int = setting(
         INT,
         2_000,
-        "Largest number of share sessions of a broker. Each member that fetches from it has one.",
+        "Maximum number of share sessions on a broker. Each member that fetches from the broker uses one.",
         at_least(1),
     )
     group_share_delivery_count_limit: int = setting(
         INT,
         5,
-        "Number of deliveries after which the broker archives a record, so that no member gets it again.",
+        "Maximum number of delivery attempts in a share group, after which a record is archived and not delivered "
+        "again.",
         between(2, 10),
     )
     group_share_min_delivery_count_limit: int = lowest(2, DELIVERY_LIMIT, between(2, 5))
     group_share_max_delivery_count_limit: int = highest(10, DELIVERY_LIMIT, between(5, 25))
     group_share_record_lock_duration_ms: int = setting(
-        INT, 30_000, "Time in which a member must acknowledge a record.", between(1_000, 3_600_000)
+        INT,
+        30_000,
+        "How long a member of a share group has to acknowledge a record before its lock expires, in ms.",
+        between(1_000, 3_600_000),
     )
     group_share_min_record_lock_duration_ms: int = lowest(15_000, LOCK_DURATION, between(1_000, 30_000))
     group_share_max_record_lock_duration_ms: int = highest(60_000, LOCK_DURATION, between(30_000, 3_600_000))
     group_share_partition_max_record_locks: int = setting(
         INT,
         2_000,
-        "Largest number of records of a partition that are being delivered to a share group.",
+        "Maximum number of in-flight records per partition for a share group.",
         between(100, 10_000),
     )
     group_share_min_partition_max_record_locks: int = lowest(100, MAX_LOCKS, between(100, 2_000))
@@ -83,13 +94,14 @@ class ShareGroupConfig(GroupSettingChecks):
     group_share_max_release_backoff_ms: int = setting(
         INT,
         60_000,
-        "The longest pause before a record is delivered again: the greatest `share.release.backoff.max.ms` of a group.",
+        "Maximum backoff, in ms, before a record is redelivered. Limits `share.release.backoff.max.ms` of every "
+        "share group.",
         at_least(1),
     )
     group_share_initialize_retry_interval_ms: int = setting(
         INT,
         30_000,
-        "Time after which the broker repeats the request for the state of a new share partition.",
+        "Interval, in ms, at which the broker retries initializing the state of a new share partition.",
         at_least(1),
         internal=True,
     )
@@ -100,26 +112,29 @@ class ShareGroupConfig(GroupSettingChecks):
         at_least(1),
     )
     share_coordinator_state_topic_replication_factor: int = setting(
-        SHORT, 3, "Replicas of `__share_group_state`: this many, or as many as there are nodes.", at_least(1)
+        SHORT, 3, "Replication factor of `__share_group_state`, capped at the number of brokers.", at_least(1)
     )
     share_coordinator_state_topic_min_isr: int = setting(
         SHORT,
         2,
-        "`min.insync.replicas` of `__share_group_state`: this many, or fewer if it has fewer replicas.",
+        "`min.insync.replicas` of `__share_group_state`, capped at its replication factor.",
         at_least(1),
     )
     share_coordinator_state_topic_segment_bytes: int = setting(
-        INT, 100 * MIB, "Segment size of `__share_group_state`.", at_least(MIB)
+        INT, 100 * MIB, "Segment size of `__share_group_state` in bytes.", at_least(MIB)
     )
     share_coordinator_write_timeout_ms: int = setting(
-        INT, 5_000, "Longest time for replicating an acknowledgement. Then the acknowledgement fails.", at_least(1)
+        INT,
+        5_000,
+        "Timeout, in ms, for replicating a share group's acknowledgment, after which the acknowledgment fails.",
+        at_least(1),
     )
 
     errors_deadletterqueue_topic_name_prefix: str = setting(
-        STRING, "dlq.", "Prefix that the name of a dead-letter queue must have.", dynamic=True
+        STRING, "dlq.", "Required prefix for the topic names of dead-letter queues.", dynamic=True
     )
     errors_deadletterqueue_auto_create_topics_enable: bool = setting(
-        BOOLEAN, False, "Creates the dead-letter queue of a share group when the first record needs it.", dynamic=True
+        BOOLEAN, False, "Creates a share group's dead-letter queue automatically when it is first needed.", dynamic=True
     )
 
     def share_group_problem(self, own: Mapping[str, str] = MappingProxyType({})) -> tuple[str, str] | None:

@@ -28,57 +28,77 @@ NO_WARM_UP: Final = "streams groups have no warm-up tasks, as in Apache Kafka 4.
 @dataclass(frozen=True, kw_only=True)
 class StreamsGroupConfig(GroupSettingChecks):
     group_streams_session_timeout_ms: int = setting(
-        INT, 45_000, "Time without a heartbeat after which a member is removed from its streams group.", at_least(1)
+        INT,
+        45_000,
+        "Time without a heartbeat, in ms, after which a member is removed from its streams group.",
+        at_least(1),
     )
     group_streams_min_session_timeout_ms: int = lowest(45_000, SESSION_TIMEOUT)
     group_streams_max_session_timeout_ms: int = highest(60_000, SESSION_TIMEOUT)
     group_streams_heartbeat_interval_ms: int = setting(
-        INT, 5_000, "Time between two heartbeats of a member of a streams group.", at_least(1)
+        INT, 5_000, "Heartbeat interval, in ms, for members of streams groups.", at_least(1)
     )
     group_streams_min_heartbeat_interval_ms: int = lowest(5_000, HEARTBEAT_INTERVAL)
     group_streams_max_heartbeat_interval_ms: int = highest(15_000, HEARTBEAT_INTERVAL)
-    group_streams_max_size: int = setting(INT, 2**31 - 1, "Largest number of members of a streams group.", at_least(1))
+    group_streams_max_size: int = setting(INT, 2**31 - 1, "Maximum number of members in a streams group.", at_least(1))
     group_streams_assignors: tuple[str, ...] = setting(
         LIST,
         (STICKY,),
-        "Assignors of streams groups.",
+        "Task assignors that streams groups may use.",
         Allowed(f"{STICKY}, the only one that there is", lambda value: value == (STICKY,)),
     )
     group_streams_assignment_interval_ms: int = setting(
-        INT, 1_000, "Shortest time between two assignments of a streams group.", at_least(0), dynamic=True
+        INT,
+        1_000,
+        "Minimum interval, in ms, between assignment computations for a streams group.",
+        at_least(0),
+        dynamic=True,
     )
     group_streams_min_assignment_interval_ms: int = lowest(0, ASSIGNMENT_INTERVAL, at_least(0))
     group_streams_max_assignment_interval_ms: int = highest(15_000, ASSIGNMENT_INTERVAL, at_least(0))
     group_streams_initial_rebalance_delay_ms: int = setting(
         INT,
         3_000,
-        "Time for which a new streams group waits for more members before its first assignment.",
+        "How long a new streams group waits for more members before its first assignment, in ms.",
         at_least(0),
     )
     group_streams_num_standby_replicas: int = setting(
-        INT, 0, "Number of further members that keep a copy of a task's state.", at_least(0)
+        INT, 0, "Number of standby replicas of each task's state in a streams group.", at_least(0)
     )
     group_streams_max_standby_replicas: int = highest(2, STANDBY_REPLICAS, at_least(0))
     group_streams_num_warmup_replicas: int = setting(
-        INT, 2, "Number of further copies of tasks that move.", at_least(0), inert=NO_WARM_UP, internal=True
+        INT,
+        2,
+        "Number of warm-up replicas for tasks that move between members.",
+        at_least(0),
+        inert=NO_WARM_UP,
+        internal=True,
     )
     group_streams_max_warmup_replicas: int = setting(
-        INT, 20, f"The greatest `group.{WARM_UP_REPLICAS}`.", at_least(0), inert=NO_WARM_UP, internal=True
+        INT, 20, f"Upper limit for `group.{WARM_UP_REPLICAS}`.", at_least(0), inert=NO_WARM_UP, internal=True
     )
     group_streams_rack_aware_assignment_tags: tuple[str, ...] = setting(
         LIST, (), "Client tags (`client.tag.*`) that each member of a streams group must have."
     )
     group_streams_assignor_offload_enable: bool = setting(
-        BOOLEAN, True, "Computes large assignments of streams groups in a thread.", internal=True, dynamic=True
+        BOOLEAN,
+        True,
+        "Computes large assignments of streams groups in a thread instead of on the event loop.",
+        internal=True,
+        dynamic=True,
     )
     group_streams_task_offset_interval_ms: int = setting(
-        INT, 60_000, "Time between two reports of a member's changelog offsets.", at_least(1), internal=True
+        INT,
+        60_000,
+        "Interval, in ms, at which members of streams groups report their changelog offsets.",
+        at_least(1),
+        internal=True,
     )
     group_streams_min_task_offset_interval_ms: int = lowest(15_000, TASK_OFFSET_INTERVAL, internal=True)
     group_streams_acceptable_recovery_lag: int = setting(
         LONG,
         10_000,
-        "Number of missing changelog records up to which members treat a task as caught up.",
+        "Maximum changelog lag, in records, at which members of streams groups treat a task as caught up.",
         at_least(0),
         internal=True,
     )

@@ -47,11 +47,13 @@ class TableConfig:
     sprawl_table_url: str = setting(
         STRING,
         "",
-        "Location of the tables of topics, in the form of `sprawl.tier.url`. Empty: `tables` below "
-        "`sprawl.tier.url`, or the directory `tables` in the data directory, for a single node.",
+        "Location of the topics' Iceberg tables, in the format of `sprawl.tier.url`. Defaults to `tables` under "
+        "`sprawl.tier.url`, or to `tables` in the data directory for a single broker.",
     )
     sprawl_table_worker: bool = setting(
-        BOOLEAN, True, "Lets this node write tables. `sprawl-admin table run` can do it on other machines."
+        BOOLEAN,
+        True,
+        "Lets this broker write Iceberg tables. To write them on other hosts, use `sprawl-admin table run`.",
     )
 
 

@@ -40,7 +40,10 @@ CLIENT_ATTRIBUTES: Final = (
 @dataclass(frozen=True, kw_only=True)
 class TelemetryConfig:
     telemetry_max_bytes: int = setting(
-        INT, MIB, "Largest push of metrics that a client may send, both compressed and decompressed.", at_least(1)
+        INT,
+        MIB,
+        "Maximum size, in bytes, of a client's metrics push, both before and after decompression.",
+        at_least(1),
     )
 
 
@@ -51,22 +54,22 @@ CLIENT_METRICS_DEFINITIONS: Final[Mapping[str, Definition]] = {
             INTERVAL_MS,
             INT,
             300_000,
-            "Time between two pushes of a client.",
+            "Interval, in ms, at which each matching client pushes its metrics.",
             Allowed("from 100 to 3600000", lambda ms: 100 <= ms <= 3_600_000),
         ),
         Definition(
             MATCH,
             LIST,
             (),
-            "Selects clients: conditions `attribute=pattern`, separated by commas. All must match. Patterns are "
-            f"regular expressions for the whole value. Attributes: {', '.join(CLIENT_ATTRIBUTES)}. Empty: all "
-            "clients.",
+            "Clients that the subscription applies to, as `attribute=pattern` conditions separated by commas, all of "
+            "which must match. Each pattern is a regular expression for the whole value. The attributes are "
+            f"{', '.join(CLIENT_ATTRIBUTES)}. Empty matches all clients.",
         ),
         Definition(
             METRICS,
             LIST,
             (),
-            f"Prefixes of the metrics that clients push, separated by commas. `{ALL_METRICS}`: all metrics.",
+            f"Name prefixes of the metrics that clients push, separated by commas, or `{ALL_METRICS}` for all metrics.",
         ),
     )
 }

@@ -17,114 +17,131 @@ _GIB: Final = 1024 * 1024 * 1024
 @dataclass(frozen=True, kw_only=True)
 class TierConfig:
     remote_log_storage_system_enable: bool = setting(
-        BOOLEAN, False, "Turns the cloud tier on. Topics can then set `remote.storage.enable=true`."
+        BOOLEAN, False, "Enables the cloud tier (tiered storage), so that topics can set `remote.storage.enable=true`."
     )
     sprawl_tier_url: str = setting(
         STRING,
         "",
-        "Location of the cloud tier: `s3://bucket/prefix`, `gs://bucket/prefix` or `az://container/prefix`, with "
-        "credentials as for the cloud's own tools; or `file:///directory`. Empty: the directory `tier` in the data "
-        "directory, for a single node.",
+        "Location of the cloud tier: `s3://bucket/prefix`, `gs://bucket/prefix`, `az://container/prefix` or "
+        "`file:///directory`. Credentials are configured as for the cloud provider's own tools. Defaults to `tier` "
+        "in the data directory, which suits only a single broker.",
     )
     sprawl_tier_by_default: bool = setting(
         BOOLEAN,
         False,
-        "New topics get `remote.storage.enable=true`, and so a backup, unless they set it. All nodes need a tier.",
+        "Sets `remote.storage.enable=true` on new topics that do not specify it, so that they are backed up. "
+        "Requires the cloud tier on all brokers.",
         dynamic=True,
     )
     sprawl_defaults_unconfirmed: bool = setting(
         BOOLEAN,
         False,
-        "Stops compaction, and all retention that depends on a broker's default. A restore or a recovery sets it if "
-        "the backup lacks these defaults.",
+        "Suspends compaction, and all retention that depends on a broker default. A restore or recovery sets it if "
+        "the backup lacks the former cluster's defaults. Unset it to confirm the current ones.",
         dynamic=True,
     )
     sprawl_tier_replica_url: str = setting(
         STRING,
         "",
-        "Location of a copy in another region, from which the cluster can be restored, in the form of "
-        "`sprawl.tier.url`. With `?profile=NAME`, endpoint, region and credentials come from this AWS profile. "
-        "`?account=NAME` names another storage account of Azure. Empty: no copy.",
+        "Location of a copy of the cloud tier in another region, for disaster recovery, in the format of "
+        "`sprawl.tier.url`. Append `?profile=NAME` to use the endpoint, region and credentials of an AWS profile, or "
+        "`?account=NAME` for another Azure storage account. Empty disables the copy.",
     )
     sprawl_tier_replica_bytes_per_second: int = setting(
-        LONG, 67_108_864, "Largest rate at which a node uploads to it.", at_least(1)
+        LONG,
+        67_108_864,
+        "Maximum rate, in bytes/s, at which a broker uploads to `sprawl.tier.replica.url`.",
+        at_least(1),
     )
     sprawl_tier_cache_bytes: int = setting(
-        LONG, _GIB, "Size of the cache on the disk for data read from the cloud tier.", at_least(0)
+        LONG, _GIB, "Size, in bytes, of the disk cache for data read from the cloud tier.", at_least(0)
     )
     sprawl_tier_idle_ms: int = setting(
         LONG,
         -1,
-        "Time without reads from the disk after which an uploaded segment leaves the disk, before its local "
-        "retention ends; -1: never.",
+        "Time without reads, in ms, after which an uploaded segment is evicted from local disk, even before its "
+        "local retention ends. -1 disables early eviction.",
         at_least(-1),
     )
     sprawl_tier_delete_grace_ms: int = setting(
-        LONG, 60_000, "Time after which objects that the log no longer needs are deleted.", at_least(0)
+        LONG,
+        60_000,
+        "Delay, in ms, before objects that a log no longer needs are deleted from the cloud tier.",
+        at_least(0),
     )
     sprawl_tier_trash_ms: int = setting(
         LONG,
         86_400_000,
-        "A deleted segment stays in the bucket for as long as it or its newest record had existed, up to this time, so "
-        "that `tier undelete` can restore its records. 0 disables the trash.",
+        "Maximum time, in ms, that a deleted segment stays in the bucket, where `tier undelete` can restore it. "
+        "Within this limit, it stays for as long as it or its newest record had existed. 0 disables the trash.",
         at_least(0),
         dynamic=True,
     )
     sprawl_tier_page_segments: int = setting(
         INT,
         480,
-        "Old segments in one page of the tier's catalog. Pages are in the bucket, and cost no memory. Versions before "
-        "0.6.0 cannot run a cluster that has had pages. 0: no new pages.",
+        "Number of old segments per page of the cloud tier's catalog. Pages are stored in the bucket, which saves "
+        "broker memory. Versions before 0.6.0 cannot run a cluster that has ever had pages. 0 creates no new pages.",
         between(0, 1000),
     )
     sprawl_tier_orphan_grace_ms: int = setting(
         LONG,
         3_600_000,
-        "Age at which orphaned objects are deleted, and time until the objects of a deleted topic are deleted.",
+        "Age, in ms, at which orphaned objects are deleted from the cloud tier. The objects of a deleted topic are "
+        "kept for the same time.",
         at_least(1),
     )
     sprawl_tier_uploads_max: int = setting(
-        INT, 4, "Number of segments that a node uploads at the same time.", at_least(1)
+        INT, 4, "Maximum number of concurrent segment uploads per broker.", at_least(1)
     )
     sprawl_tier_upload_timeout_ms: int = setting(
-        LONG, 1_800_000, "Longest time for the upload of one segment. Then the upload starts again.", at_least(1)
+        LONG, 1_800_000, "Timeout, in ms, after which the upload of a segment is restarted.", at_least(1)
     )
     sprawl_tier_backup_interval_ms: int = setting(
         LONG,
         30_000,
-        "Time between two updates of the cluster's backup in the bucket. New topics are in it within 4 seconds.",
+        "Interval, in ms, between updates of the cluster's backup in the bucket. New topics are added within 4 "
+        "seconds.",
         at_least(100),
     )
     sprawl_tier_backup_age_ms: int = setting(
         LONG,
         900_000,
-        "Time within which new records of tiered topics reach the bucket; -1: only when their segment is closed.",
+        "Time, in ms, within which new records of tiered topics reach the bucket. With -1, they are uploaded only "
+        "after their segment is closed.",
         at_least(-1),
     )
     sprawl_tier_verify_interval_ms: int = setting(
         LONG,
         2_592_000_000,
-        "Time in which leaders read and check all their segments in the cloud tier once, so that damage is found "
-        "while a replica still has the records. -1: never.",
+        "Period, in ms, over which leaders verify all their segments in the cloud tier, to detect corruption while a "
+        "replica still has the records. -1 disables verification.",
         at_least(-1),
     )
     sprawl_tier_verify_bytes_per_second: int = setting(
-        LONG, 10_485_760, "Largest rate at which a node reads the cloud tier for that check.", at_least(1)
+        LONG,
+        10_485_760,
+        "Maximum rate, in bytes/s, at which a broker reads segments from the cloud tier to verify them.",
+        at_least(1),
     )
     remote_log_manager_task_interval_ms: int = setting(
-        LONG, 1000, "Time between two checks for segments to upload or delete. (Kafka: 30000.)", at_least(1)
+        LONG,
+        1000,
+        "Interval, in ms, between checks for segments to upload to the cloud tier or delete from it. Kafka's default "
+        "is 30000.",
+        at_least(1),
     )
     remote_fetch_max_wait_ms: int = setting(
         INT,
         500,
-        "Longest time for which a fetch waits for the cloud tier. Then the response has no records.",
+        "Maximum time, in ms, that a fetch waits for the cloud tier before it returns without records.",
         at_least(1),
         dynamic=True,
     )
     remote_list_offsets_request_timeout_ms: int = setting(
         LONG,
         30_000,
-        "Longest time for which a search by timestamp waits for the cloud tier.",
+        "Maximum time, in ms, that an offset lookup by timestamp waits for the cloud tier.",
         at_least(1),
         dynamic=True,
     )
@@ -146,33 +163,38 @@ class DisklessConfig:
     diskless_storage_system_enable: bool = setting(
         BOOLEAN,
         False,
-        "Lets this node lead diskless topics, whose records are only in the object store. Needs "
-        "`remote.log.storage.system.enable`. Set it on every node.",
+        "Lets this broker lead diskless topics, whose records are stored only in the object store. Requires "
+        "`remote.log.storage.system.enable`. Set it on every broker.",
     )
     sprawl_diskless_node: bool = setting(
         BOOLEAN,
         False,
-        "Keeps everything that this node knows in the object store, so that it needs no volume. For a cluster of one "
-        "node. Turns on the cloud tier and diskless topics; needs `sprawl.tier.url`.",
+        "Stores all of the broker's state in the object store, so that a single-broker cluster needs no persistent "
+        "volume. Enables the cloud tier and diskless topics, and requires `sprawl.tier.url`.",
     )
     log_diskless_enable: bool = setting(
         BOOLEAN,
         False,
-        "New topics are diskless unless they set `diskless.enable`. Internal topics never are.",
+        "Makes new topics diskless unless they specify `diskless.enable`. Internal topics are exempt.",
         dynamic=True,
     )
     diskless_append_commit_interval_ms: int = setting(
         INT,
         250,
-        "Shortest time between two objects in which a node stores new records of diskless topics.",
+        "Minimum interval, in ms, between a broker's uploads of new diskless records to the object store.",
         at_least(1),
     )
     diskless_append_buffer_max_bytes: int = setting(
-        INT, 4 * MIB, "Size at which such an object is stored at once.", at_least(65_536)
+        INT,
+        4 * MIB,
+        "Bytes of buffered diskless records that trigger an upload before `diskless.append.commit.interval.ms` has "
+        "elapsed.",
+        at_least(65_536),
     )
     sprawl_diskless_unstored_bytes: int = setting(
         LONG,
         64 * MIB,
-        "Size of the records that may wait for the object store. Above it, producers get an error and retry.",
+        "Maximum bytes of diskless records that can wait for the object store. Above this limit, producers get a "
+        "retriable error.",
         at_least(1),
     )

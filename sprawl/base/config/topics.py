@@ -68,259 +68,318 @@ class TopicConfig(_Derives):
     cleanup_policy: tuple[str, ...] = setting(
         LIST,
         ("delete",),
-        "Treatment of old segments: `delete` by time and size, `compact` to the newest record of each key, or "
-        "both. Empty: nothing.",
+        "How old records are removed: `delete` removes segments by age and size, and `compact` keeps the latest "
+        "record of each key. You can combine both. An empty list disables cleanup.",
         list_of("compact", "delete"),
     )
     compression_type: str = setting(
         STRING,
         "producer",
-        "Compression of stored batches: the producer's, or another.",
+        "Compression codec of stored batches. With `producer`, each batch keeps the codec that it arrived with.",
         one_of("uncompressed", "zstd", "lz4", "snappy", "gzip", "producer"),
     )
     compression_gzip_level: int = setting(
         INT,
         -1,
-        "The level if `compression.type` is `gzip`; -1 is the library's default.",
+        "Compression level when `compression.type` is `gzip`. -1 selects the library's default.",
         Allowed("from 1 to 9, or -1", lambda value: 1 <= value <= 9 or value == -1),
     )
-    compression_lz4_level: int = setting(INT, 9, "The level if `compression.type` is `lz4`.", between(1, 17))
-    compression_zstd_level: int = setting(INT, 3, "The level if `compression.type` is `zstd`.", between(-131072, 22))
-    delete_retention_ms: int = setting(LONG, 86_400_000, "Time that a tombstone stays after compaction.", at_least(0))
+    compression_lz4_level: int = setting(INT, 9, "Compression level when `compression.type` is `lz4`.", between(1, 17))
+    compression_zstd_level: int = setting(
+        INT, 3, "Compression level when `compression.type` is `zstd`.", between(-131072, 22)
+    )
+    delete_retention_ms: int = setting(
+        LONG, 86_400_000, "How long a tombstone remains readable after compaction, in ms.", at_least(0)
+    )
     diskless_enable: bool = setting(
         BOOLEAN,
         False,
-        "Keeps the records in the object store only, so that any node can lead. Can be set only when the topic is "
-        "created.",
+        "Stores the topic's records only in the object store, so that any broker can lead its partitions. Can be set "
+        "only when the topic is created.",
     )
     diskless_segment_ms: int = setting(
-        LONG, 900_000, "Longest time until records of a diskless topic are in a segment of the cloud tier.", at_least(1)
+        LONG,
+        900_000,
+        "Maximum time, in ms, until the records of a diskless topic are written to a segment in the cloud tier.",
+        at_least(1),
     )
     errors_deadletterqueue_group_enable: bool = setting(
-        BOOLEAN, False, "Share groups may use this topic as their dead-letter queue."
+        BOOLEAN, False, "Allows share groups to use this topic as their dead-letter queue."
     )
     file_delete_delay_ms: int = setting(
-        LONG, 60_000, "Time that the file of a removed segment stays before it is deleted.", at_least(0)
+        LONG, 60_000, "Delay, in ms, between removing a segment from the log and deleting its file.", at_least(0)
     )
     flush_messages: int = setting(
-        LONG, FOREVER, "Number of records after which the log is synced to stable storage.", at_least(1)
+        LONG, FOREVER, "Number of appended records that triggers an fsync of the log.", at_least(1)
     )
-    flush_ms: int = setting(LONG, FOREVER, "Time after which the log is synced to stable storage.", at_least(0))
+    flush_ms: int = setting(LONG, FOREVER, "Time, in ms, after which appended records are fsynced.", at_least(0))
     follower_replication_throttled_replicas: tuple[str, ...] = setting(
-        LIST, (), "Replicas whose fetching is throttled: `partition:broker` pairs, or `*`."
+        LIST,
+        (),
+        "Replicas that `follower.replication.throttled.rate` applies to, as `partition:broker` pairs, or `*` for all.",
     )
     index_interval_bytes: int = setting(
         INT,
         4096,
-        "Least bytes of records between two index entries. Small batches get one for each 64 KB or so.",
+        "Minimum number of record bytes between two index entries. Small batches are indexed about once per 64 KB.",
         at_least(0),
     )
     internal_segment_bytes: int | None = setting(
-        INT, None, "A segment size below the public minimum, for tests.", at_least(1), internal=True
+        INT,
+        None,
+        "Segment size in bytes for tests, which may be below the minimum of `segment.bytes`.",
+        at_least(1),
+        internal=True,
     )
     leader_replication_throttled_replicas: tuple[str, ...] = setting(
-        LIST, (), "Replicas whose serving is throttled: `partition:broker` pairs, or `*`."
+        LIST,
+        (),
+        "Replicas that `leader.replication.throttled.rate` applies to, as `partition:broker` pairs, or `*` for all.",
     )
     local_retention_bytes: int = setting(
         LONG,
         -2,
-        "Size of the uploaded records that stay on the disk; -2: the value of `retention.bytes`.",
+        "How many bytes of a tiered partition stay on local disk after upload. -2 uses `retention.bytes`.",
         at_least(-2),
     )
     local_retention_ms: int = setting(
-        LONG, -2, "Time for which uploaded records stay on the disk; -2: the value of `retention.ms`.", at_least(-2)
+        LONG,
+        -2,
+        "How long the records of a tiered topic stay on local disk, in ms. Only uploaded records are removed. -2 "
+        "uses `retention.ms`.",
+        at_least(-2),
     )
-    max_compaction_lag_ms: int = setting(LONG, FOREVER, "Longest time until a record is compacted.", at_least(1))
+    max_compaction_lag_ms: int = setting(
+        LONG, FOREVER, "Maximum time, in ms, until a new record is compacted.", at_least(1)
+    )
     max_decompressed_message_bytes: int = setting(
         INT,
         2_147_483_639,
-        "Largest record in a compressed batch from a producer, after decompression.",
+        "Maximum decompressed size, in bytes, of a record in a producer's compressed batch.",
         at_least(1),
     )
     max_message_bytes: int = setting(
-        INT, 1_048_588, "Largest record batch that the broker accepts, after compression by the client.", at_least(0)
+        INT,
+        1_048_588,
+        "Maximum size of a record batch in bytes, measured after the producer has compressed it.",
+        at_least(0),
     )
     message_timestamp_after_max_ms: int = setting(
-        LONG, 3_600_000, "Largest lead of a record's timestamp over the broker's clock.", at_least(0)
+        LONG, 3_600_000, "How far a record's timestamp may be ahead of the broker's clock, in ms.", at_least(0)
     )
     message_timestamp_before_max_ms: int = setting(
-        LONG, FOREVER, "Largest lag of a record's timestamp behind the broker's clock.", at_least(0)
+        LONG, FOREVER, "How far a record's timestamp may be behind the broker's clock, in ms.", at_least(0)
     )
     message_timestamp_type: str = setting(
         STRING,
         "CreateTime",
-        "Timestamps of records: the producer's, or the time at which the broker appended them.",
+        "Source of record timestamps: the producer (`CreateTime`), or the broker's clock at append (`LogAppendTime`).",
         one_of("CreateTime", "LogAppendTime"),
     )
     min_cleanable_dirty_ratio: float = setting(
-        DOUBLE, 0.5, "The share of uncompacted bytes at which compaction starts.", between(0, 1)
+        DOUBLE, 0.5, "Fraction of a log's bytes that must be uncompacted before compaction starts.", between(0, 1)
     )
-    min_compaction_lag_ms: int = setting(LONG, 0, "Time for which a new record is not compacted.", at_least(0))
-    min_insync_replicas: int = setting(INT, 1, "Number of in-sync replicas that `acks=all` needs.", at_least(1))
+    min_compaction_lag_ms: int = setting(
+        LONG, 0, "How long a new record is exempt from compaction, in ms.", at_least(0)
+    )
+    min_insync_replicas: int = setting(
+        INT, 1, "Minimum number of in-sync replicas for a write with `acks=all` to succeed.", at_least(1)
+    )
     preallocate: bool = setting(
         BOOLEAN,
         False,
-        "Creates the file of a new segment at its full size.",
+        "Allocates the file of a new segment at its full size.",
         inert="segment files grow with each append, and modern file systems need no preallocation",
     )
     remote_copy_lag_bytes: int = setting(
         LONG,
         -1,
-        "A closed segment is uploaded when this many bytes follow it; 0: at once, -1: the value of "
+        "Uploads a closed segment once this many bytes follow it in the log. 0 uploads immediately, and -1 uses "
         "`local.retention.bytes`.",
         at_least(-1),
     )
     remote_copy_lag_ms: int = setting(
         LONG,
         0,
-        "A closed segment is uploaded when its newest record has this age; 0: at once, -1: the value of "
+        "Uploads a closed segment once its newest record reaches this age, in ms. 0 uploads immediately, and -1 uses "
         "`local.retention.ms`.",
         at_least(-1),
     )
-    remote_log_copy_disable: bool = setting(BOOLEAN, False, "Stops uploads. Consumers can still read uploaded records.")
-    remote_log_delete_on_disable: bool = setting(
-        BOOLEAN, False, "Deletes the uploaded records when `remote.storage.enable` is set to false."
+    remote_log_copy_disable: bool = setting(
+        BOOLEAN, False, "Stops the topic's uploads to the cloud tier. Uploaded records remain readable."
     )
-    remote_storage_enable: bool = setting(BOOLEAN, False, "Uploads the records to the cloud tier.")
+    remote_log_delete_on_disable: bool = setting(
+        BOOLEAN, False, "Deletes the topic's records from the cloud tier when `remote.storage.enable` is set to false."
+    )
+    remote_storage_enable: bool = setting(
+        BOOLEAN, False, "Enables tiered storage, which uploads the topic's records to the cloud tier."
+    )
     retention_bytes: int = setting(
-        LONG, -1, "The oldest segments are deleted if a partition is larger than this; -1: no limit."
+        LONG,
+        -1,
+        "Size limit of each partition in bytes, above which its oldest segments are deleted. -1 means no limit.",
     )
     retention_ms: int = setting(
-        LONG, 604_800_000, "A segment is deleted if its newest record is older than this; -1: never.", at_least(-1)
+        LONG,
+        604_800_000,
+        "Retention time in ms. A segment is deleted once its newest record is older than this. -1 means no limit.",
+        at_least(-1),
     )
     segment_bytes: int = setting(
         INT,
         1_073_741_824,
-        "Largest size of a segment. A new one starts before a batch that does not fit.",
+        "Maximum segment size in bytes. The log rolls before a batch that would exceed it.",
         at_least(1_048_576),
     )
     segment_index_bytes: int = setting(
         INT,
         10_485_760,
-        "The size of a segment's index file.",
+        "Size of a segment's index file in bytes.",
         at_least(4),
         inert="the message index is in RocksDB, which needs no fixed size",
     )
     segment_jitter_ms: int = setting(
         LONG,
         0,
-        "A random time up to this value is subtracted from `segment.ms`, so that not all logs start a new segment "
-        "at the same time.",
+        "Upper bound, in ms, of a random time that is subtracted from `segment.ms`, so that partitions do not all "
+        "roll together.",
         at_least(0),
     )
     segment_ms: int = setting(
-        LONG, 604_800_000, "A new segment starts when the present one is older than this.", at_least(1)
+        LONG, 604_800_000, "Age, in ms, at which the active segment is closed and a new one starts.", at_least(1)
     )
     unclean_leader_election_enable: bool = setting(
-        BOOLEAN, False, "Allows a replica that may lack records to become the leader."
+        BOOLEAN, False, "Allows an out-of-sync replica to become the leader, which can lose records."
     )
     sprawl_durability: Durability = setting(
         STRING,
         Durability.FSYNC,
-        "When a record counts as stored on a replica: `fsync` on stable storage, `disk` in the page cache, "
-        "`memory` in the node's memory (if the node fails, only other replicas have it).",
+        "Where a record must be before a replica counts it as stored: on stable storage (`fsync`), in the page cache "
+        "(`disk`), or in the broker's memory (`memory`). With `memory`, only the other replicas have the record "
+        "after a crash.",
         SET_BY_USERS,
         enum=Durability,
     )
     sprawl_delete_protection: bool = setting(
         BOOLEAN,
         False,
-        "Refuses requests that delete the topic or its records. Retention and compaction go on. Internal topics and "
-        "`_schemas` have the default true.",
+        "Rejects requests to delete the topic or its records. Retention and compaction still apply. Defaults to true "
+        "for internal topics and `_schemas`.",
     )
     sprawl_retention_wait_groups: tuple[str, ...] = setting(
         LIST,
         (),
-        "Consumer groups whose offsets do not expire, and whose unread records and tombstones stay, unless "
-        "`sprawl.retention.wait.bytes` is exceeded or less than 10 % of the disk is free.",
+        "Consumer groups that retention waits for. Their offsets do not expire, and their unread records and "
+        "tombstones are kept, unless `sprawl.retention.wait.bytes` is exceeded or less than 10% of the disk is free.",
     )
     sprawl_retention_wait_bytes: int = setting(
-        LONG, 1024**3, "Size of each partition up to which retention waits for these groups.", at_least(0)
+        LONG,
+        1024**3,
+        "Partition size, in bytes, up to which retention waits for the groups in `sprawl.retention.wait.groups`.",
+        at_least(0),
     )
     sprawl_traffic_drop_level: str = setting(
         STRING,
         "advice",
-        "Level at which the cluster reports far fewer records than usual. A `warning` raises an alert.",
+        "How the cluster reports that the topic receives far fewer records than usual: as `advice`, as a `warning` "
+        "that raises an alert, or not at all (`off`).",
         one_of("advice", "warning", "off"),
     )
     sprawl_link: str = setting(
         STRING,
         "",
-        "Name of the link through which the topic follows another cluster; empty: it follows none. Only "
-        "`sprawl-admin link` changes it.",
+        "Name of the link that mirrors this topic from another cluster, or empty if the topic is not a mirror. Only "
+        "`sprawl-admin link` can change it.",
     )
     sprawl_link_stopped: str = setting(
-        STRING, "", "Reason why the topic no longer follows; empty: it follows. Only the link changes it."
+        STRING, "", "Reason why mirroring of this topic has stopped, or empty if it has not. Managed by the link."
     )
     sprawl_link_promoted: str = setting(
         STRING,
         "",
-        "The link that the topic followed until it was promoted, and where its partitions ended then. Only the link "
-        "changes it.",
+        "Link that mirrored this topic until its promotion, and the end offsets of its partitions at that time. "
+        "Managed by the link.",
     )
     sprawl_link_epochs: str = setting(
         STRING,
         "",
-        "For a topic that was returned to its source: how leader epochs here relate to those of the source. Only the "
-        "link changes it.",
+        "Mapping between local leader epochs and those of the source, for a topic that has failed back. Managed by "
+        "the link.",
     )
-    sprawl_link_stale: str = setting(STRING, "", "Reason why a copy may have deleted keys. Only the link changes it.")
-    sprawl_link_begun: int = setting(LONG, 0, "Time at which a compacted copy was created. Only the link changes it.")
+    sprawl_link_stale: str = setting(
+        STRING,
+        "",
+        "Reason why a compacted mirror may differ from its source, by keeping deleted keys or by missing keys. "
+        "Managed by the link.",
+    )
+    sprawl_link_begun: int = setting(
+        LONG, 0, "Creation time of a compacted mirror, in ms since the epoch. Managed by the link."
+    )
     sprawl_deliver_to: str = setting(
         STRING,
         "",
-        "Makes a delay topic: its records get to this topic when they are due. Can be set only when the topic is "
-        "created.",
+        "Makes this a delay topic, whose records are delivered to the named topic when they are due. Can be set only "
+        "when the topic is created.",
     )
     sprawl_deliver_after_ms: int = setting(
         LONG,
         0,
-        "Time after which a delay topic delivers records without the headers `deliverAt` and `deliverAfter`. 0: the "
-        "topic refuses such records. Can be set only when the topic is created.",
+        "Delay, in ms, for records of a delay topic that have neither a `deliverAt` nor a `deliverAfter` header. 0 "
+        "rejects such records. Can be set only when the topic is created.",
         between(0, LONGEST_DELAY_MS),
     )
     confluent_value_schema_validation: bool = setting(
-        BOOLEAN, False, "Refuses records whose value does not have the id of a schema of the topic's subject."
+        BOOLEAN,
+        False,
+        "Rejects records whose value lacks the ID of a schema that is registered under the topic's subject.",
     )
-    confluent_key_schema_validation: bool = setting(BOOLEAN, False, "The same for keys.")
+    confluent_key_schema_validation: bool = setting(
+        BOOLEAN,
+        False,
+        "Rejects records whose key lacks the ID of a schema that is registered under the topic's subject.",
+    )
     confluent_value_subject_name_strategy: str = setting(
-        STRING, DEFAULT_STRATEGY, "Subject that the schemas of values must belong to, as serializers name it.", STRATEGY
+        STRING,
+        DEFAULT_STRATEGY,
+        "How schema validation derives the subject for record values. Use the same strategy as the serializers.",
+        STRATEGY,
     )
-    confluent_key_subject_name_strategy: str = setting(STRING, DEFAULT_STRATEGY, "The same for keys.", STRATEGY)
-    redpanda_value_schema_id_validation: bool = setting(
-        BOOLEAN, False, "Another name for `confluent.value.schema.validation`."
+    confluent_key_subject_name_strategy: str = setting(
+        STRING,
+        DEFAULT_STRATEGY,
+        "How schema validation derives the subject for record keys. Use the same strategy as the serializers.",
+        STRATEGY,
     )
-    redpanda_key_schema_id_validation: bool = setting(
-        BOOLEAN, False, "Another name for `confluent.key.schema.validation`."
-    )
+    redpanda_value_schema_id_validation: bool = setting(BOOLEAN, False, "Alias of `confluent.value.schema.validation`.")
+    redpanda_key_schema_id_validation: bool = setting(BOOLEAN, False, "Alias of `confluent.key.schema.validation`.")
     redpanda_value_subject_name_strategy: str = setting(
-        STRING, SubjectStrategy.TOPIC.value, "Another name for `confluent.value.subject.name.strategy`.", STRATEGY
+        STRING, SubjectStrategy.TOPIC.value, "Alias of `confluent.value.subject.name.strategy`.", STRATEGY
     )
     redpanda_key_subject_name_strategy: str = setting(
-        STRING, SubjectStrategy.TOPIC.value, "Another name for `confluent.key.subject.name.strategy`.", STRATEGY
+        STRING, SubjectStrategy.TOPIC.value, "Alias of `confluent.key.subject.name.strategy`.", STRATEGY
     )
     sprawl_schema_content_validation: bool = setting(
         BOOLEAN,
         False,
-        "Refuses values whose content does not fit their schema, and keys if these are validated. JSON without an id "
-        "must fit the subject's newest JSON Schema.",
+        "Rejects values that do not conform to their schema, and keys too if key validation is enabled. JSON without "
+        "a schema ID must conform to the subject's latest JSON Schema.",
     )
     sprawl_table_mode: str = setting(
         STRING,
         "off",
-        "Makes the topic an Apache Iceberg table, too. Values are read by their schema or as JSON (`auto`), as JSON "
-        "only, by the schema that they name, by the newest one of the topic's subject, or stay bytes "
-        "(`key_value`).",
+        "Also writes the topic to an Apache Iceberg table, unless `off`. Values are decoded by their schema or as "
+        "JSON (`auto`), only as JSON (`json`), by their schema ID (`value_schema_id_prefix`) or by the subject's "
+        "latest schema (`value_schema_latest`), or are stored as bytes (`key_value`).",
         one_of("off", "auto", "json", "value_schema_id_prefix", "value_schema_latest", "key_value"),
     )
     sprawl_table_target_lag_ms: int = setting(
-        LONG, 60_000, "Time until a record is in the topic's table.", at_least(1000)
+        LONG, 60_000, "Target time, in ms, until a new record appears in the topic's Iceberg table.", at_least(1000)
     )
     sprawl_table_columns: str = setting(
         STRING,
         "",
-        "Types of fields in the table, in place of those that follow from values or schemas: `amount decimal(10,2), "
-        "customer.since timestamptz`.",
+        "Column types for the topic's table, which override those inferred from values or schemas, such as `amount "
+        "decimal(10,2), customer.since timestamptz`.",
         Allowed(
             "a list of NAME TYPE, such as `amount double, created timestamptz`",
             lambda text: not column_problem(text),
@@ -330,30 +389,32 @@ class TopicConfig(_Derives):
     sprawl_table_invalid_record_action: str = setting(
         STRING,
         "dlq_table",
-        "Stores records that do not fit `sprawl.table.mode` in the table `invalid/<topic>`, or drops them.",
+        "What happens to records that `sprawl.table.mode` cannot decode: `dlq_table` writes them to the table "
+        "`invalid/<topic>`, and `drop` omits them.",
         one_of("dlq_table", "drop"),
     )
     sprawl_table_retention_ms: int = setting(
         LONG,
         -1,
-        "Age at which rows leave the table, a file at a time; -1: never, -2: the value of `retention.ms`.",
+        "Age, in ms, at which rows are deleted from the topic's table, a whole file at a time. -1 means no limit, "
+        "and -2 uses `retention.ms`.",
         at_least(-2),
     )
     sprawl_table_history_expire_max__snapshot__age__ms: int = setting(
         LONG,
         432_000_000,
-        "Age at which snapshots of the table leave, as Iceberg's property of this name says. The newest 100 always "
-        "stay, and at most 3000.",
+        "Age, in ms, at which the table's snapshots expire, like the Iceberg property of the same name. The latest "
+        "100 are always kept, and never more than 3,000.",
         at_least(0),
     )
     sprawl_table_erase_lag_ms: int = setting(
         LONG,
         -1,
-        "Time in which a tombstone in the table of a compacted topic removes the rows of its key from all files. The "
-        "table then loses its older snapshots. -1: never.",
+        "Time, in ms, within which a tombstone in a compacted topic erases its key's rows from all files of the "
+        "table. Erasing also drops the table's older snapshots. -1 disables it.",
         Allowed("-1 or at least 60000", lambda lag: lag == -1 or lag >= 60_000),
     )
-    sprawl_table_delete: bool = setting(BOOLEAN, True, "Deletes the table with its topic.")
+    sprawl_table_delete: bool = setting(BOOLEAN, True, "Deletes the Iceberg table when its topic is deleted.")
 
     @cached_property
     def durability(self) -> Durability:
@@ -497,7 +558,7 @@ def _default(topic_key: str, value: Any = ..., kind: ConfigType | None = None) -
     return setting(
         kind or topic.type,
         value,
-        f"Default of the topic setting `{topic_key}`.",
+        f"Default for topics that do not set `{topic_key}`.",
         UNSET_OR_POSITIVE if topic_key == "retention.ms" else topic.allowed,
         inert=topic.inert,
         dynamic=True,

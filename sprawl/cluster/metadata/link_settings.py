@@ -48,50 +48,80 @@ class _DerivesPatterns:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class LinkSettings(_DerivesPatterns):
-    bootstrap_servers: tuple[str, ...] = setting(LIST, (), "Addresses of brokers of the source.")
+    bootstrap_servers: tuple[str, ...] = setting(LIST, (), "Bootstrap servers of the source cluster, as `host:port`.")
     security_protocol: str = setting(
         STRING,
         "PLAINTEXT",
-        "Encryption and login of the source's listener.",
+        "Security protocol of the source cluster's listener.",
         one_of("PLAINTEXT", "SSL", "SASL_PLAINTEXT", "SASL_SSL"),
     )
     sasl_mechanism: str = setting(
-        STRING, "", "Mechanism of the login.", one_of("", *MECHANISMS, OAUTHBEARER, AWS_MSK_IAM)
+        STRING,
+        "",
+        "SASL mechanism for authenticating to the source cluster.",
+        one_of("", *MECHANISMS, OAUTHBEARER, AWS_MSK_IAM),
     )
-    sasl_jaas_config: str = setting(PASSWORD, "", 'The login: `username="..." password="..."`.')
-    sasl_oauthbearer_token_endpoint_url: str = setting(STRING, "", "Address that gives out tokens for OAUTHBEARER.")
-    sasl_oauthbearer_client_credentials_client_id: str = setting(STRING, "", "The link's client id there.")
-    sasl_oauthbearer_client_credentials_client_secret: str = setting(PASSWORD, "", "Its secret.")
-    sasl_oauthbearer_scope: str = setting(STRING, "", "Scope of the tokens.")
+    sasl_jaas_config: str = setting(
+        PASSWORD, "", 'SASL credentials for the source cluster: `username="..." password="..."`.'
+    )
+    sasl_oauthbearer_token_endpoint_url: str = setting(
+        STRING, "", "URL of the OAuth token endpoint from which the link obtains OAUTHBEARER tokens."
+    )
+    sasl_oauthbearer_client_credentials_client_id: str = setting(
+        STRING, "", "Client ID of the link at the OAuth token endpoint."
+    )
+    sasl_oauthbearer_client_credentials_client_secret: str = setting(
+        PASSWORD, "", "Client secret of the link at the OAuth token endpoint."
+    )
+    sasl_oauthbearer_scope: str = setting(STRING, "", "Scope that the link requests from the OAuth token endpoint.")
     ssl_truststore_certificates: str = setting(
-        STRING, "", "Certificates of trusted authorities, as PEM. Empty: those that the nodes trust."
+        STRING,
+        "",
+        "CA certificates in PEM format for verifying the source cluster. Defaults to the CAs that the brokers trust.",
     )
-    ssl_keystore_key: str = setting(PASSWORD, "", "Private key and certificates of the client, as PEM.")
+    ssl_keystore_key: str = setting(
+        PASSWORD, "", "Private key and certificate chain in PEM format, for mTLS to the source cluster."
+    )
     ssl_endpoint_identification_algorithm: str = setting(
-        STRING, "https", "Empty: the source's certificates need not have the names of its brokers.", one_of("", "https")
+        STRING,
+        "https",
+        "With `https`, the certificates of the source's brokers must match their hostnames. Empty disables this check.",
+        one_of("", "https"),
     )
-    topics_include: tuple[str, ...] = setting(LIST, (".*",), "Regular expressions for the names of followed topics.")
-    topics_exclude: tuple[str, ...] = setting(LIST, (), "The same for topics that are not followed.")
+    topics_include: tuple[str, ...] = setting(
+        LIST, (".*",), "Regular expressions for the names of the topics to mirror."
+    )
+    topics_exclude: tuple[str, ...] = setting(
+        LIST, (), "Regular expressions for topics not to mirror, even if they match `topics.include`."
+    )
     groups_include: tuple[str, ...] = setting(
         LIST, (".*",), "Regular expressions for the consumer groups whose committed offsets are copied."
     )
-    groups_exclude: tuple[str, ...] = setting(LIST, (), "The same for groups whose offsets are not copied.")
+    groups_exclude: tuple[str, ...] = setting(
+        LIST,
+        (),
+        "Regular expressions for consumer groups whose offsets are not copied, even if they match `groups.include`.",
+    )
     acls_include: tuple[str, ...] = setting(
         LIST, (), "Regular expressions for the principals whose ACL entries are copied, such as `User:.*`."
     )
     start: str = setting(
         STRING,
         "earliest",
-        "`latest`, or a time such as `2026-12-01T00:00Z`: new copies leave out older records, unless compacted.",
+        "Where new mirrors start: `earliest`, `latest`, or a time such as `2026-12-01T00:00Z`. Older records are "
+        "skipped, except in compacted topics.",
     )
     writes: str = setting(
         STRING,
         "refuse",
-        "`forward` passes producers' records on to the source, so that producers may change sides before a promotion.",
+        "How writes to mirrors are handled: `refuse` rejects them, and `forward` sends them to the source cluster, "
+        "so that producers can switch clusters before the promotion.",
         one_of("refuse", "forward"),
     )
-    bytes_per_second: int = setting(LONG, -1, "Limit for the whole link; -1: none.", UNSET_OR_POSITIVE)
-    paused: bool = setting(BOOLEAN, False, "The link copies nothing until it is resumed.")
+    bytes_per_second: int = setting(
+        LONG, -1, "Maximum throughput of the whole link, in bytes/s. -1 means no limit.", UNSET_OR_POSITIVE
+    )
+    paused: bool = setting(BOOLEAN, False, "Pauses the link, so that it copies nothing until it is resumed.")
 
     @classmethod
     def of(cls, texts: Mapping[str, str]) -> LinkSettings:
