@@ -71,4 +71,4 @@ def test_a_person_comes_back_to_the_view_from_before_the_login(page: Browser, is
         page.shows("Log in with 127.0.0.1")
         issuer.claims = {"nonce": "of another login"}
         page.click("a.button", "Log in with 127.0.0.1")
-        page.shows("did not confirm who you are")
+        page.shows("did not authenticate you")

@@ -62,7 +62,7 @@ def between(low: float, high: float) -> Allowed:
 
 
 def one_of(*choices: str) -> Allowed:
-    return Allowed("one of " + ", ".join(choices), lambda value: value in choices)
+    return Allowed("one of " + ", ".join(choice or "empty" for choice in choices), lambda value: value in choices)
 
 
 def list_of(*choices: str) -> Allowed:
