@@ -28,8 +28,8 @@ LONG_POLL = f"/v1/topics/{TOPIC}/partitions/0/records?offset=1&wait_ms=30000"
 
 
 class NodeWithHttp(cluster.OpenNode):
-    def __init__(self, config: BrokerConfig, runtime: SimulatedRuntime, **options: Any) -> None:
-        super().__init__(config, runtime, **options)
+    def __init__(self, config: BrokerConfig, runtime: SimulatedRuntime, *features: Any, **options: Any) -> None:
+        super().__init__(config, runtime, *features, **options)
         self.http = NodeHttp(self, config, runtime)
 
     async def start(self) -> None:
