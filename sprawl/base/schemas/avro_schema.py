@@ -124,6 +124,8 @@ class AvroParser:
                 self.node(read_avro(reference), "")
             known = frozenset(self.named)
             return self.node(read_avro(text), ""), known
+        except SchemaError:  # a ValueError whose message already has the cause
+            raise
         except (KeyError, TypeError, AttributeError, ValueError) as problem:
             raise SchemaError(f"its Avro schema cannot be understood: {problem!r}") from None
         except RecursionError:

@@ -84,6 +84,11 @@ def test_half_a_surrogate_pair_escaped_inside_a_schema_is_rejected_with_the_fiel
     assert (status, error["message"].partition(":")[0]) == (400, "schema is not valid Unicode")
 
 
+def test_invalid_avro_schema_is_rejected_with_the_parsers_own_message():
+    status, error = AskedRegistry().ask("POST", "/subjects/users-value/versions", {"schema": '"Missing"'})
+    assert (status, error["message"]) == (422, "Invalid schema of type AVRO, details: Undefined schema: Missing")
+
+
 def test_a_refused_schema_names_the_field() -> None:
     registry = AskedRegistry()
     registry.register("users-value", record(NAME))
