@@ -68,7 +68,9 @@ def count_bucket(bucket: Bucket) -> Census:
         folders = key.split("/")
         place = _VARYING.sub("N", "/".join([folders[0], folders[-1]] if folders[0] == "backup" else folders[:-1]))
         census[f"{bucket.name} objects: {place}"] += 1
-        census[f"{bucket.name} bytes: {place}"] += len(data)
+        # Replaced pages that await deletion are bounded in number, but their sizes swing by several kilobytes.
+        if folders[0] != "pages":
+            census[f"{bucket.name} bytes: {place}"] += len(data)
     return census
 
 
