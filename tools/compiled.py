@@ -64,6 +64,7 @@ MODULES: Final = """
     sprawl.broker.pending.read_scheduler
     sprawl.broker.pending.request_timeouts
     sprawl.cluster.raft.idle_fetch
+    sprawl.base.reporting.consumer_traffic
     sprawl.base.reporting.producer_traffic
     sprawl.base.runtime.build
     sprawl.base.runtime.sync_meter

@@ -191,7 +191,7 @@ groups:
         for: 0s
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} is overloaded, so latency is high. Raise linger.ms of the producers with small batches (`sprawl-admin broker load --clients`), or add brokers."
+          summary: "{{ $labels.instance }} is overloaded, so latency is high. `sprawl-admin hotspots` lists the causes and fixes."
       - alert: SprawlLoopLate
         expr: >-
           histogram_quantile(0.99, rate(sprawl_loop_lag_seconds_bucket[1m])) > 0.25

@@ -37,4 +37,8 @@ def clock_text(time_ms: int) -> str:
 def rate_text(per_second: float, measure: LoadMeasure) -> str:
     if measure is LoadMeasure.BATCHES:
         return f"{per_second:,.0f} batches/s"
+    return bytes_text(per_second)
+
+
+def bytes_text(per_second: float) -> str:
     return f"{per_second / 1e6:,.1f} MB/s" if per_second >= 1e6 else f"{per_second / 1e3:.0f} KB/s"

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from dataclasses import dataclass
+from enum import StrEnum
 from typing import Annotated, Final
 from uuid import UUID
 
@@ -30,6 +31,82 @@ class ClientLoad(Struct, kw_only=True):
 
 class ClientLoadRow(ClientLoad):
     node: int
+
+
+class LoadLimit(StrEnum):
+    CPU = "cpu"
+    DISK = "disk"
+
+
+class LoadCauseKind(StrEnum):
+    DISK = "disk"
+    CPU_LIMIT = "cpu-limit"
+    NOT_COMPILED = "not-compiled"
+    SMALL_BATCHES = "small-batches"
+    HEAVY_PRODUCER = "heavy-producer"
+    CATCH_UP_READER = "catch-up-reader"
+    OVERSIZED_PARTITION = "oversized-partition"
+    HOT_KEY = "hot-key"
+    UNEVEN_PARTITIONER = "uneven-partitioner"
+    CAPACITY = "capacity"
+    OTHER = "other"
+
+    @classmethod
+    def _missing_(cls, value: object) -> LoadCauseKind:
+        """Accepts the kinds of later releases."""
+        return cls.OTHER
+
+
+class LoadCause(Struct, kw_only=True):
+    kind: LoadCauseKind
+    share: Annotated[float | None, "Estimated fraction of the load. Causes may overlap. Null for `capacity`."] = None
+    cause: Annotated[str, "The evidence."]
+    step: Annotated[str, "The fix, without its command."]
+    command: str | None = None
+    value: Annotated[int | None, "The recommended quota in bytes/s, `linger.ms`, or number of partitions."] = None
+    client_ids: Annotated[tuple[str, ...], "Up to ten responsible clients."] = ()
+
+
+class TopicShare(Struct):
+    topic: str
+    share: Annotated[float, "Fraction of the broker's load, as leader and follower."]
+
+
+class PartitionShare(Struct):
+    topic: str
+    partition: int
+    share: Annotated[float, "Fraction of the broker's load, for serving producers, consumers and followers."]
+    bytes_per_second: Annotated[float, "In and out."]
+    batches_per_second: Annotated[float, "Batches in and reads out."]
+
+    @property
+    def name(self) -> str:
+        return f"{self.topic}-{self.partition}"
+
+
+class ClientShare(Struct):
+    client_id: str
+    principal: str
+    host: Annotated[str, "Address of one of the client's connections."]
+    writes: Annotated[bool, "False for a consumer. Only consumers that outrun the writes are listed."]
+    share: Annotated[float, "Fraction of the broker's load. For a producer, it includes reads that keep up."]
+    bytes_per_second: float
+    batches_per_second: Annotated[float, "0 for a consumer."] = 0.0
+    catch_up_bytes_per_second: Annotated[float, "The rate by which a consumer outruns the writes."] = 0.0
+
+
+class LoadAttribution(Struct, kw_only=True):
+    """The sources of a broker's load in the last ten seconds. Lists have the ten largest shares, in order."""
+
+    limit: Annotated[LoadLimit, "The resource that limits the broker, and to which all shares refer."]
+    topics: list[TopicShare]
+    partitions: list[PartitionShare]
+    clients: list[ClientShare]
+    replication: Annotated[float, "Fraction of the load that follower replicas cause."]
+    unattributed: Annotated[float, "Fraction of the load that produce and fetch traffic cannot explain."]
+    causes: Annotated[list[LoadCause], "Largest share first, and `capacity` last. Empty below 80% load."] = field(
+        default_factory=list
+    )
 
 
 class NodeLoad(Struct, kw_only=True):
@@ -65,6 +142,10 @@ class NodeLoad(Struct, kw_only=True):
         int | None, "Connections that the node makes gather their records. Null for nodes of version 0.4.0 or earlier."
     ] = None
     pause_ms: Annotated[float | None, "Mean pause that pacing asks of a producer with each response."] = None
+    disk_pressure: Annotated[
+        float | None, "Fraction of the time in which acknowledgments waited for a saturated disk. Null before 0.7.0."
+    ] = None
+    attribution: Annotated[LoadAttribution | None, "Null while `full` is, and from brokers before 0.7.0."] = None
 
 
 class LoadRow(NodeLoad):

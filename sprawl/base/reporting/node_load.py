@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from heapq import nlargest
 from typing import Final
 
-from sprawl.base.contract.loads import ClientLoad, NodeLoad
+from sprawl.base.contract.loads import ClientLoad, LoadLimit, NodeLoad
 from sprawl.base.reporting.fullness import FULL_BUSY
 from sprawl.base.reporting.producer_traffic import ProducerCounts
 
@@ -15,15 +15,12 @@ BUSY_SECONDS: Final = 15.0
 """Time over which `NodeLoad.busy` is measured."""
 OVERLOADED: Final = 1.0
 """`NodeLoad.full` from which a node is overloaded."""
+RELIEVED: Final = 0.8
+"""Load below which a broker has spare capacity. An overload ends only here, so that its alert does not flap."""
+DISK_LIMITED: Final = 0.5
+"""Disk pressure from which the disk is a cause of overload."""
+_FULL_DISK_PRESSURE: Final = 0.6
 _CLIENTS_SHOWN: Final = 10
-_SMALL_BATCH_BYTES: Final = 8192
-"""Half of Java's `batch.size`. A larger batch gains little from more time."""
-_SECONDS_PER_BYTE: Final = 2.2e-9
-"""CPU time for records in large batches."""
-_NOTABLE_PART: Final = 0.1
-"""Part of the node's CPU time from which small batches are worth the advice. The estimate is rough, and low."""
-_ALIKE_PART: Final = 0.1
-"""Part of the costliest producer's cost from which another one is worth the same advice."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -67,27 +64,17 @@ def percentile_ms(seconds: Sequence[float], percent: int) -> float | None:
     return round(sorted(seconds)[len(seconds) * percent // 100] * 1000, 2) if seconds else None
 
 
-@dataclass(frozen=True, slots=True)
-class SmallBatches:
-    """Producers whose small batches take a notable part of a node's time."""
+def disk_load(pressure: float | None) -> float:
+    """Returns the load of a broker's disk, where 1 is overloaded."""
+    return (pressure or 0.0) / _FULL_DISK_PRESSURE
 
-    costliest: ClientLoad
-    clients: int
-    """Number of producers with small batches that cost at least `_ALIKE_PART` of the costliest one."""
 
-    @classmethod
-    def among(cls, producers: Sequence[ProducerCounts], seconds: float, cores: float | None) -> SmallBatches | None:
-        small = [counts for counts in producers if counts.size < _SMALL_BATCH_BYTES * counts.batches]
-        named = [counts for counts in small if counts.client_id is not None]
-        cost = sum(counts.cost for counts in small)
-        if not named or cost < sum(counts.cost for counts in producers) / 2:
-            return None
-        if cost * _SECONDS_PER_BYTE < _NOTABLE_PART * seconds * (1.0 if cores is None else cores):
-            return None
-        maximum = max(counts.cost for counts in named)
-        return cls(costliest(named, seconds)[0], sum(counts.cost >= _ALIKE_PART * maximum for counts in named))
+def limiting_resource(use: LoopUse, pressure: float | None) -> LoadLimit:
+    """Compares the disk with CPU time rather than busy time, because a blocking write also keeps the loop busy."""
+    cpu = (use.cores or 0.0) / use.allowed_cores
+    return LoadLimit.DISK if (pressure or 0.0) >= DISK_LIMITED and disk_load(pressure) >= cpu else LoadLimit.CPU
 
 
 def is_overloaded(load: NodeLoad) -> bool:
-    """Judges a node by its fullness. A node of version 0.3.0 or earlier tells only its busy time."""
+    """Uses busy time for brokers of version 0.3.0 or earlier, which report no load."""
     return (load.busy or 0.0) >= FULL_BUSY if load.full is None else load.full >= OVERLOADED

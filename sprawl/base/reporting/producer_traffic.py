@@ -34,7 +34,7 @@ class ProducingClient(Protocol):
     def client_host(self) -> str: ...
 
 
-class ConnectedProducer(ProducingClient, Protocol):
+class ConnectedClient(ProducingClient, Protocol):
     @property
     def connection_id(self) -> int: ...
 
@@ -66,7 +66,7 @@ class ProducerTraffic:
         self.batches = 0
         """Batches that all producers have sent since the node started."""
 
-    def produced(self, client: ConnectedProducer, batches: int, records: int, size: int) -> None:
+    def produced(self, client: ConnectedClient, batches: int, records: int, size: int) -> None:
         """Counts one Produce request with `size` bytes of batches."""
         key = (client.client_id[:_LONGEST_ID], client.principal)
         counts = self._counts.get(key)

@@ -227,6 +227,7 @@ class ConsumerFetch(PendingFetch):
         if self._is_client:
             partition.bytes_out += size
             partition.reads += is_first
+            self.node.traffic.consumers.fetched(self.context, partition.topic, partition.index, size, is_first)
             if partition.tally is not None:
                 partition.tally.add(self.context, size, writes=False)
 

@@ -12,6 +12,7 @@ from collections.abc import Iterable, Mapping
 from typing import Any, Final, cast
 from uuid import UUID
 
+from sprawl.base.reporting.consumer_traffic import ConsumerTraffic
 from sprawl.base.runtime import Clock
 from sprawl.base.security.access import Authorizer, Operation, check_access, group, topic
 from sprawl.base.wire.dispatch import RequestContext
@@ -88,10 +89,12 @@ class ShareFetchHandlers(ApiHandlers):
         read_scheduler: ReadScheduler,
         in_thread: InThread,
         old_rights: OldRights,
+        traffic: ConsumerTraffic,
     ) -> None:
         """`memory` limits unsent responses, `read_scheduler` prioritizes producers over cold reads, and `in_thread`
         runs slow functions."""
         self._shares = shares
+        self._traffic = traffic
         self._authorizer = authorizer
         self._clock = clock
         self._max_response_bytes = max_response_bytes
@@ -306,6 +309,7 @@ class ShareFetchHandlers(ApiHandlers):
                 fetched[partition] = delivered
                 records.add(delivered.size)
                 share.partition.gave(delivered.size)
+                self._traffic.fetched(context, share.partition.topic, share.partition.index, delivered.size, True)
                 if share.partition.tally is not None:
                     share.partition.tally.add(context, delivered.size, writes=False)
                 max_records -= delivered.records

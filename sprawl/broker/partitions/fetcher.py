@@ -420,6 +420,8 @@ def _append_some(
         position += header.size
     if found:
         partition.log.append_replicated(cut(held, begin, position), found, heard_ms=heard_ms)
+        partition.replicated_batches += len(found)
+        partition.replicated_bytes += position - begin
     return position, len(found)
 
 

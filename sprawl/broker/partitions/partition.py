@@ -54,6 +54,8 @@ class Partition:
         """Appends of producers since this object was made."""
         self.reads = self.bytes_out = 0
         """Answers to fetches since then, and their bytes."""
+        self.replicated_batches = self.replicated_bytes = 0
+        """Batches appended as a follower since then, and their bytes."""
         self.tally: PartitionTally | None = None
         """Set while the clients of a hotspot are sampled."""
         self.latest_producer = 0

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from uuid import UUID
 
+from sprawl.base.reporting.consumer_traffic import ConsumerTraffic
 from sprawl.base.reporting.metrics import OTHER
 from sprawl.cluster.metadata.image import MetadataImage
 
@@ -26,6 +27,7 @@ class TrafficByTopic:
         self.topics: dict[str, TopicTraffic] = {}
         self.to_nodes = TopicTraffic()
         """Fetches of other nodes, from all topics."""
+        self.consumers = ConsumerTraffic()
 
     def of(self, name: str, topic_id: UUID) -> TopicTraffic:
         """Returns the counts of a topic. Unknown topics share one entry, because clients choose their names."""

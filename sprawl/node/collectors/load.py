@@ -1,20 +1,29 @@
-"""Measures a broker's utilization, its latencies, and its most expensive producers."""
+"""Measures a broker's utilization, its latencies, and the partitions and clients that cause its load."""
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Generator, Iterable
 from functools import partial
-from operator import attrgetter
+from operator import attrgetter, sub
+from typing import Final
 
+from sprawl.base.contract.fields import with_fields
 from sprawl.base.contract.loads import ClientLoad, NodeLoad
 from sprawl.base.reporting.fullness import fullness, highest_rate, record_latency
+from sprawl.base.reporting.load_attribution import PartitionCounts, TrafficPeriod, attributing
+from sprawl.base.reporting.load_causes import load_causes
 from sprawl.base.reporting.metrics import Registry, Rows
-from sprawl.base.reporting.node_load import LoopUse, SmallBatches, costliest, percentile_ms
+from sprawl.base.reporting.node_load import LoopUse, costliest, disk_load, limiting_resource, percentile_ms
 from sprawl.base.reporting.producer_traffic import ProducerTraffic
 from sprawl.base.runtime.build import IS_COMPILED
+from sprawl.base.runtime.cooperative import ITEMS_PER_ITERATION
 from sprawl.base.wire.produce_turns import ProduceTurns
+from sprawl.broker.partitions.partition import Partition
 from sprawl.node.collectors.traffic import Traffic
 from sprawl_protocol.api import ApiKey
+
+_TOTALS: Final = attrgetter("bytes_in", "appends", "bytes_out", "reads", "replicated_bytes", "replicated_batches")
+_NO_TRAFFIC: Final = PartitionCounts()
 
 
 class NodeLoadMetrics:
@@ -29,9 +38,15 @@ class NodeLoadMetrics:
         turns: ProduceTurns,
         latency_ms: Callable[[], int],
         is_diskless: bool,
+        partitions: Iterable[Partition],
+        disk_pressure: Callable[[], float | None],
     ) -> None:
-        """`latency_ms` returns the latency at which the node is full. `is_diskless`: answers may wait for the object
-        store, so their time tells nothing about the node."""
+        """`latency_ms` returns the latency at which the broker is overloaded. If it `is_diskless`, response times
+        include the object store, so they do not count toward the load."""
+        self._partitions = partitions
+        self._disk_pressure = disk_pressure
+        self._totals: dict[Partition, tuple[int, ...]] = {}
+        self._previous: dict[tuple[str, int], PartitionCounts] = {}
         self._is_diskless = is_diskless
         self._turns = turns
         self._latency_ms = latency_ms
@@ -41,7 +56,8 @@ class NodeLoadMetrics:
         self._now = now
         self._measured_at = now()
         self.latest = NodeLoad(batches_per_second=0, records_per_second=0, bytes_per_second=0, compiled=IS_COMPILED)
-        self.small_batches: SmallBatches | None = None
+        self.cpu_load: float | None = None
+        """The load without the disk. The balancer's cost model is fitted to it."""
         registry.gauge(
             "sprawl_loop_busy_ratio",
             "Part of the time in which the event loop did not wait for events, including its wait for a core.",
@@ -86,20 +102,20 @@ class NodeLoadMetrics:
                 f"sprawl_producer_{name}", f"{text}, for the costliest producers.", ("user", "client_id"), rows
             )
 
-    def measure(self) -> NodeLoad:
-        """Returns the load since the last call."""
+    def measuring(self, brokers: int) -> Generator[None, None, NodeLoad]:
+        """Returns the load since the last call, in a cluster of this size. Yields, so that the caller can pause."""
         now = self._now()
         seconds = now - self._measured_at
         if seconds <= 0:
             return self.latest
         self._measured_at = now
         producers = self._producers.end_period()
+        consumers = self._traffic.by_topic.consumers.end_period()
         produce_times = self._traffic.take_times(ApiKey.PRODUCE)
         batches = sum(counts.batches for counts in producers)
         use = self._loop_use()
         if use.usual_lag is None:
             use = LoopUse()  # the node is starting, and that work is no load
-        self.small_batches = SmallBatches.among(producers, seconds, use.cores)
         records_per_second = sum(counts.records for counts in producers) / seconds
         delay = self._turns.pacer.take_delay()
         wait = None if use.usual_lag is None else delay.wait + use.usual_lag
@@ -110,7 +126,11 @@ class NodeLoadMetrics:
         if use.used is not None and wait is not None:
             latency = record_latency(wait, answer, delay.pause, delay.in_sockets)
             full = fullness(use.used, latency, delay.lone_batch_seconds / seconds, producers, seconds, within_ms / 1000)
-        self.latest = NodeLoad(
+        self.cpu_load = None if full is None else round(full, 3)
+        pressure = self._disk_pressure()
+        if full is not None:
+            full = max(full, disk_load(pressure))
+        load = NodeLoad(
             busy=None if use.busy is None else round(use.busy, 3),
             cores=None if use.cores is None else round(use.cores, 3),
             batches_per_second=round(batches / seconds, 1),
@@ -128,8 +148,31 @@ class NodeLoadMetrics:
             within_ms=within_ms,
             paced_producers=delay.paced_producers,
             pause_ms=round(delay.pause * 1000, 1),
+            disk_pressure=None if pressure is None else round(pressure, 3),
         )
-        return self.latest
+        partitions = yield from self._counting_partitions()
+        period = TrafficPeriod(seconds, partitions, producers, consumers, self._previous)
+        self._previous = partitions
+        if full is not None:
+            attribution, clients = yield from attributing(period, limiting_resource(use, pressure), use.cores)
+            attribution.causes = load_causes(load, attribution, clients, period, brokers)
+            load = with_fields(load, attribution=attribution)
+        self.latest = load
+        return load
+
+    def _counting_partitions(self) -> Generator[None, None, dict[tuple[str, int], PartitionCounts]]:
+        """Returns the traffic of all partitions that had any since the last call."""
+        before, self._totals = self._totals, {}
+        counts = {}
+        for number, partition in enumerate(self._partitions, 1):
+            if number % ITEMS_PER_ITERATION == 0:
+                yield
+            totals = _TOTALS(partition)
+            if totals != _NO_TRAFFIC:
+                self._totals[partition] = totals
+                if totals != (earlier := before.get(partition, _NO_TRAFFIC)):
+                    counts[partition.topic, partition.index] = PartitionCounts(*map(sub, totals, earlier))
+        return counts
 
     def _idle(self) -> float | None:
         busy = self._loop_use().busy

@@ -139,6 +139,8 @@ class Watch:
             turns=listeners.turns,
             latency_ms=lambda: services.settings.broker(services.image()).sprawl_capacity_latency_ms,
             is_diskless=services.config.diskless_storage_system_enable,
+            partitions=services.records.partitions,
+            disk_pressure=lambda: None,
         )
         services.monitoring.history.load = self.load.latest
         self.partitions = PartitionMetrics(
@@ -221,8 +223,9 @@ class Watch:
 
     async def measure(self) -> None:
         """Takes all measurements once, evaluates the alerts and reports their changes."""
-        self.services.monitoring.history.load = self.load.measure()
-        self.services.used_capacity.fullness = self.load.latest.full
+        brokers = len(self.services.image().brokers)
+        self.services.monitoring.history.load = await finish_cooperatively(self.load.measuring(brokers))
+        self.services.used_capacity.fullness = self.load.cpu_load
         await finish_cooperatively(self.traffic.updating())
         self.traffic.forget_deleted(self.services.image())
         self.services.monitoring.history.record_traffic(

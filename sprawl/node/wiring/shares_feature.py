@@ -83,6 +83,7 @@ class SharesFeature(NodeFeature):
             records.read_scheduler,
             node.runtime.in_thread,
             metadata.old_rights,
+            records.traffic.consumers,
         )
         self._old_rights = metadata.old_rights
         self._memory = node.listeners.answers

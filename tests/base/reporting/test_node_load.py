@@ -1,4 +1,4 @@
-"""Producers are ranked by their cost, and the alert of an overloaded node says what helps."""
+"""Producers are ranked by their cost, and the overload alert does not flap."""
 
 from __future__ import annotations
 
@@ -7,14 +7,13 @@ from types import SimpleNamespace
 import pytest
 
 from sprawl.base.contract.loads import NodeLoad
-from sprawl.base.reporting.node_load import SmallBatches, costliest
+from sprawl.base.reporting.node_load import costliest
 from sprawl.base.reporting.producer_traffic import MAX_PRODUCERS, ProducerCounts, ProducerTraffic
-from sprawl.node.alerts.load import NodeOverloaded, overload
+from sprawl.node.alerts.load import NodeOverloaded
 from tests.node.alerts.staged import node_with
 
 SINGLE = ProducerCounts("shop: eu", "User:app", "10.0.0.5", 90_000, 90_000, 90_000, 18_000_000)
 BULK = ProducerCounts("backup", "User:app", "10.0.0.6", 1000, 1000, 1_000_000, 1_000_000_000)
-RARE = ProducerCounts("cron", "User:app", "10.0.0.7", 10, 10, 10, 1000)
 
 
 def client(client_id, principal="User:app"):
@@ -52,34 +51,6 @@ def test_users_with_one_client_id_are_told_apart():
     ]
 
 
-@pytest.mark.parametrize(
-    ("producers", "cores", "step"),
-    [
-        ([SINGLE, BULK], 0.95, "raise linger.ms of client 'shop: eu', for example to 100, or add brokers"),
-        ([BULK, RARE], 0.95, "add brokers"),
-        ([RARE], 0.95, "add brokers"),
-        ([], 0.95, "add brokers"),
-        ([BULK], 0.1, "give the broker a whole core, or add brokers"),
-    ],
-    ids=["small batches", "large batches", "producers are not the cause", "no producers", "a tenth of a core"],
-)
-def test_wording_of_the_step_fits_the_cause(producers, cores, step):
-    held = overload(
-        NodeLoad(busy=0.97, cores=cores, compiled=True, full=1.1), SmallBatches.among(producers, 10.0, cores)
-    )
-    assert held.step == step
-
-
-@pytest.mark.parametrize("compiled", [True, False])
-def test_wording_of_an_overload_says_if_it_is_not_compiled(compiled):
-    held = overload(NodeLoad(busy=1.0, cores=1.0, full=1.5, compiled=compiled), None)
-    assert ("not compiled" in held.cause, "C compiler" in held.step) == (not compiled, not compiled)
-
-
-def test_only_clients_that_cost_about_as_much_count_as_such_clients():
-    assert SmallBatches.among([SINGLE, RARE, SINGLE, RARE], 10.0, 0.95).clients == 2
-
-
 def test_the_total_of_batches_is_current_within_a_period():
     traffic = ProducerTraffic()
     traffic.produced(client("a"), 3, 3, 300)
@@ -91,6 +62,9 @@ def test_the_total_of_batches_is_current_within_a_period():
 def test_the_alert_ignores_the_start_fires_at_once_and_does_not_flap():
     condition, holds = NodeOverloaded.new_condition(), []
     for poll, full in enumerate((2.0, 1.5, 0.95, 1.02, 0.85, 0.7)):
-        load = SimpleNamespace(latest=NodeLoad(busy=1.0, cores=1.0, full=full), small_batches=None)
-        holds.append(bool(list(condition(node_with({"load": load, "services.runtime.clock.monotonic()": 10 * poll})))))
+        load = SimpleNamespace(latest=NodeLoad(busy=1.0, cores=1.0, full=full))
+        node = node_with(
+            {"load": load, "services.runtime.clock.monotonic()": 10 * poll, "services.identity.node_id": 1}
+        )
+        holds.append(bool(list(condition(node))))
     assert (holds, NodeOverloaded.kind.after) == ([False, False, False, True, True, False], 0)

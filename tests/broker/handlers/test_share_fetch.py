@@ -13,6 +13,7 @@ from uuid import UUID
 import pytest
 
 from sprawl.base.reporting.client_counters import ClientCounters
+from sprawl.base.reporting.consumer_traffic import ConsumerTraffic
 from sprawl.base.security.access import ANONYMOUS, AllowAll
 from sprawl.base.wire.dispatch import RequestContext
 from sprawl.base.wire.memory import AnswerMemory
@@ -106,6 +107,7 @@ class Shared:
             ReadScheduler(),
             in_thread,
             self.old_rights,
+            ConsumerTraffic(),
         )
 
     def set_group(self, **group: str) -> None:

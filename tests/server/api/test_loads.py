@@ -35,6 +35,9 @@ async def test_an_overloaded_node_names_its_costliest_client(tmp_path, monkeypat
         await world.produce("orders", 1)
         world.loop_use = LoopUse(busy=0.97, cores=0.1, longest_lag=0.2, usual_lag=0.1)
         world.built[0].producer_traffic.produced(SHOP, 900_000, 1_800_000, 180_000_000)
+        partition = world.built[0].records.partitions.find("orders", 0)
+        partition.appends += 900_000
+        partition.bytes_in += 180_000_000
         await world.watch.measure()
 
         [load] = await api.get("/v1/load")
@@ -49,8 +52,9 @@ async def test_an_overloaded_node_names_its_costliest_client(tmp_path, monkeypat
         [alert] = await api.get("/v1/alerts?of=cluster")
         assert all(name in alert["step"] for name in ("linger.ms", "'shop'"))
         [finding] = [finding for finding in await api.get("/v1/doctor") if finding["level"] == "warning"]
-        assert (finding["check"], finding["message"][:19]) == ("load", "load 200%; 97% busy")
-        assert alert["text"].endswith(finding["remedy"])
+        assert (finding["check"], finding["message"], finding["step"]) == ("load", alert["cause"], alert["step"])
+        assert all(cause["step"] in alert["step"] for cause in load["attribution"]["causes"])
+        assert load["attribution"]["partitions"][0]["topic"] == "orders"
 
         metrics = world.values()
         assert metrics["kafka_server_kafkarequesthandlerpool_requesthandleravgidle_percent"] == pytest.approx(0.03)

@@ -128,7 +128,7 @@ class _FollowedLog:
 
 
 def _read_fetched(data: bytes) -> None:
-    partition = SimpleNamespace(log=_FollowedLog(), leader_epoch=INT32_MAX)
+    partition = SimpleNamespace(log=_FollowedLog(), leader_epoch=INT32_MAX, replicated_batches=0, replicated_bytes=0)
     run(append_fetched(partition, with_checksums(data)))  # type: ignore[arg-type]
 
 

@@ -47,10 +47,11 @@ def check_loads(facts: Facts) -> Iterator[Finding]:
         node = load.node
         subjects = [Subject.broker(node)]
         if node in facts.silent or node not in facts.active:
-            continue  # the check of brokers names it
+            continue  # the broker check reports it
         if load.unknown:
             yield unchecked(DoctorCheck.LOAD).about(subjects, load.unknown, f"check again, or upgrade broker {node}")
         elif (alert := alerts.get(node)) is not None:
-            yield OVERLOADED.about(subjects, load_sentence(load), alert.step or alert.text, level=level_of(alert))
+            cause = alert.cause if load.attribution else load_sentence(load)
+            yield OVERLOADED.about(subjects, cause, alert.step or alert.text, alert.command, level=level_of(alert))
         else:
             yield passed(DoctorCheck.LOAD).about(subjects, load_sentence(load))
