@@ -9,7 +9,7 @@
     stalled partition   one partition makes no progress while its member or the others keep up elsewhere,
                         or it is assigned to no subscriber of its topic
     stopped, paused     no progress, without or with members
-    growing lag         a hot key, a hot partition, a slow member, too few consumers, or slow consumers
+    growing lag         a hot key or partition, and a slow member, too few consumers or slow consumers
 
 Causes do not determine the level. A delay above its limit is a warning, and a cause within the limit is advice.
 """
@@ -19,11 +19,12 @@ from __future__ import annotations
 import shlex
 from collections import Counter
 from collections.abc import Sequence
+from math import ceil
 from typing import Final
 
 from sprawl.base.config.groups import MAX_DELAY
 from sprawl.base.contract.cures import Cure, CureKind
-from sprawl.base.contract.diagnosis import Level, Subject, some_names
+from sprawl.base.contract.diagnosis import Level, Subject, brokers_named, counted, some_names
 from sprawl.base.contract.fields import with_fields
 from sprawl.base.contract.verdicts import MemberChangeKind, SuspectOffsets, Verdict, VerdictCause, VerdictKind
 from sprawl.base.runtime.durations import duration_text
@@ -31,11 +32,18 @@ from sprawl.broker.groups.health.departures import failed_at, has_generated_id, 
 from sprawl.broker.groups.health.facts import BEHIND_SECONDS, NEAR_OFFSETS, GroupFacts, MemberFacts, PartitionLag
 from sprawl.broker.groups.health.known_causes import KnownCauses
 from sprawl.broker.groups.health.member_stays import MemberStays, slow_window
-from sprawl.broker.groups.health.progress import STILL_SECONDS, PartitionProgress, ReadingRates, TopicProgress
+from sprawl.broker.groups.health.progress import (
+    BUSY_PART,
+    STILL_SECONDS,
+    PartitionProgress,
+    ReadingRates,
+    TopicProgress,
+    members_for,
+)
 from sprawl.broker.groups.health.symptom import FAULTS, TopicSymptom
 
 _POLL_SECONDS: Final = 15.0
-"""Time by which a look may notice a commit later than it happened."""
+"""Time by which a poll may notice a commit later than it happened."""
 REPEATED: Final = 3
 RESTART_SECONDS: Final = 600.0
 """Longest pause between two starts of a crash loop. Kubernetes waits up to five minutes."""
@@ -61,7 +69,7 @@ _DEPARTURES: Final = {
 
 
 class TopicCase:
-    """Finds the causes for one topic at one look."""
+    """Finds the causes for one topic at one poll."""
 
     def __init__(
         self,
@@ -71,6 +79,7 @@ class TopicCase:
         progress: TopicProgress,
         stays: MemberStays,
         symptom: TopicSymptom,
+        consumers_wanted: int | None,
     ) -> None:
         self.group = group
         self.topic = topic
@@ -79,12 +88,13 @@ class TopicCase:
         self._progress = progress
         self._stays = stays
         self._symptom = symptom
+        self._consumers_wanted = consumers_wanted
         self._causes: tuple[VerdictCause, ...] = ()
         self._cures: tuple[Cure, ...] = ()
         self._key: str | None = None
         self._transactional_id: str | None = None
         self.wanted_keys: list[tuple[str, int]] = []
-        """Partitions that stand out. The next look should have a sample of their keys."""
+        """Partitions that stand out. The next poll should have a sample of their keys."""
         self.partitions = [progress.partitions[lag.partition] for lag in facts.partitions.get(topic, ())]
         self.behind = sorted(filter(self._is_behind, self.partitions), key=lambda part: -(part.lag.seconds or 0.0))
         """The partition with the oldest unread record comes first."""
@@ -114,7 +124,7 @@ class TopicCase:
         return lag.records > 1 or (lag.unread is not None and not is_fetched)
 
     def _still_seconds(self) -> float:
-        """Returns the longest time without progress in a partition, also before this coordinator's first look."""
+        """Returns the longest time without progress in a partition, also before this coordinator's first poll."""
         since_move = max((self.now - part.moves[-1] for part in self.behind), default=0.0)
         return min(since_move, self.age + RESTART_SECONDS)
 
@@ -148,7 +158,7 @@ class TopicCase:
     def verdict(self) -> Verdict:
         if self.facts.pause is not None:
             cause = f"is {self.facts.pause}" + (f": {self._backlog()}" if self.behind else "")
-            step = "resume the group when its consumers may go on"
+            step = "resume the group when its consumers can continue"
             return self.says(VerdictKind.PAUSED_BY_OPERATOR, Level.ADVICE, cause, step, self.command("resume"))
         is_late = self._limit is not None and self._symptom.delay > self._limit
         causes = self._all_causes(is_late) if self.behind else self._causes_without_commits()
@@ -166,15 +176,17 @@ class TopicCase:
             limit = duration_text(self._limit or 0.0)
             origin = MAX_DELAY if self._limit == self.facts.limit_seconds else "raised by its recurring delays"
             step = (
-                verdict.step or f"read the consumers' logs, or raise {MAX_DELAY} of the group if the delay is intended"
+                verdict.step or f"check the consumers' logs, or raise the group's {MAX_DELAY} if the delay is intended"
             )
             return with_fields(
                 verdict, level=Level.WARNING, cause=f"{verdict.cause}. Its limit is {limit} ({origin})", step=step
             )
         unanswered = self.facts.unanswered.get(self.topic)
         if unanswered and verdict.level is not Level.WARNING:
-            cause = f"has an unknown lag in {unanswered} partitions of {self.topic}: their leaders do not answer"
-            return self.says(VerdictKind.UNKNOWN, Level.UNKNOWN, cause, "check the brokers")
+            cause = f"has an unknown lag in {unanswered} partitions of {self.topic}: their leaders do not respond"
+            return self.says(
+                VerdictKind.UNKNOWN, Level.UNKNOWN, cause, "check the brokers", "sprawl-admin cluster doctor"
+            )
         return verdict
 
     def _explained(self, level: Level) -> Verdict:
@@ -188,7 +200,7 @@ class TopicCase:
     def _unexplained(self, is_late: bool) -> Verdict:
         if not self.behind and not self.is_retired and self._symptom.history.waits_since_ms is not None:
             return self.says(
-                VerdictKind.UNKNOWN, Level.OK, f"was behind in {self.topic}, and its delay is not known yet"
+                VerdictKind.UNKNOWN, Level.OK, f"was lagging on {self.topic}, and its delay is not known yet"
             )
         if not self.members and not self.is_moving and not is_late:
             return self._idle()
@@ -200,33 +212,33 @@ class TopicCase:
             if self._has_no_position():
                 cause = f"has committed no offset in {self.topic}, and no fetch was seen: its progress is unknown"
                 return self.says(VerdictKind.UNKNOWN, Level.OK, cause)
-            return self.says(VerdictKind.WELL, Level.OK, kept_up if is_absent else f"keeps up with {self.topic}")
+            return self.says(VerdictKind.WELL, Level.OK, kept_up if is_absent else f"is keeping up with {self.topic}")
         if not is_late and self.is_moving and all(self._waits_for_commit(part) for part in self.behind):
             return self.says(VerdictKind.WELL, Level.OK, kept_up)
         if self.rates is not None and self._is_catching_up():
             seconds = self._records / (self.rates.total_read - self.rates.total_arrived)
-            cause = f"catches up with {self.topic}, and is done in about {duration_text(seconds)}: {self._backlog()}"
+            cause = f"is catching up on {self.topic} (about {duration_text(seconds)} left): {self._backlog()}"
             return with_fields(self.says(VerdictKind.CATCHING_UP, Level.OK, cause), done_in_seconds=seconds)
         return self.says(
-            VerdictKind.UNKNOWN, Level.OK, f"is behind in {self.topic}, for no known cause: {self._backlog()}"
+            VerdictKind.UNKNOWN, Level.OK, f"is lagging on {self.topic} for an unknown reason: {self._backlog()}"
         )
 
     def _idle(self) -> Verdict:
-        cause = f"has moved from {self.topic} to other topics" if self.has_moved else f"does not read {self.topic} now"
+        cause = f"has moved from {self.topic} to other topics" if self.has_moved else f"is not consuming {self.topic}"
         if not self.behind:
             return self.says(VerdictKind.IDLE, Level.OK, cause)
         cause += f": {self._backlog()}"
         limit = self._symptom.limit(self.facts)
         if limit is None or self._symptom.delay <= limit or is_console_tool(self.group, self._symptom.history):
             return self.says(VerdictKind.IDLE, Level.OK, cause)
-        cause += f". They are unread beyond the limit of {duration_text(limit)}. This is no warning, because "
+        cause += f". This exceeds the limit of {duration_text(limit)}, but raises no warning because "
         if self.has_moved:
             cause += "the group reads other topics"
         else:
             cause += f"the group ran only briefly or never, and has no {MAX_DELAY} of its own"
         if not any(part.lag.arrivals is not None and part.lag.arrivals.rates[0] for part in self.behind):
             return self.says(VerdictKind.IDLE, Level.OK, cause)
-        step = f"records still arrive: start a consumer of {self.topic}, or delete the group if it is not used"
+        step = f"start a consumer of {self.topic}, which still receives records, or delete the group if it is unused"
         level = Level.OK if self.has_moved or has_generated_id(self.group) else Level.ADVICE
         return self.says(VerdictKind.IDLE, level, cause, step)
 
@@ -268,26 +280,24 @@ class TopicCase:
         if stalled:
             causes.append(self._stalled_at(stalled))
         stuck.update(part.lag.partition for part in stalled)
-        if not faults and (growth := self._growth(stuck, is_slowed=bool(slowdowns))):
-            causes.append(growth)
+        if not faults:
+            causes += self._growth(stuck, is_slowed=bool(slowdowns))
         has_gone = not self.members and self.now - self._stays.changed_at > RESTART_SECONDS / 2
         if (not causes or (has_gone and not self.facts.chooses_partitions)) and (
             standstill := self._standstill(is_late)
         ):
             causes.append(standstill)
         if (brokers := self.facts.overloaded.get(self.topic)) and self.is_moving:
-            cause = f"reads {self.topic} from an overloaded broker: {some_names([str(broker) for broker in brokers])}"
-            step = "lower the load of the broker"
-            causes.append(
-                VerdictCause(VerdictKind.BROKER_OVERLOADED, cause, step, "sprawl-admin broker load --clients")
-            )
+            cause = f"reads {self.topic} from overloaded {brokers_named(brokers)}"
+            step = "fix the causes of the overload"
+            causes.append(VerdictCause(VerdictKind.BROKER_OVERLOADED, cause, step, "sprawl-admin hotspots"))
         return causes
 
     def _waits_for_commit(self, part: PartitionProgress) -> bool:
         return part.age_at_move < BEHIND_SECONDS and part.is_moving(self.now)
 
     def _backlog(self) -> str:
-        return f"{self._records:,} records wait, the oldest for {duration_text(self.age)}"
+        return f"{counted(self._records, 'record')} of lag, up to {duration_text(self.age)} old"
 
     def _name(self, part: PartitionProgress) -> str:
         return f"{self.topic}-{part.lag.partition}"
@@ -306,9 +316,11 @@ class TopicCase:
         if has_just_begun or not any(part.is_still(self.now) for part in self.behind):
             return None
         suspects = self._suspects(VerdictKind.PAUSED, self.behind)
-        cause = f"has members, but makes no progress in {self.topic}. A guess: they are paused, wait for another "
+        cause = (
+            f"has members, but makes no progress in {self.topic}. Possible causes: they are paused, wait for another "
+        )
         cause += f"system, no longer commit, or hang at a record among {self._ranges(suspects)}"
-        step = f"read the consumers' logs, or raise {MAX_DELAY} of the group if the pause is intended"
+        step = f"check the consumers' logs, or raise the group's {MAX_DELAY} if the pause is intended"
         return VerdictCause(VerdictKind.PAUSED, cause, step, self.command("describe", "--members"), True, suspects)
 
     def _stopped(self, is_late: bool) -> VerdictCause | None:
@@ -321,13 +333,13 @@ class TopicCase:
             ago = duration_text(max(self.facts.wall_ms - departure.at, 0) / 1000)
             cause = f"has no consumer of {self.topic}: the last one, client {departure.client} on {departure.host}, "
             cause += f"{_DEPARTURES[departure.kind]} {ago} ago"
-        step = f"restart its consumers. If the stop is intended, raise {MAX_DELAY} of the group, or delete the group"
+        step = f"restart its consumers. If the stop is intended, raise the group's {MAX_DELAY}, or delete the group"
         lag = failed_at(self.group, self._symptom.history, [part.lag for part in self.partitions])
         if lag is None:
             return VerdictCause(VerdictKind.STOPPED, cause, step)
-        cause += f". A guess: it has failed, because it left without committing offset {lag.next_offset} of "
+        cause += f". It has probably failed, because it left without committing offset {lag.next_offset} of "
         cause += f"{self.topic}-{lag.partition}, which had arrived before"
-        return VerdictCause(VerdictKind.STOPPED, cause, f"read that consumer's log, and {step}", is_guess=True)
+        return VerdictCause(VerdictKind.STOPPED, cause, f"check that consumer's log, and {step}", is_guess=True)
 
     def _suspects(self, kind: VerdictKind, parts: Sequence[PartitionProgress]) -> tuple[SuspectOffsets, ...]:
         """Returns the records behind the commits. A broker cannot see which of them the consumer has handled."""
@@ -347,16 +359,16 @@ class TopicCase:
         suspects = self._suspects(kind, parts)
         stuck_at = self.now - min(part.still_for(self.now) for part in parts)
         works = any(part.is_moving(self.now) and part.moves[-1] > stuck_at + _POLL_SECONDS for part in self.partitions)
-        cause = f"{evidence}. A guess: "
-        cause += "as other partitions move, " if works else "a system that its consumer needs is down, or "
+        cause = f"{evidence}. Probable cause: "
+        cause += "" if works else "a system that the consumer depends on is down, or "
         cause += f"the consumer fails at a record among {self._ranges(suspects)}"
-        step = "read the error in the consumer's log"
+        step = "check the consumer's log for the error"
         if len(suspects) > 1:
             return VerdictCause(kind, cause, step, None, True, suspects)
         (span,) = suspects
         words = ["--partition", span.partition, "--from", span.first, "--count", span.last + 1 - span.first]
         command = shlex.join(["sprawl-admin", "topic", "consume", self.topic, *map(str, words)])
-        return VerdictCause(kind, cause, f"{step}. This shows the records", command, True, suspects)
+        return VerdictCause(kind, cause, f"{step}, and inspect the records", command, True, suspects)
 
     def _repeated_offset(self, part: PartitionProgress) -> int | None:
         position = self.facts.positions.get((self.topic, part.lag.partition))
@@ -366,7 +378,7 @@ class TopicCase:
 
     def _retrying(self, parts: Sequence[PartitionProgress]) -> VerdictCause:
         places = some_names([f"offset {self._repeated_offset(part)} of {self._name(part)}" for part in parts])
-        return self._guess_at_records(VerdictKind.RETRYING, f"fetches {places} again and again", parts)
+        return self._guess_at_records(VerdictKind.RETRYING, f"repeatedly fetches {places}", parts)
 
     def _rewinding(self, parts: Sequence[PartitionProgress]) -> VerdictCause | None:
         for part in parts:
@@ -375,9 +387,9 @@ class TopicCase:
                 continue
             if self._is_catching_up() and part.lag.next_offset > rewinds.reached:
                 continue
-            cause = f"repeats records: its commit in {self._name(part)} has gone back {rewinds.count} times, "
+            cause = f"reprocesses records: its offset in {self._name(part)} was rewound {rewinds.count} times, "
             cause += f"to before offset {rewinds.reached}"
-            step = "look for a seek() after each restart, or for another application that commits with this group.id"
+            step = "check for a seek() after each restart, or for another application that commits with this group.id"
             return VerdictCause(VerdictKind.RETRYING, cause, step)
         return None
 
@@ -411,8 +423,8 @@ class TopicCase:
         if len(stays) < 2 or (self._is_catching_up() and self.now - stays[-1].ended > _FAR_SECONDS):
             return None
         cause = f"has lost {len(stays)} sessions in {duration_text(RESTART_SECONDS)}: {stays[-1].member} "
-        cause += "missed its heartbeats or a rebalance, although its process lived on"
-        step = "look for blocking calls and pauses in the consumer, or raise session.timeout.ms"
+        cause += "missed its heartbeats or a rebalance, although its process was still running"
+        step = "check for blocking calls and pauses in the consumer, or raise session.timeout.ms"
         return VerdictCause(VerdictKind.SESSION_EXPIRED, cause, step)
 
     def _slow_poll(self) -> VerdictCause | None:
@@ -434,7 +446,8 @@ class TopicCase:
             f"had {count} in {duration_text(slow_window(latest))} because members exceed max.poll.interval.ms: "
             f"{latest.member} left after {duration_text(limit)} without a poll"
         )
-        step = "restart the consumer if it hangs. Otherwise lower max.poll.records, or raise max.poll.interval.ms"
+        step = "restart the consumer if it hangs. Otherwise halve max.poll.records, "
+        step += f"or raise max.poll.interval.ms to {2000 * limit:.0f}"
         return VerdictCause(VerdictKind.SLOW_POLL, cause, step, self.command("describe", "--members"))
 
     def _crash_loop(self, parts: Sequence[PartitionProgress]) -> VerdictCause | None:
@@ -492,8 +505,8 @@ class TopicCase:
         return [part for part in self.behind if part.lag.partition not in served and part.is_still(self.now)]
 
     def _misassigned(self, parts: Sequence[PartitionProgress]) -> VerdictCause:
-        cause = f"has given {some_names([self._name(part) for part in parts])} to no member that subscribes to "
-        cause += f"{self.topic}: its members subscribe to different topics"
+        cause = f"has not assigned {some_names([self._name(part) for part in parts])} to a member that subscribes to "
+        cause += f"{self.topic}, because its members have different subscriptions"
         step = "give each application its own group.id, or all members the same topics"
         return VerdictCause(VerdictKind.STALLED_PARTITION, cause, step, self.command("describe", "--members"))
 
@@ -507,24 +520,24 @@ class TopicCase:
         lag, kind = parts[0].lag, VerdictKind.STALLED_PARTITION
         owner = self._owners().get(lag.partition)
         cause = (
-            f"makes no progress in {some_names([self._name(part) for part in parts])}, but does elsewhere: "
+            f"makes no progress in {some_names([self._name(part) for part in parts])}, while other partitions advance: "
             f"offset {lag.next_offset} has waited for {duration_text(lag.seconds or 0.0)}"
         )
         if not self.members:
             step = "restart the consumer of this partition. If it has none, add it to assign(), "
-            step += "which does not follow new partitions"
+            step += "which does not pick up new partitions"
             return VerdictCause(kind, cause, step)
         if owner is None:
             rebalance = None if self.facts.is_share else self._offer_rejoin(lag.partition)
-            return VerdictCause(kind, f"{cause}, and no member has it", "assign the partitions anew", rebalance)
+            return VerdictCause(kind, f"{cause}, and the partition is unassigned", "trigger a rebalance", rebalance)
         if owner.is_silent:
-            step = "start this member, or wait until its session.timeout.ms has passed"
+            step = "start that member, or wait for its session.timeout.ms"
             return VerdictCause(kind, f"{cause} at {owner}, which sends no heartbeats", step)
         cause += f" at {owner}" + (", which may still be starting" if self._is_starting(parts[0]) else "")
-        step = "look for a pause(), a retry or a stuck thread in this member, then restart it"
+        step = "check for a pause(), a retry loop or a stuck thread in that member, then restart it"
         if self.facts.is_share:
             return VerdictCause(kind, cause, step)
-        return VerdictCause(kind, cause, f"{step} or make it join anew", self._offer_rejoin(lag.partition))
+        return VerdictCause(kind, cause, f"{step} or make it rejoin", self._offer_rejoin(lag.partition))
 
     def _offer_rejoin(self, partition: int) -> str:
         self._cures = (Cure(CureKind.REJOIN, self.topic, partition),)
@@ -535,19 +548,19 @@ class TopicCase:
     def _is_catching_up(self) -> bool:
         return self.rates is not None and _CATCHES_UP * self.rates.total_arrived < self.rates.total_read
 
-    def _growth(self, stuck: set[int], *, is_slowed: bool) -> VerdictCause | None:
+    def _growth(self, stuck: set[int], *, is_slowed: bool) -> list[VerdictCause]:
         """Explains growing lag in the partitions that are not `stuck`. Blames no consumers if the group `is_slowed`."""
         behind = [part for part in self.behind if part.lag.partition not in stuck]
         if self.rates is None or len(self.rates.arrived) < len(self.partitions):
-            return None  # the rates lack the partitions of a leader that has not answered
+            return []  # the rates lack the partitions of a leader that has not responded
         if not any(part.is_moving(self.now) and not self._waits_for_commit(part) for part in behind):
-            return None
+            return []
         rates = ReadingRates(
             {index: rate for index, rate in self.rates.read.items() if index not in stuck},
             {index: rate for index, rate in self.rates.arrived.items() if index not in stuck},
         )
         if rates.total_read >= rates.total_arrived:
-            return None
+            return []
         hottest = max(behind, key=lambda part: rates.arrived.get(part.lag.partition, 0.0))
         arrived, total = rates.arrived.get(hottest.lag.partition, 0.0), self.rates.total_arrived
         stands_out = (
@@ -556,53 +569,101 @@ class TopicCase:
         if stands_out:
             self.wanted_keys.append((self.topic, hottest.lag.partition))
         if self._progress.growing_since is None or is_slowed:
-            return None
+            return []
+        causes = self._with_skew(hottest, behind, rates, arrived / total) if stands_out else []
+        first, *others = causes or [self._too_slow(behind, rates)]
         evidence = (
-            f"falls behind in {self.topic}: it reads {_rate_text(rates.total_read)} of "
-            f"{_rate_text(rates.total_arrived)} records per second"
+            f"is lagging on {self.topic}: it consumes {_rate_text(rates.total_read)} records/s, "
+            f"and producers write {_rate_text(rates.total_arrived)}"
         )
-        hot = self._hot(hottest, arrived / total, evidence) if stands_out else None
-        return hot or self._too_slow(behind, rates, evidence)
+        return [with_fields(first, cause=f"{evidence}. It {first.cause}"), *others]
 
-    def _hot(self, part: PartitionProgress, share: float, evidence: str) -> VerdictCause | None:
-        keys = None if part.lag.unread is None else part.lag.unread.keys
+    def _with_skew(
+        self, hottest: PartitionProgress, behind: Sequence[PartitionProgress], rates: ReadingRates, share: float
+    ) -> list[VerdictCause]:
+        """Orders skew and consumer capacity by the lag that each adds. Skew accounts only for the records that a
+        consumer of its own could not read, and the consumers account for the rest."""
+        index = hottest.lag.partition
+        owner = self._owners().get(index)
+        pace = sum(rates.read.get(owned, 0.0) for owned in (owner.assigned[self.topic] if owner else [index]))
+        others = [part for part in behind if part is not hottest]
+        capacity = None
+        if others and owner is not None and len(self.members) < len(self.partitions):
+            if self._consumers_needed(rates, pace) > len(self.members):
+                capacity = self._too_few(rates, pace, is_skewed=True)
+        elif others:
+            capacity = self._too_slow(others, rates)
+        arrived = rates.arrived[index]
+        if capacity is not None and arrived <= BUSY_PART * pace:
+            return [capacity]
+        usual = (rates.total_arrived - arrived) / max(len(rates.arrived) - 1, 1)
+        room = max(BUSY_PART * pace - usual, pace / 4)
+        is_only_cause = not others and (self._consumers_wanted or 0) <= len(self.members)
+        skew = self._skew(hottest, share, ceil((arrived - usual) / room) if room else 2, is_only_cause)
+        is_skew_larger = arrived - pace >= (rates.total_arrived - rates.total_read) / 2
+        return list(filter(None, (skew, capacity) if is_skew_larger else (capacity, skew)))
+
+    def _skew(self, part: PartitionProgress, share: float, parts: int, is_only_cause: bool) -> VerdictCause | None:
+        """`parts` is the number of consumers that the partition's records would need."""
+        keys, parts = None if part.lag.unread is None else part.lag.unread.keys, max(parts, 2)
         if keys is not None and keys.key is not None and keys.share >= _HOT_KEY_SHARE:
-            cause = f"{evidence}. {keys.share * share:.0%} of the records have one key, in {self._name(part)}"
-            step = "split this key in the producers, or handle its records faster. "
-            step += "More consumers or partitions will not help"
+            cause = f"has a hot key in {self._name(part)}, with {keys.share * share:.0%} of the topic's records"
+            step = f"split the key in the producers, so that it spreads over at least {parts} partitions"
+            if is_only_cause:
+                step += ". More consumers or partitions alone will not help"
             self._key = keys.key
             return VerdictCause(VerdictKind.HOT_KEY, cause, step)
         if len(self.partitions) == 1:
             return None
-        cause = f"{evidence}. {self._name(part)} gets {share:.0%} of the records"
-        step = "spread the records evenly in the producers, because only one consumer can read a partition"
+        cause = f"has a hot partition, {self._name(part)}, with {share:.0%} of the topic's records"
+        step = f"make the producers spread its records over at least {parts} partitions, "
+        step += "because only one consumer can read a partition"
         return VerdictCause(VerdictKind.HOT_PARTITION, cause, step)
 
-    def _too_slow(self, behind: Sequence[PartitionProgress], rates: ReadingRates, evidence: str) -> VerdictCause:
+    def _too_slow(self, behind: Sequence[PartitionProgress], rates: ReadingRates) -> VerdictCause:
         owners, count = self._owners(), len(self.partitions)
         busy = {owner.id: owner for part in behind if (owner := owners.get(part.lag.partition))}
         if not self.facts.is_share and busy and busy.keys() < {owner.id for owner in owners.values()}:
             slow = next(iter(busy.values()))
             others = f" and {len(busy) - 1} more" if len(busy) > 1 else ""
-            cause = f"{evidence}. The lag is at {slow}{others}, with {len(slow.assigned[self.topic])} of {count} "
-            cause += "partitions, while the other members keep up"
-            step = "look at the machine of this member, and give all members the same number of partitions"
+            cause = f"has lag at {slow}{others}, with {len(slow.assigned[self.topic])} of {count} partitions, "
+            cause += "while other members keep up"
+            step = "check that member's host, and assign the same number of partitions to all members"
             return VerdictCause(VerdictKind.SLOW_MEMBER, cause, step, self.command("describe", "--members"))
-        if self.members and self.facts.is_share:
-            return VerdictCause(VerdictKind.TOO_FEW_CONSUMERS, evidence, "add consumers")
-        if self.members and len(self.members) < min(count, len(behind)):
-            cause = f"{evidence}. All members are busy: {len(self.members)} for {count} partitions"
-            step, maximum = f"add consumers, up to {count}", rates.total_read / len(self.members) * count
-            # The pace in one topic is too low an estimate for members that read several.
-            if maximum < rates.total_arrived and len(self.facts.subscribed) == 1:
-                step += f", and handle records faster: even {count} read only {_rate_text(maximum)} records per second"
-            return VerdictCause(VerdictKind.TOO_FEW_CONSUMERS, cause, step)
-        step = "handle records faster. More partitions and consumers help only with new records, "
-        step += "and break the order of keys while older records wait"
-        return VerdictCause(VerdictKind.TOO_SLOW, evidence, step)
+        if self.members and (self.facts.is_share or len(self.members) < min(count, len(behind))):
+            return self._too_few(rates, rates.total_read / len(self.members), is_skewed=False)
+        step = f"speed up the consumers to more than {_rate_text(rates.total_arrived)} records/s in total. "
+        step += "Adding partitions and consumers helps only with new records, and breaks key order during the backlog"
+        return VerdictCause(VerdictKind.TOO_SLOW, "processes records too slowly", step)
+
+    def _too_few(self, rates: ReadingRates, pace: float, *, is_skewed: bool) -> VerdictCause:
+        """`pace` is the rate of one busy member."""
+        members, count = len(self.members), len(self.partitions)
+        needed = self._consumers_needed(rates, pace)
+        cause = f"has only {counted(members, 'consumer')}" + ("" if self.facts.is_share else f" for {count} partitions")
+        step = f"scale to {needed} consumers"
+        if needed <= members:
+            step = "check whether the consumers share a bottleneck, such as a database, before you add more"
+        # The pace in one topic is too low an estimate for members that read several.
+        is_measured = not self.facts.is_share and len(self.facts.subscribed) == 1
+        if is_measured and not is_skewed and pace * count < rates.total_arrived:
+            step += f", and process records faster: even {count} consume only {_rate_text(pace * count)} records/s"
+        return VerdictCause(VerdictKind.TOO_FEW_CONSUMERS, cause, step)
+
+    def _consumers_needed(self, rates: ReadingRates, pace: float) -> int:
+        """Returns `consumers_wanted`, or an estimate until that has been measured."""
+        if self._consumers_wanted is not None:
+            return self._consumers_wanted
+        arrivals, members = [rate / BUSY_PART for rate in rates.arrived.values()], len(self.members)
+        if not pace:
+            return members + 1
+        needed = (
+            ceil(sum(arrivals) / pace) if self.facts.is_share else members_for(arrivals, pace, len(self.partitions))
+        )
+        return max(needed, members + 1)
 
     def idle_seconds(self) -> float:
-        """Returns the time since the latest commit, or since the first look for a share group, which has none."""
+        """Returns the time since the latest commit, or since the first poll for a share group, which has none."""
         times = [part.lag.committed_ms for part in self.partitions if part.lag.committed_ms is not None]
         if times:
             return (self.facts.wall_ms - max(times)) / 1000

@@ -18,15 +18,13 @@ from sprawl.base.contract.fields import with_fields
 from sprawl.base.contract.verdicts import Verdict, VerdictKind
 from sprawl.broker.groups.health.causes import TopicCase
 from sprawl.broker.groups.health.facts import BEHIND_SECONDS, GroupFacts
-from sprawl.broker.groups.health.progress import PartitionProgress
+from sprawl.broker.groups.health.progress import BUSY_PART, PartitionProgress, members_for
 from sprawl.broker.groups.history import MemberPace
 
 _STEP_SECONDS: Final = 55.0
 _CATCH_UP_SECONDS: Final = 300.0
 _UNSURE_SECONDS: Final = 180.0
 """Time for which the figure does not fall after a failover. Until then, ages, members and arrivals may be missing."""
-_BUSY_PART: Final = 0.85
-"""Part of its pace that a member should need for the arriving records."""
 _DOUBLES_MS: Final = 4 * 86_400_000
 """An old pace counts for more. Otherwise one slow hour would keep a group large, and never busy again."""
 _RENEWED_MS: Final = 3_600_000
@@ -38,7 +36,8 @@ _MIN_GAIN: Final = 0.25
 _MAX_SHARE_MEMBERS: Final = 200
 """The default of `group.share.max.size`."""
 _CAUSES_OF_PACE: Final = frozenset({VerdictKind.TOO_FEW_CONSUMERS, VerdictKind.TOO_SLOW, VerdictKind.SLOW_MEMBER})
-"""Consumers cure no other cause. A member is also called slow if it has one partition more than the others."""
+"""More consumers fix no other cause. A member is also called slow if it has one partition more than the others."""
+_SKEW: Final = frozenset({VerdictKind.HOT_KEY, VerdictKind.HOT_PARTITION})
 
 
 @dataclass(frozen=True, slots=True)
@@ -99,13 +98,13 @@ class ConsumerDemand:
         if self.pace is None or ends_before.keys() != self._ends.keys():
             return
         rates = [
-            (end - ends_before[part]) / seconds / _BUSY_PART
+            (end - ends_before[part]) / seconds / BUSY_PART
             + (part.lag.records / _CATCH_UP_SECONDS if part in waiting else 0.0)
             for part, end in self._ends.items()
         ]
         pace = self.pace.rate * (1 + max(facts.wall_ms - self.pace.measured_ms, 0) / _DOUBLES_MS)
         maximum = _MAX_SHARE_MEMBERS if facts.is_share else max(len(case.partitions) for case in cases)
-        wanted = ceil(sum(rates) / pace) if facts.is_share else _for_whole_partitions(rates, pace, maximum)
+        wanted = ceil(sum(rates) / pace) if facts.is_share else members_for(rates, pace, maximum)
         present = self.wanted or len(facts.members)
         if not may_rise:
             wanted = present
@@ -121,7 +120,7 @@ class ConsumerDemand:
         is_relevant = verdict.topic in facts.subscribed and not _is_hindered(verdict)
         if self.wanted is not None and self.pace is not None and is_relevant:
             cause += f". Consumers wanted: {self.wanted} (it has {members}; "
-            cause += f"a busy one reads {self.pace.rate:,.10g} records per second)"
+            cause += f"a busy one consumes {self.pace.rate:,.10g} records/s)"
         return with_fields(verdict, cause=cause, members=members, consumers_wanted=self.wanted)
 
     def _measure(self, facts: GroupFacts, cases: Sequence[TopicCase]) -> bool:
@@ -166,14 +165,9 @@ class ConsumerDemand:
 
 
 def _is_hindered(verdict: Verdict) -> bool:
-    return any(cause.kind not in _CAUSES_OF_PACE for cause in verdict.causes)
-
-
-def _for_whole_partitions(rates: Sequence[float], pace: float, partitions: int) -> int:
-    """Returns the members that are needed, as assignors divide partitions by number, and never split one."""
-    load = sum(min(rate / pace, 1.0) for rate in rates)
-    per_member = max(int(partitions / max(load, 1.0)), 1)
-    return ceil(partitions / per_member)
+    """Skew does not count beside a cause of pace, because more consumers still relieve the other partitions."""
+    kinds = {cause.kind for cause in verdict.causes}
+    return bool(kinds - _CAUSES_OF_PACE - (_SKEW if kinds & _CAUSES_OF_PACE else frozenset()))
 
 
 def _left_old_records(part: PartitionProgress) -> bool:

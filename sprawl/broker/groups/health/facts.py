@@ -100,8 +100,8 @@ class LossReason(Enum):
     TOPIC_DELETED = "has lost {}: the topic was deleted before it read them"
     COMPACTED = "has lost tombstones among {}: compaction removed them before it read them"
     EXPIRED = "had not read {} when its offsets expired: set them again with `group seek` before its consumers start"
-    RESET = "skipped {}: its next record was deleted, so auto.offset.reset chose its place"
-    RETURNED = "has probably skipped {}: its offsets had expired, so auto.offset.reset chose its place"
+    RESET = "skipped {}: its next record was deleted, so auto.offset.reset chose its position"
+    RETURNED = "has probably skipped {}: its offsets had expired, so auto.offset.reset chose its position"
 
     def sentence(self, losses: Sequence[UnreadLoss]) -> str:
         return self.value.format(some_names([str(loss) for loss in losses]))

@@ -40,7 +40,7 @@ class Judgement:
     losses: list[UnreadLoss] = field(default_factory=list)
     """Losses that were not reported before."""
     wanted_keys: list[tuple[str, int]] = field(default_factory=list)
-    """Partitions that stand out. The next look should have a sample of their keys."""
+    """Partitions that stand out. The next poll should have a sample of their keys."""
 
 
 @dataclass(slots=True)
@@ -66,7 +66,7 @@ class GroupJudge:
         self._polled_at = -inf
 
     def wants_positions(self, topic: str, lags: Sequence[PartitionLag]) -> bool:
-        """Returns True if the next look needs the fetch positions of `clients`."""
+        """Returns True if the next poll needs the fetch positions of `clients`."""
         history = self.history.topics.get(topic)
         may_fetch = history is None or history.departure is None
         return may_fetch and any(lag.seconds is None or lag.seconds >= BEHIND_SECONDS for lag in lags)
@@ -88,8 +88,9 @@ class GroupJudge:
             judgement.verdicts.append(with_fields(verdict, cause=cause, markers=markers))
             judgement.losses += loss_case.losses
             judgement.wanted_keys += case.wanted_keys
-        self.demand.observe(facts, cases, judgement.verdicts)
+        # The field gets the number that the steps were worded with. A new one appears at the next poll.
         judgement.verdicts = [self.demand.added_to(verdict, facts) for verdict in judgement.verdicts]
+        self.demand.observe(facts, cases, judgement.verdicts)
         # A group without commits has no topics between two of its members.
         self._topics = {
             name: memory for name, memory in self._topics.items() if facts.now - memory.seen_at < RESTART_SECONDS
@@ -135,7 +136,7 @@ class GroupJudge:
             self._record_run(topic, memory, facts)
         if memory.symptom.is_retired(facts) and failed_at(self._group, memory.symptom.history, lags):
             memory.symptom.record_failure()
-        case = TopicCase(self._group, topic, facts, memory.progress, self.stays, memory.symptom)
+        case = TopicCase(self._group, topic, facts, memory.progress, self.stays, memory.symptom, self.demand.wanted)
         lacks_ages = is_settling and any(lag.records and not (lag.unread and lag.unread.next_record) for lag in lags)
         memory.symptom.observe_age(case.age, facts, is_certain=not lacks_ages and not facts.unanswered.get(topic))
         return case
@@ -175,7 +176,7 @@ class GroupJudge:
         if facts.members and not facts.subscribed:  # the members have not told their topics yet
             return
         has_joins = any(isinstance(event, MemberJoined) for event in facts.events)
-        if has_joins and not facts.members and not symptom.history.has_moved:  # a whole run between two looks
+        if has_joins and not facts.members and not symptom.history.has_moved:  # a whole run between two polls
             symptom.observe_reading(facts)
         if symptom.is_running:
             symptom.record_departure(self._departure(memory, facts))

@@ -19,7 +19,7 @@ MANY_DROPPED: Final = 10
 
 
 class KnownCauses:
-    """Reads the journals for one group and topic."""
+    """Reads the client counters for one group and topic."""
 
     def __init__(self, group: str, topic: str, facts: GroupFacts, still_seconds: float) -> None:
         """A refusal counts if the group has not moved since, because many clients give up at the first one."""
@@ -47,40 +47,40 @@ class KnownCauses:
         """Yields causes that stop a consumer."""
         if denied := self._total(ClientFactKind.DENIED, self._since_progress):
             resource = f"topic {self._topic}" if denied.fact.topic else "the group"
-            cause = f"may not read {self._topic}: {denied.fact.client} was denied access to {resource} {_times(denied)}"
+            cause = f"cannot read {self._topic}: {denied.fact.client} was denied access to {resource} {_times(denied)}"
             step = f"allow the client's user to read {resource} with an ACL"
             yield VerdictCause(VerdictKind.DENIED, cause, step, "sprawl-admin acl list")
         if fenced := self._total(ClientFactKind.FENCED, self._since_progress):
             cause = f"had two consumers with one group.instance.id: {fenced.fact.client} was fenced {_times(fenced)}"
-            yield VerdictCause(VerdictKind.FENCED, cause, "give each consumer a group.instance.id of its own")
+            yield VerdictCause(VerdictKind.FENCED, cause, "give each consumer its own group.instance.id")
         if refused := self._total(
             ClientFactKind.COMMIT_REFUSED, min(self._since_progress, _DROPPED_SECONDS), _REPEATED
         ):
-            cause = f"cannot store its progress: commits of {refused.fact.client} were refused {_times(refused)}, "
-            cause += f"last with {refused.fact.error}"
-            step = "look for this error in the consumer's log, because it may handle the same records again"
+            cause = f"cannot commit offsets: commits of {refused.fact.client} were rejected {_times(refused)}, "
+            cause += f"most recently with {refused.fact.error}"
+            step = "check the consumer's log for this error, because it may reprocess records"
             yield VerdictCause(VerdictKind.COMMITS_REFUSED, cause, step)
 
     def slowdowns(self) -> Iterator[VerdictCause]:
         """Yields causes that slow a group down, whatever the number of its consumers."""
         if throttled := self._total(ClientFactKind.THROTTLED, _RECENT_SECONDS, _REPEATED):
-            cause = f"is held back by a quota: fetches of {throttled.fact.client} were throttled {_times(throttled)}"
+            cause = f"is throttled by a quota: fetches of {throttled.fact.client} were delayed {_times(throttled)}"
             step = "raise the quota. More consumers under the same quota will not help"
             yield VerdictCause(VerdictKind.THROTTLED, cause, step, "sprawl-admin quota list")
         released = self._total(ClientFactKind.RELEASED, _RECENT_SECONDS / 2, _REPEATED)
         if released and released.first_seconds_ago > _RECENT_SECONDS / 2:
             cause = f"has released records of {self._topic}, or let their locks expire, {_times(released)}"
-            step = "read the consumers' logs. If their work takes long, raise share.record.lock.duration.ms"
+            step = "check the consumers' logs. If processing is slow, raise share.record.lock.duration.ms"
             yield VerdictCause(VerdictKind.RETRYING, cause, step)
 
     def given_up(self) -> tuple[VerdictCause, bool] | None:
-        """Returns the records that a share group has given up, and True if many of them have no dead letter."""
+        """Returns the records that a share group has dropped, and True if many of them have no dead letter."""
         dropped = self._total(ClientFactKind.DROPPED, _DROPPED_SECONDS)
         total = dropped or self._total(ClientFactKind.DEAD_LETTERED, _DROPPED_SECONDS, MANY_DROPPED)
         if total is None:
             return None
         records = "1 record" if total.count == 1 else f"{total.count:,} records"
-        cause = f"has given up {records} of {self._topic} in {duration_text(total.first_seconds_ago)} "
+        cause = f"has dropped {records} of {self._topic} in {duration_text(total.first_seconds_ago)} "
         cause += f"at share.delivery.count.limit, {'without' if dropped else 'with'} dead letters"
         step = "fix the consumers, and "
         step += "set errors.deadletterqueue.topic.name to keep such records" if dropped else "redrive the dead letters"

@@ -188,17 +188,15 @@ class LossCase:
         alike = [loss for _, loss in memory.passed.values() if loss.reason is latest.reason]
         cause = latest.reason.sentence(alike)
         if latest.reason is LossReason.COMPACTED:
-            step = (
-                f"a consumer that stores keys still has the deleted ones: clear its state, and read {case.topic} anew"
-            )
+            step = f"a consumer that stores keys still has the deleted ones: clear its state, and reread {case.topic}"
             return self._says(VerdictKind.LOST, cause, step)
         cause += f", {duration_text(self._now - at)} ago"
         starts = {part.lag.partition: part.lag.start for part in case.partitions}
         left = [loss for loss in alike if loss.last >= max(starts.get(loss.partition, 0), loss.first)]
         if not left:
-            return self._says(VerdictKind.SKIPPED, cause, "keep records longer, or handle them faster")
+            return self._says(VerdictKind.SKIPPED, cause, "extend retention, or process records faster")
         skipped = tuple(SkippedOffsets(loss.partition, loss.first, loss.last) for loss in left)
-        step = "if it lacks these records, stop its consumers, and go back to the ones that still exist"
+        step = "if the group needs these records, stop its consumers and rewind to those that still exist"
         return self._says(VerdictKind.SKIPPED, cause, step, Cure(CureKind.REWIND, case.topic, skipped=skipped))
 
     def _lost(self, deleted: list[PartitionProgress]) -> Verdict | None:
@@ -214,9 +212,9 @@ class LossCase:
         self._report(lost)
         cause = LossReason.DELETED.sentence(lost)
         if case.members or case.facts.is_share or case.has_moved:
-            return self._says(VerdictKind.LOST, cause, "keep records longer, if the group needs them")
+            return self._says(VerdictKind.LOST, cause, "extend retention if the group needs these records")
         keeping = self._keeping(deleted[0])
-        step = "stop further losses with the cure `keep`. Then, " if keeping else ""
+        step = "stop further losses with `group cure keep`. Then, " if keeping else ""
         step += "before you start its consumers, move it to the oldest record, so that auto.offset.reset skips no more"
         return self._says(VerdictKind.LOST, cause, step, Cure(CureKind.RESUME, case.topic), *keeping)
 
@@ -239,16 +237,16 @@ class LossCase:
             near = (pair for pair in ends if pair[0].is_near)
             end, part = min(near, key=lambda pair: pair[0].seconds, default=(end, part))
         soonest = min(other.seconds for other, _ in ends)
-        when = f"in {duration_text(end.seconds)} at the soonest" if end.seconds >= 1 else "at any moment"
+        when = f"in {duration_text(end.seconds)} at the earliest" if end.seconds >= 1 else "at any moment"
         threat = f"{end.setting} {_THREATS.get(end.setting, 'deletes unread records of')} "
         threat += f"{case.topic}-{part.lag.partition} {when}"
         if not end.is_near:
-            outlook = f". At this pace, {threat}" if end.seconds < _OUTLOOK_SECONDS else ""
+            outlook = f". At this rate, {threat}" if end.seconds < _OUTLOOK_SECONDS else ""
             return with_fields(behind, cause=behind.cause + outlook, loses_in_seconds=soonest)
-        step = "handle records faster" if case.members or case.is_moving else "start its consumers"
+        step = "process records faster" if case.members or case.is_moving else "start its consumers"
         step += f", or raise {end.setting}"
         if keeping := self._keeping(part):
-            step += ", or let the topic wait for the group"
+            step += ", or make retention wait for the group"
         verdict = self._says(VerdictKind.ABOUT_TO_LOSE, f"is about to lose records: {threat}", step, *keeping)
         return with_fields(verdict, loses_in_seconds=soonest)
 

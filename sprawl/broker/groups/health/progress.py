@@ -9,12 +9,14 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from itertools import pairwise
-from math import inf
+from math import ceil, inf
 from typing import Final
 
 from sprawl.base.contract.verdicts import VerdictKind
 from sprawl.broker.groups.health.facts import BEHIND_SECONDS, PartitionLag
 
+BUSY_PART: Final = 0.85
+"""Fraction of its pace that a member should need for the incoming records."""
 STILL_SECONDS: Final = 120.0
 """Time without progress after which a partition stands still, unless its consumer commits more rarely."""
 _MARK_SECONDS: Final = 55.0
@@ -217,3 +219,10 @@ def _has_grown(earlier: ProgressMark, later: ProgressMark) -> bool:
     backlog = rates.total_arrived - rates.total_read
     grows = backlog > (1 - _KEEPS_UP) * max(rates.arrived.values(), default=0.0)
     return grows and later.total_age - earlier.total_age > (1 - _KEEPS_UP) * (later.at - earlier.at)
+
+
+def members_for(rates: Sequence[float], pace: float, partitions: int) -> int:
+    """Returns the members that these partition rates need. Assignors divide partitions by count and never split one."""
+    load = sum(min(rate / pace, 1.0) for rate in rates)
+    per_member = max(int(partitions / max(load, 1.0)), 1)
+    return ceil(partitions / per_member)

@@ -171,6 +171,45 @@ def test_one_partition_with_most_records_is_not_cured_by_consumers(share: float,
         assert (verdict.key, "tenant-7" in verdict.cause) == ("tenant-7", False)
 
 
+@pytest.mark.parametrize(
+    ("hot_rate", "kinds"),
+    [
+        (57, [VerdictKind.TOO_FEW_CONSUMERS, VerdictKind.HOT_KEY]),
+        (100, [VerdictKind.HOT_KEY, VerdictKind.TOO_FEW_CONSUMERS]),
+        (20, [VerdictKind.TOO_FEW_CONSUMERS]),
+    ],
+)
+def test_slow_consumer_with_a_hot_key_gets_all_causes_by_effect(hot_rate: float, kinds: list[VerdictKind]) -> None:
+    app = running(hot_rate, *[7] * 5, speed=30)
+    app.logs[0].keys = KeySample("tenant-42", 0.88)
+    assert [cause.kind for cause in app.run(10 * MINUTE).causes] == kinds
+    assert app.verdict.consumers_wanted > 1
+    for _, verdict in app.troubles:
+        assert "will not help" not in verdict.step
+        if verdict.consumers_wanted and any(cause.kind is VerdictKind.TOO_FEW_CONSUMERS for cause in verdict.causes):
+            assert f"scale to {verdict.consumers_wanted} consumers" in verdict.step
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("partitions", [5, 6, 12])
+@pytest.mark.parametrize("hot_rate", [7, 25, 57])
+def test_following_the_advice_drains_the_lag(partitions: int, hot_rate: float) -> None:
+    app = running(hot_rate, *[7] * (partitions - 1), speed=26)
+    app.logs[0].keys = KeySample("tenant-42", 1 - 7 / hot_rate)
+    assert app.run(10 * MINUTE).causes
+    for _ in range(3):
+        step = app.verdict.step or ""
+        for _ in range(int(match[1]) - len(app.members) if (match := re.search(r"scale to (\d+)", step)) else 0):
+            app.join(26)
+        if match := re.search(r"over at least (\d+) partitions", step):
+            for log in app.logs[: int(match[1])]:
+                log.rate = lambda _, parts=int(match[1]): 7 + (hot_rate - 7) / parts
+        app.run(10 * MINUTE)
+    backlog = sum(int(log.end) - log.committed for log in app.logs)
+    assert app.run(20 * MINUTE).causes == ()
+    assert sum(int(log.end) - log.committed for log in app.logs) <= 0.9 * backlog
+
+
 def test_a_group_behind_an_open_transaction_is_told_its_id_and_end() -> None:
     app = running(10)
     app.run(MINUTE)
@@ -204,7 +243,7 @@ def test_more_consumers_are_advised_only_if_partitions_are_left(members: int, mo
 @pytest.mark.parametrize(("speed", "suffice"), [(2, False), (7, True)])
 def test_advice_says_if_a_consumer_for_each_partition_is_too_few(speed: float, suffice: bool) -> None:
     step = running(5, 5, 5, speed=speed).run(20 * MINUTE).step
-    assert (step.startswith("add consumers"), "faster" not in step) == (True, suffice)
+    assert (step.startswith("scale to 3 consumers"), "faster" not in step) == (True, suffice)
 
 
 @pytest.mark.parametrize("stuck", [1, 3])
@@ -231,7 +270,7 @@ def test_an_idle_group_is_told_of_its_limit_but_not_of_a_distant_loss(moves: boo
         app.join(0)
     assert "limit" not in app.run(5 * MINUTE).cause
     verdict = app.run(15 * MINUTE)
-    assert names(verdict, "beyond the limit", "other topics" if moves else "sprawl.max.delay.ms")
+    assert names(verdict, "exceeds the limit", "other topics" if moves else "sprawl.max.delay.ms")
     assert (app.warnings, "soonest" in verdict.cause, verdict.loses_in_seconds is None) == ([], False, moves)
     for others, levels in (([], [Level.ADVICE]), ([running(1).run(MINUTE)], [] if moves else [Level.ADVICE])):
         findings = check_verdicts(SimpleNamespace(alerts=(), verdicts=[verdict, *others]))
@@ -347,7 +386,9 @@ def test_a_pause_within_the_limit_is_only_advice() -> None:
     assert (verdict.kind, verdict.level) == (VerdictKind.PAUSED, Level.ADVICE)
     for member in app.members:
         member.speed = 100
-    assert app.run(2 * HOUR).kind is VerdictKind.WELL
+    backlog = sum(int(log.end) - log.committed for log in app.logs)
+    assert app.run(20 * MINUTE).causes == ()
+    assert sum(int(log.end) - log.committed for log in app.logs) <= 0.9 * backlog
     assert not app.warnings
 
 
