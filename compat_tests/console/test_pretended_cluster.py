@@ -119,7 +119,7 @@ def test_a_long_topic_name_pushes_no_column_out_of_view(page: Browser) -> None:
 def test_the_overview_names_the_next_hotspot_with_chart_and_record(page: Browser) -> None:
     with served(PretendedCluster()) as url:
         page.open(f"{url}/console/#/")
-        page.shows("clicks.placed-3 gets hot in about 10 min (85% sure)")
+        page.shows("clicks.placed-3 is predicted to be hot in about 10 min (85% probability)")
         page.shows("7 predicted, 5 missed, 4 false")
         page.find("[aria-label^='Traffic of clicks.placed-3'] canvas")
         page.shows("Detected by")

@@ -4,8 +4,9 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final
 
-from sprawl.base.contract.diagnosis import WHOLE_CLUSTER, Level, Subject
+from sprawl.base.contract.diagnosis import WHOLE_CLUSTER, Level, Subject, counted
 from sprawl.base.reporting.alerts import ActiveCondition
+from sprawl.base.reporting.load_causes import partitions_needed
 from sprawl.node.alerts.rule import AlertKind, Conditions
 
 if TYPE_CHECKING:
@@ -35,8 +36,9 @@ def partition_hot(feature: IntelligenceFeature) -> Conditions:
     """
     for (topic, index), share in feature.hottest_partitions().items():
         if share > _HOT_PARTITION_CORE:
-            cause = f"this partition alone is expected to need {share:.0%} of its leader's core"
-            yield ActiveCondition(Subject.partition(topic, index), share, cause, "add partitions to the topic")
+            cause = f"{topic}-{index} alone needs {share:.0%} of its leader's capacity, now or within 30 minutes"
+            step = f"spread its records over {partitions_needed(share)} partitions, after checking for a hot key"
+            yield ActiveCondition(Subject.partition(topic, index), share, cause, step, "sprawl-admin hotspots")
 
 
 @AlertKind(
@@ -54,7 +56,8 @@ def size_advised(feature: IntelligenceFeature) -> Conditions:
     scaling = feature.scaling
     if (advice := scaling.advice) is not None and scaling.nodes < advice.nodes:
         cause = f"the cluster has {scaling.nodes} brokers: {advice.reason}"
-        yield ActiveCondition(WHOLE_CLUSTER, advice.nodes, cause, "add brokers")
+        step = f"add {counted(advice.nodes - scaling.nodes, 'broker')}"
+        yield ActiveCondition(WHOLE_CLUSTER, advice.nodes, cause, step)
 
 
 @AlertKind(

@@ -68,7 +68,9 @@ class IntelligenceFeature(OptionalFeature):
         metadata.calls.serve(MOVES, orders.history)
         metadata.calls.serve(RECENT_LOAD, recent_load.report)
         metadata.calls.serve(FORECAST, ForecastQueries(monitor, node.image, metadata.authorizer).forecast)
-        hotspots = HotspotQueries(monitor, orders, node.image, node.present, runtime, metadata.authorizer)
+        hotspots = HotspotQueries(
+            monitor, orders, metadata.calls, node.image, node.present, runtime, metadata.authorizer
+        )
         metadata.calls.serve(HOTSPOTS, hotspots.hotspots)
         metadata.calls.serve(HOT_SAMPLES, HotspotSampler(records.partitions.find, runtime, metadata.authorizer).samples)
         self.traffic_drops = TrafficDropWatch(node)

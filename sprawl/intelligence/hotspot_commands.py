@@ -1,11 +1,13 @@
-"""`sprawl-admin hotspots`: shows the partitions that will be hot, and how earlier warnings turned out."""
+"""`sprawl-admin hotspots`: shows overloaded brokers and hot partitions, with their causes and fixes."""
 
 from __future__ import annotations
 
 import sys
+from collections.abc import Sequence
+from typing import Final
 
 from sprawl.admin.declarations import CommandSet
-from sprawl.admin.diagnosis_output import print_diagnosis
+from sprawl.admin.diagnosis_output import print_diagnosis, print_indented
 from sprawl.admin.operations.cluster.hotspots import (
     HOTSPOTS_ROUTE,
     cause_notes,
@@ -16,14 +18,17 @@ from sprawl.admin.operations.cluster.hotspots import (
 from sprawl.admin.options import NodeTarget, OutputOption, for_people, show
 from sprawl.admin.output import print_table, say, visible
 from sprawl.admin.session import ask
-from sprawl.base.contract.hotspots import ClusterHotspots, Hotspot
+from sprawl.base.contract.fields import with_fields
+from sprawl.base.contract.hotspots import BusyBroker, ClusterHotspots, Hotspot
+from sprawl.base.contract.loads import LoadCause, LoadCauseKind
 
 app = CommandSet()
+_OF_PARTITION: Final = (LoadCauseKind.HOT_KEY, LoadCauseKind.UNEVEN_PARTITIONER, LoadCauseKind.OVERSIZED_PARTITION)
 
 
 @app.command("hotspots")
 def hotspots(where: NodeTarget, output: OutputOption = None) -> None:
-    """Show current hotspots and those predicted within 30 minutes, with their keys, clients and a fix.
+    """Show overloaded brokers and current or predicted hot partitions, with their causes and fixes.
 
     Example: `sprawl-admin hotspots`
     """
@@ -38,11 +43,13 @@ def hotspots(where: NodeTarget, output: OutputOption = None) -> None:
     if answer.hotspots:
         print_table([hotspot_cells(hotspot) for hotspot in answer.hotspots])
         if sys.stdout.isatty():
-            say("Traffic is in+out, including replication, averaged over the last reported minute.")
-    for hotspot in answer.hotspots:
+            say("Traffic is in+out, including replication.")
+    for broker in answer.brokers:
         say("")
+        _print_broker(broker)
+    for hotspot in answer.hotspots:
         _print_details(hotspot)
-    lines = [] if answer.hotspots else [answer.summary]
+    lines = [] if answer.hotspots or answer.brokers else [answer.summary]
     shown = answer.hotspots[0] if answer.hotspots else answer.busiest
     if shown and (chart := course_chart(shown)):
         lines += ["", *chart, ""]
@@ -50,11 +57,37 @@ def hotspots(where: NodeTarget, output: OutputOption = None) -> None:
         say(visible(line))
 
 
+def _print_broker(broker: BusyBroker) -> None:
+    causes = [] if broker.attribution is None else broker.attribution.causes
+    if not causes:
+        print_diagnosis(broker.diagnosis)
+        return
+    print_diagnosis(with_fields(broker.diagnosis, cause=broker.summary, step=None, command=None))
+    _print_causes(causes)
+
+
+def _print_causes(causes: Sequence[LoadCause]) -> None:
+    for cause in causes:
+        print_indented(f"{cause.cause}.", "- ")
+        print_indented(cause.step, "  Fix: ")
+        if cause.command:
+            say(visible(f"{'Run:':>16} {cause.command}"))
+
+
 def _print_details(hotspot: Hotspot) -> None:
-    notes = cause_notes(hotspot)
-    if hotspot.diagnosis is not None and sys.stdout.isatty():
-        samples = [f"{title}: {text}" for title, text in notes if title in ("keys", "producers", "consumers")]
-        print_diagnosis(hotspot.diagnosis, details=samples)
+    """For a partition that fills its leader, prints only what the leader's diagnosis lacks."""
+    notes, diagnosis = cause_notes(hotspot), hotspot.diagnosis
+    samples = [f"{title}: {text}" for title, text in notes if title in ("keys", "producers", "consumers")]
+    if diagnosis is not None and hotspot.fills_leader:
+        own = [cause for cause in hotspot.cause.causes if cause.kind in _OF_PARTITION] if hotspot.cause else []
+        if own:
+            say("")
+            print_diagnosis(with_fields(diagnosis, cause=hotspot.text, step=None, command=None), details=samples)
+            _print_causes(own)
+        return
+    say("")
+    if diagnosis is not None and sys.stdout.isatty():
+        print_diagnosis(diagnosis, details=samples)
         return
     for line in (hotspot.name, *(f"{title:>11}: {text}" for title, text in notes)):
         say(visible(line))

@@ -13,8 +13,9 @@ from msgspec import convert, structs
 from sprawl.admin import cli
 from sprawl.admin.operations.cluster.gossip import joined_findings
 from sprawl.admin.operations.cluster.hotspots import hotspot_cells
+from sprawl.admin.tui.listing import Listing
 from sprawl.admin.tui.view import ClusterAccess
-from sprawl.admin.tui.views.hotspots import HotspotsView
+from sprawl.admin.tui.views.hotspots import HotspotsPanel, HotspotsView
 from sprawl.base.contract.gossip import GossipFinding
 from sprawl.base.contract.hotspots import ClusterHotspots, LoadRise
 from sprawl.intelligence import hotspot_commands as hotspots
@@ -34,12 +35,12 @@ def admin(*words: str) -> str:
 def test_wording_of_a_hotspot_with_its_chart_and_record(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(hotspots, "ask", lambda *_, **__: ANSWER)
     lines = [" ".join(line.split()) for line in admin("hotspots", "-b", "127.0.0.1:1", "-o", "table").splitlines()]
-    assert lines[2] == "orders.placed-1 now 4.0 MB/s - tenant-42 90% shop-7 96% writes"
-    assert "forecast: as yesterday at this time, by LightGBM (trained on this cluster)" in lines
+    assert lines[2] == "orders.placed-1 now 4.0 MB/s - tenant-42 90% shop-7 96% writes -"
+    assert "forecast: as yesterday at this time, according to LightGBM (trained on this cluster)" in lines
     assert "producers: shop-7 (User:shop at 10.0.4.7) 96%" in lines
-    assert "expected |▂▃▆▇▇▆" in lines
+    assert "predicted |▂▃▆▇▇▆" in lines
     assert lines[-1].startswith("record: 7 predicted, 5 missed, 4 false alarms, 1 open since 2026-06-19")
-    assert ANSWER.summary.startswith("clicks.placed-3 gets hot in about 10 min (85% sure): from 2.0 MB/s to 9.1 MB/s")
+    assert ANSWER.summary.startswith("clicks.placed-3 is predicted to be hot in about 10 min (85% probability): from 2")
 
 
 def test_hotspot_whose_traffic_has_ended_states_both_periods() -> None:
@@ -49,7 +50,7 @@ def test_hotspot_whose_traffic_has_ended_states_both_periods() -> None:
     assert f"was hot: {periods}" in hotspot_line(ended, 0)
     assert hotspot_cells(ended)["hot"] == "recently"
     ongoing = structs.replace(ended, traffic=26e3)
-    assert "is hot now: 26 KB/s in+out in the last reported minute" in hotspot_line(ongoing, 0)
+    assert "is hot now: 26 KB/s in+out;" in hotspot_line(ongoing, 0)
 
 
 async def test_screen_has_a_heat_map_that_continues_into_the_forecast() -> None:
@@ -58,6 +59,14 @@ async def test_screen_has_a_heat_map_that_continues_into_the_forecast() -> None:
     assert "".join(span.text for span in sale.cells[1].draw(19)) == "▂▂▂▂▂▂▂▃▂▂▂▂│▃▃▇▇▇▆"
     assert {"tenant-42 90%", "shop-7 96%", "writes"} <= set(keyed.cells[2:])
     assert [len(row.cells) for row in calm] == [len(HotspotsView.columns)] * 3
+
+
+@pytest.mark.parametrize("room", [44, 56, 76])
+async def test_narrow_overview_pane_keeps_the_rate(room: int) -> None:
+    content = await HotspotsPanel().fetch(ClusterAccess(AsyncMock(http=AsyncMock(return_value=ANSWER))))
+    listing = Listing(HotspotsPanel.columns)
+    listing.update(content.rows)
+    assert listing.widths(room)[2] >= len(content.rows[1].cells[2].text) > 0
 
 
 def test_young_node_says_why_it_has_no_forecast_and_where_its_bytes_are() -> None:

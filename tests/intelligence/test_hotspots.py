@@ -22,6 +22,7 @@ from sprawl.intelligence.forecast.grid import Grid
 from sprawl.intelligence.forecast.hotspots import WarningLedger
 from sprawl.intelligence.forecast.messages import Expectation, HotspotFindings
 from sprawl.intelligence.hotspots import hotspot_texts as texts
+from sprawl.intelligence.hotspots.hotspot_loads import steady_traffic
 from sprawl.intelligence.hotspots.hotspot_ranking import expected_peaks, far_above, ranked
 from sprawl.intelligence.load.meter import PartitionTraffic, Span
 from sprawl.intelligence.load.present import Present, with_forecast
@@ -131,13 +132,16 @@ def test_wording_of_proposals() -> None:
     rest = {"goal": "cpu", "reason": "", "minutes": 15, "foreseen": None, "came": None, "undoes": None}
     move, calm = convert(fields | rest, MoveRow), BalancerState("advise", False, 1)
     planning = BalancerState("advise", False, 1, plan=WaitingPlan("p", [move]))
-    assert "proposed: move the leader of orders-2 from node 1 to 3" in texts.proposal(
-        "orders-2", 1, NodePeak(1), planning, [], 0
-    )
-    assert "has moved the leader of orders-2" in texts.proposal("orders-2", 3, NodePeak(0.5), calm, [move], 0)
-    assert texts.proposal("orders-2", 3, NodePeak(0.5), calm, [move], 3_600_000).endswith("50%; no move is needed")
-    assert "add a node" in texts.proposal("orders-2", 1, NodePeak(0.1, 1.2), None, [], 0)
-    assert texts.proposal("orders-2", 1, NodePeak(), calm, [], 0).endswith("unknown; no move is proposed")
+
+    def proposal(leader: int, peak: NodePeak, balancer: BalancerState | None, now_ms: int = 0) -> str:
+        hotspot = Hotspot("orders", 2, *steady_traffic(LoadMeasure.BYTES, 1e6, 0, None), leader, peak, "", "")
+        return texts.proposal(hotspot, balancer, [move], now_ms)
+
+    assert "proposed: move the leader of orders-2 from broker 1 to 3" in proposal(1, NodePeak(1), planning)
+    assert "has moved the leader of orders-2" in proposal(3, NodePeak(0.5), calm)
+    assert proposal(3, NodePeak(0.5), calm, 3_600_000) == "the peak load of broker 3 is predicted at 50%"
+    assert "no other broker" in proposal(1, NodePeak(0.1, 1.2), None, 3_600_000)
+    assert proposal(1, NodePeak(), calm, 3_600_000).endswith("unknown; no move is proposed yet")
 
 
 def ranking(load: Load, steps: int, partitions: int, network_bytes: int = 0) -> list[Hotspot]:

@@ -27,10 +27,8 @@ from sprawl.base.contract.hotspots import (
     ClusterHotspots,
     CourseOfPartition,
     ForecastStep,
-    HotClient,
     HotKey,
     Hotspot,
-    HotspotCause,
     HotspotReason,
     HotspotRecord,
     HotspotSource,
@@ -38,6 +36,8 @@ from sprawl.base.contract.hotspots import (
     LoadMeasure,
     LoadRise,
     NodePeak,
+    PartitionSample,
+    SampledClient,
 )
 from sprawl.base.contract.link_calls import FollowedPartition, GroupSides, KnownLink, LinkProgress
 from sprawl.base.contract.link_findings import FindingKind, LinkFinding
@@ -51,6 +51,7 @@ from sprawl.base.runtime.real import RealRuntime
 from sprawl.base.runtime.real.network import RealNetwork
 from sprawl.features.links.operations import summary, with_progress
 from sprawl.intelligence.hotspots import hotspot_texts
+from sprawl.intelligence.hotspots.hotspot_causes import explain
 from sprawl.server.console.pages import console_pages
 
 NOW: Final = 1_781_950_000_000
@@ -424,7 +425,7 @@ class PretendedCluster:
                 topic="orders.placed",
                 kind=VerdictKind.WELL,
                 level=Level.OK,
-                cause=f"group {name} keeps up with orders.placed",
+                cause=f"group {name} is keeping up with orders.placed",
                 members=3,
             )
             for name in names
@@ -575,18 +576,17 @@ class PretendedCluster:
         course = _course(at, 2e6, [2.3e6, 2.4e6, 8.4e6, 9.1e6, 8.8e6, 8.1e6])
         rise = LoadRise(at=self.now + 600_000, chance=0.85, reason=HotspotReason.YESTERDAY, usual=2e6, peak=9.1e6)
         balancer = msgspec.convert(self._balancer(), BalancerState)
-        proposal = hotspot_texts.proposal("clicks.placed-3", 1, NodePeak(0.91), balancer, [], self.now)
-        sale = Hotspot("clicks.placed", 3, course, rise, 1, NodePeak(0.91), proposal, "", peak_at=at + 900_000)
+        sale = Hotspot("clicks.placed", 3, course, rise, 1, NodePeak(0.91), "", "", peak_at=at + 900_000)
         steady = LoadRise(at=at, chance=None, reason=None, usual=4e6, peak=4e6)
-        proposal = hotspot_texts.proposal("orders.placed-1", 2, NodePeak(0.4), balancer, [], self.now)
-        keyed = Hotspot("orders.placed", 1, _course(at, 4e6, [4e6] * 6), steady, 2, NodePeak(0.4), proposal, "")
-        shop = HotClient("shop-7", "User:shop", "10.0.4.7", writes=True, share=0.96)
-        keyed.cause = HotspotCause(3.0, 1e6, 1e6, "writes", [HotKey("tenant-42", 0.9)], [shop], "")
-        keyed.cause.advice = hotspot_texts.advice(keyed, keyed.cause)
+        keyed = Hotspot("orders.placed", 1, _course(at, 4e6, [4e6] * 6), steady, 2, NodePeak(0.88), "", "")
         keyed.topic_share = 0.71
+        shop = SampledClient("shop-7", "User:shop", "10.0.4.7", True, 2_880_000, 96)
+        written, read = (SampledClient("", "", "", writes, 3_000_000, 100) for writes in (True, False))
+        keyed.cause = explain(keyed, PartitionSample(3.0, [shop], written, read, []), [HotKey("tenant-42", 0.9)], (), 6)
         sale.no_cause = "not hot yet"
         for hotspot in (sale, keyed):
             hotspot.traffic = hotspot.rise.usual
+            hotspot.proposal = hotspot_texts.proposal(hotspot, balancer, [], self.now)
             hotspot.text = f"{hotspot_texts.hotspot_line(hotspot, self.now)}; {hotspot.proposal}"
             hotspot.diagnosis = hotspot_texts.diagnosis_of(hotspot, self.now)
         heat = [CourseOfPartition(row.topic, row.partition, row.course) for row in (sale, keyed)]

@@ -29,6 +29,7 @@ class ClusterHealth:
     alerts: Styled
     levels: Collection[Level]
     """Levels from other sources: alerts, lag diagnoses and the backup."""
+    firing: Sequence[Alert] = ()
     created: float = field(default_factory=monotonic, compare=False)
 
     @property
@@ -62,7 +63,7 @@ async def fetch_health(access: ClusterAccess) -> ClusterHealth:
         levels.add(Level.UNKNOWN)
     if alerts is not None:
         summary = alert_summary(alerts, is_complete=not liveness.unreachable)
-        return ClusterHealth(problems, facts, summary, levels | alert_levels(alerts))
+        return ClusterHealth(problems, facts, summary, levels | alert_levels(alerts), alerts)
     if (failure := survey.alerts.failure) is not None and failure.exit_code == USAGE:
         return ClusterHealth(problems, facts, Styled("no alerts API", Tone.FAINT), levels)
     missing = "loading alerts" if failure is None else "alerts unavailable"

@@ -252,6 +252,7 @@ class FrameScreen(Screen[None]):
         else:
             live.update(content)
             if connection is self.admin.connection:
+                self.health = content.health or self.health
                 self.remembered.pop(view.identity, None)
                 self.remembered = dict([*self.remembered.items(), (view.identity, content)][-_REMEMBERED:])
         live.is_catching_up = not live.is_catching_up and connection.survey.is_refreshing
@@ -265,9 +266,17 @@ class FrameScreen(Screen[None]):
         with suppress(ClusterRefusedError):  # the header reports it, and the panes show the message
             health = await connection.ask(fetch_health, reconnects=True)
         if connection is self.admin.connection:
-            self.health, self._has_health_failed = health or self.health, health is None
+            self._has_health_failed = health is None
+            if health is not None and not self._pane_shows_health():
+                self.health = health
             self._health_due = monotonic() + _HEALTH_INTERVAL
             self._draw_header()
+
+    def _pane_shows_health(self) -> bool:
+        """Returns True if a visible pane supplies the header's health. Separate polls would disagree for seconds."""
+        visible_panes = (live for index, live in enumerate(self.page.panes) if index in self._placement)
+        shown = (live.content.health for live in visible_panes if live.content is not None and not live.is_stale)
+        return self.health is not None and any(health is self.health for health in shown)
 
     # -- drawing ------------------------------------------------------------------------------------------------------
 

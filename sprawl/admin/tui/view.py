@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from time import monotonic
-from typing import ClassVar
+from typing import TYPE_CHECKING, ClassVar
 
 from sprawl.admin.http_api import A
 from sprawl.admin.operations.errors import ClusterRefusedError
@@ -21,6 +21,9 @@ from sprawl.admin.session import Session
 from sprawl.admin.tui.cells import BLANK, Graphic, Samples, Styled, Tone, compact, text_of
 from sprawl.admin.tui.listing import Column, Row
 from sprawl.admin.tui.survey import Survey
+
+if TYPE_CHECKING:
+    from sprawl.admin.tui.health import ClusterHealth
 
 
 @dataclass(frozen=True, slots=True)
@@ -95,6 +98,8 @@ class ViewContent:
     body: tuple[str, ...] = ()
     """Preformatted lines below the notes."""
     legend: tuple[Styled, ...] = ()
+    health: ClusterHealth | None = None
+    """The state that the content shows. The header adopts it, so that the two always agree."""
     created: float = field(default_factory=monotonic, compare=False)
 
 

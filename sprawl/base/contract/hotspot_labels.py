@@ -22,10 +22,14 @@ REASONS: Final = {
 }
 
 
+def is_hot_now(hotspot: Hotspot) -> bool:
+    return hotspot.rise.chance is None or hotspot.topic_share is not None or hotspot.fills_leader
+
+
 def has_subsided(hotspot: Hotspot) -> bool:
     """Returns True if the latest five-minute step was hot, but the last minute had less than half of its traffic."""
     rise = hotspot.rise
-    is_hot_by_step = rise.chance is None and hotspot.topic_share is None
+    is_hot_by_step = rise.chance is None and hotspot.topic_share is None and not hotspot.fills_leader
     return is_hot_by_step and hotspot.traffic is not None and hotspot.traffic < rise.peak / 2
 
 

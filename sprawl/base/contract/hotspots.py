@@ -9,6 +9,7 @@ from msgspec import Struct, field
 
 from sprawl.base.contract.calls import CONTROLLER, NodeCall, NoQuery
 from sprawl.base.contract.diagnosis import Diagnosis
+from sprawl.base.contract.loads import LoadAttribution, LoadCause
 
 MAX_HOTSPOTS: Final = 10
 
@@ -85,12 +86,13 @@ class CourseOfPartition(Struct):
 
 
 class NodePeak(Struct):
-    """The expected peak of a node within half an hour."""
+    """The predicted peak of a broker within 30 minutes."""
 
     full: Annotated[float | None, "1 is full; null: unknown."] = None
     network: Annotated[float | None, "Used part of `sprawl.capacity.network.bytes`; null: unknown or not set."] = None
     full_at: Annotated[
-        int | None, "Time at which steady growth fills the node, in milliseconds since 1970; null: not within 12 hours."
+        int | None,
+        "When steady growth fills the broker, in milliseconds since 1970; null: not within 12 hours.",
     ] = None
 
 
@@ -111,19 +113,22 @@ class HotspotCause(Struct):
     seconds: Annotated[float, "Length of the sample of clients."]
     written: Annotated[float, "Bytes or batches per second, from producers."]
     read: Annotated[float, "Bytes or reads per second, of consumers."]
-    made_by: Annotated[Literal["writes", "reads"] | None, "Null: the sample has no traffic."]
+    made_by: Annotated[Literal["writes", "reads"] | None, "`reads`: a consumer alone outruns the writes; null: idle."]
     keys: Annotated[list[HotKey], "Up to three keys with a tenth of the newest records or more."]
     clients: Annotated[list[HotClient], "Up to three producers and three consumers."]
-    advice: str
+    advice: Annotated[str, "The steps of all `causes` in one line."]
+    causes: Annotated[list[LoadCause], "Largest share first. Empty if the hotspot is harmless."] = field(
+        default_factory=list
+    )
 
 
 class Hotspot(CourseOfPartition):
     rise: LoadRise
-    leader: Annotated[int, "Node id; -1: no leader."]
+    leader: Annotated[int, "Broker ID; -1: the partition is offline."]
     leader_peak: NodePeak
     proposal: Annotated[str, "What the balancer has done or proposes."]
     text: Annotated[str, "All of this in one line, without keys and clients."]
-    traffic: Annotated[float | None, "Bytes or batches per second in the last minute; null: unknown."] = None
+    traffic: Annotated[float | None, "Bytes or batches per second within the last minute; null: unknown."] = None
     peak_at: Annotated[int | None, "Start of the forecast's highest step; null: no further rise is expected."] = None
     topic_share: Annotated[float | None, "Part of its topic's traffic; null: not far above the other partitions."] = (
         None
@@ -131,6 +136,17 @@ class Hotspot(CourseOfPartition):
     cause: Annotated[HotspotCause | None, "Null: not sampled, for the reason in `no_cause`."] = None
     no_cause: str = ""
     diagnosis: Annotated[Diagnosis | None, "Headline, evidence and action; null from brokers before 0.7.0."] = None
+    leader_load: Annotated[float | None, "The leader's load in the last ten seconds; null: unknown."] = None
+    load_share: Annotated[float | None, "Fraction of that load; null: unknown, or not in the leader's top ten."] = None
+    fills_leader: Annotated[bool, "True for the largest partitions of a leader with at least 80% load."] = False
+
+
+class BusyBroker(Struct):
+    node: int
+    load: Annotated[float, "In the last ten seconds; overloaded from 1."]
+    summary: Annotated[str, "The load and its limiting resource in one line."]
+    attribution: Annotated[LoadAttribution | None, "Null for a broker before 0.7.0."]
+    diagnosis: Diagnosis
 
 
 class EndedWarning(Struct):
@@ -151,7 +167,7 @@ class HotspotRecord(Struct):
 
 
 class ClusterHotspots(Struct):
-    summary: Annotated[str, "The first hotspot in one line, or why none is named."]
+    summary: Annotated[str, "The first hotspot in one line, or why none is listed."]
     at: Annotated[int | None, "End of the traffic behind the forecast, in milliseconds since 1970; null: none."] = None
     hotspots: Annotated[list[Hotspot], "At most ten, the most harmful first."] = field(default_factory=list)
     busiest: Annotated[CourseOfPartition | None, "The partition with the most bytes; null: no forecast."] = None
@@ -164,6 +180,10 @@ class ClusterHotspots(Struct):
         default_factory=list
     )
     unlisted: Annotated[int, "Least number of further, less harmful hotspots."] = 0
+    brokers: Annotated[list[BusyBroker], "Brokers with at least 80% load, busiest first."] = field(default_factory=list)
+    silent_brokers: Annotated[list[int], "Brokers that did not report their load in time."] = field(
+        default_factory=list
+    )
 
 
 class SamplesQuery(Struct):
@@ -179,6 +199,8 @@ class SampledKey(Struct):
 
 
 class SampledClient(Struct):
+    """A producer, or one connection of a consumer. Brokers before 0.7.0 add up the connections of a client."""
+
     client_id: str
     principal: str
     host: str

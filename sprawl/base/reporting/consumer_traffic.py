@@ -9,7 +9,7 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 from typing import Final
 
-from sprawl.base.contract.client_facts import LONGEST_NAME
+from sprawl.base.contract.client_facts import HTTP_CLIENT_ID, LONGEST_NAME
 from sprawl.base.reporting.producer_traffic import ConnectedClient
 
 _MAX_CONSUMERS: Final = 10_000
@@ -20,6 +20,11 @@ _CATCH_UP_RATIO: Final = 1.5
 def catch_up_bytes(read: float, written: float) -> float:
     """Returns the bytes by which one consumer outruns a partition's writes, or 0 if it only keeps up with them."""
     return read - written if read > _CATCH_UP_RATIO * written else 0.0
+
+
+def reader_id(client: ConnectedClient) -> int:
+    """Returns the connection. Each HTTP request has its own, so HTTP readers are identified by user and host."""
+    return hash((client.principal, client.client_host)) if client.client_id == HTTP_CLIENT_ID else client.connection_id
 
 
 @dataclass(slots=True)
@@ -37,7 +42,7 @@ class ConsumerTraffic:
         self._counts: dict[tuple[int, str], ConsumerCounts] = {}
 
     def fetched(self, client: ConnectedClient, topic: str, partition: int, size: int, is_new_read: bool) -> None:
-        key = (client.connection_id, client.client_id[:LONGEST_NAME])
+        key = (reader_id(client), client.client_id[:LONGEST_NAME])
         counts = self._counts.get(key)
         if counts is None:
             if len(self._counts) >= _MAX_CONSUMERS:

@@ -189,40 +189,39 @@ def _capacity(attribution: LoadAttribution, surplus: float, brokers: int) -> Loa
     return LoadCause(kind=LoadCauseKind.CAPACITY, cause=cause, step=step, command="sprawl-admin balancer plan")
 
 
+def load_summary(node: int, load: NodeLoad) -> str:
+    limit = "" if load.busy is None else f" ({load.busy:.0%} busy)"
+    if load.attribution is not None:
+        limit = ", limited by its disk" if load.attribution.limit is LoadLimit.DISK else f", limited by CPU{limit}"
+    queue = "" if load.wait_ms is None or load.wait_ms < 1 else f", and requests queue for {load.wait_ms:,.0f} ms"
+    return f"broker {node} is at {load.full:.0%} load{limit}{queue}"
+
+
 def load_diagnosis(node: int, load: NodeLoad) -> Diagnosis:
     """Explains the load of a broker that is at or above `RELIEVED`."""
-    assert load.full is not None, "the caller has compared the load"
-    attribution = load.attribution
-    causes = [] if attribution is None else attribution.causes
-    limit = "" if load.busy is None else f" ({load.busy:.0%} busy)"
-    if attribution is not None:
-        limit = ", limited by its disk" if attribution.limit is LoadLimit.DISK else f", limited by CPU{limit}"
-    queue = "" if load.wait_ms is None or load.wait_ms < 1 else f", and requests queue for {load.wait_ms:,.0f} ms"
-    evidence = [f"broker {node} is at {load.full:.0%} load{limit}{queue}", *(cause.cause for cause in causes)]
-    step, command = joined_fix(causes)
+    causes = [] if load.attribution is None else load.attribution.causes
     return Diagnosis(
         kind="overloaded",
         level=Level.WARNING if is_overloaded(load) else Level.ADVICE,
         subjects=(Subject.broker(node),),
         headline=f"Broker {node} is {'overloaded' if is_overloaded(load) else 'near its capacity'}",
-        cause=". ".join(evidence),
-        step=step or f"list the most expensive producers, because broker {node} is too old to report causes",
-        command=command if causes else "sprawl-admin broker load --clients",
+        cause=". ".join([load_summary(node, load), *evidence_of(causes)]),
+        step=causes[0].step if causes else f"list its producers, because broker {node} is too old to report causes",
+        command=causes[0].command if causes else "sprawl-admin broker load --clients",
     )
 
 
-def joined_fix(causes: Sequence[LoadCause]) -> tuple[str, str | None]:
-    """Returns all steps in order, and the command of the first one. Other commands follow their steps."""
-    steps = [cause.step if cause is causes[0] else _with_command(cause) for cause in causes]
-    return "; or ".join(steps), causes[0].command if causes else None
+def evidence_of(causes: Sequence[LoadCause]) -> list[str]:
+    """Returns a sentence for each cause. A diagnosis has the first fix as its action, so the others appear here."""
+    return [cause.cause if cause is causes[0] else f"{cause.cause} (fix: {fix_text(cause)})" for cause in causes]
 
 
 def remedy(loads: Iterable[NodeLoad]) -> str:
     """Returns the best fix for the busiest broker, other than moving partitions or adding brokers. It may be empty."""
     busiest = max(loads, key=lambda load: load.full or 0.0, default=None)
     causes = [] if busiest is None or busiest.attribution is None else busiest.attribution.causes
-    return next((_with_command(cause) for cause in causes if cause.kind != LoadCauseKind.CAPACITY), "")
+    return next((fix_text(cause) for cause in causes if cause.kind != LoadCauseKind.CAPACITY), "")
 
 
-def _with_command(cause: LoadCause) -> str:
-    return cause.step + (f" (`{cause.command}`)" if cause.command else "")
+def fix_text(cause: LoadCause) -> str:
+    return cause.step + (f": `{cause.command}`" if cause.command else "")

@@ -7,6 +7,7 @@ from typing import Final
 
 from sprawl.base.contract.client_facts import LONGEST_NAME
 from sprawl.base.contract.hotspots import SampledClient
+from sprawl.base.reporting.consumer_traffic import reader_id
 from sprawl.base.wire.dispatch import RequestContext
 
 _MAXIMUM: Final = 256
@@ -17,12 +18,14 @@ class PartitionTally:
     """Per-client counters that evict the smallest clients when full, so a count may be too low but never too high."""
 
     def __init__(self) -> None:
-        self._clients: dict[tuple[str, str, str, bool], SampledClient] = {}
+        self._clients: dict[tuple[str, str, str, int | None], SampledClient] = {}
         self.written = SampledClient("", "", "", writes=True, bytes=0, batches=0)
         self.read = SampledClient("", "", "", writes=False, bytes=0, batches=0)
 
     def add(self, context: RequestContext, size: int, *, writes: bool) -> None:
-        key = context.client_id[:LONGEST_NAME], context.principal.name, context.client_host, writes
+        """Counts each connection of a consumer separately, because independent groups may share a client ID."""
+        reader = None if writes else reader_id(context)
+        key = context.client_id[:LONGEST_NAME], context.principal.name, context.client_host, reader
         client = self._clients.get(key)
         if client is None:
             if len(self._clients) >= _MAXIMUM:

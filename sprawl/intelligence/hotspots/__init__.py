@@ -1,1 +1,1 @@
-"""Reports current and predicted hot partitions, with their top keys and clients. Start with `hotspot_queries.py`."""
+"""Reports hot partitions and overloaded brokers, with their causes and fixes. Start with `hotspot_queries.py`."""

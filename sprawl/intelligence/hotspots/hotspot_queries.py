@@ -1,29 +1,36 @@
-"""Handles hotspot queries on the active controller, by joining the forecast with the balancer's assessment."""
+"""Handles hotspot queries on the active controller, by joining the forecast with the brokers' current load."""
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from operator import is_not
 from typing import TYPE_CHECKING, Final
 
 from sprawl.base.config.broker import BrokerConfig
 from sprawl.base.contract.balancer import RowLimit
 from sprawl.base.contract.calls import NoQuery
+from sprawl.base.contract.diagnosis import brokers_named
 from sprawl.base.contract.fields import with_fields
 from sprawl.base.contract.hotspots import (
     MAX_HOTSPOTS,
+    BusyBroker,
     ClusterHotspots,
     CourseOfPartition,
     EndedWarning,
     Hotspot,
     LoadMeasure,
 )
+from sprawl.base.contract.loads import LOAD, NodeLoad
+from sprawl.base.reporting.load_causes import load_diagnosis, load_summary
+from sprawl.base.reporting.node_load import RELIEVED
 from sprawl.base.runtime import Runtime
 from sprawl.base.runtime.late_imports import import_in_thread
 from sprawl.base.security.access import CLUSTER, Authorizer, Operation, Requester, check_access
+from sprawl.cluster.calls.node_calls import NodeCalls
 from sprawl.cluster.metadata.image import MetadataImage
 from sprawl.intelligence.balancer.orders import Orders
 from sprawl.intelligence.hotspots import hotspot_texts as texts
+from sprawl.intelligence.hotspots.hotspot_loads import with_loads
 from sprawl.intelligence.load_monitor import LoadMonitor
 
 if TYPE_CHECKING:
@@ -39,6 +46,7 @@ class HotspotQueries:
         self,
         monitor: LoadMonitor | None,
         orders: Orders,
+        calls: NodeCalls,
         image: Callable[[], MetadataImage],
         config: Callable[[], BrokerConfig],
         runtime: Runtime,
@@ -46,33 +54,40 @@ class HotspotQueries:
     ) -> None:
         self._monitor = monitor
         self._orders = orders
+        self._calls = calls
         self._image = image
         self._config = config
         self._runtime = runtime
         self._authorizer = authorizer
         self._ranking: tuple[tuple[object, ...], list[Hotspot]] | None = None
-        """The last result of `ranked`, behind its arguments."""
+        """The last result of `ranked`, with its arguments."""
 
     async def hotspots(self, requester: Requester, _: NoQuery) -> ClusterHotspots:
         """Raises `ApiError`, `ClientError`."""
         check_access(self._authorizer, requester, Operation.DESCRIBE, CLUSTER)
-        monitor = self._monitor
-        if monitor is None:
-            return ClusterHotspots(texts.DISABLED)
-        expected = monitor.latest()
-        ranking = await self._ranked(monitor.outlook(), expected)
-        problem = "" if monitor.forecasting is None else monitor.forecasting.problem
+        monitor, loads = self._monitor, await self._calls.ask(LOAD, NoQuery())
+        outlook, expected = (None, None) if monitor is None else (monitor.outlook(), monitor.latest())
+        findings = None if expected is None else expected.findings
+        courses = {} if findings is None else {(row.key, row.course.measure): row.course for row in findings.courses}
+        known = {node: load for node, load in loads.by_node.items() if load is not None}
+        ranking = await self._ranked(outlook, expected)
+        ranking = with_loads(ranking, known, self._image(), courses, self._runtime.clock.wall_ms())
         answer = ClusterHotspots(
-            texts.no_forecast(monitor.traffic.busy_minutes, problem),
+            texts.DISABLED,
             hotspots=await self._described(requester, ranking[:MAX_HOTSPOTS]) if ranking else [],
             note=self._config().sprawl_forecast_note,
             unlisted=len(ranking[MAX_HOTSPOTS:]),
+            brokers=_busy_brokers(known),
+            silent_brokers=loads.silent,
         )
-        if expected is not None and expected.findings is not None:
+        if expected is not None and findings is not None:
             answer.at = expected.at_ms
-            _add_findings(answer, expected.findings, self._image())
-        if answer.hotspots:
-            answer.summary = answer.hotspots[0].text + ("" if answer.at else f"; {answer.summary}")
+            _add_findings(answer, findings, self._image())
+        elif monitor is not None:
+            problem = "" if monitor.forecasting is None else monitor.forecasting.problem
+            answer.summary = texts.no_forecast(monitor.traffic.busy_minutes, problem)
+        is_measured = all(load is not None and load.full is not None for load in loads.by_node.values())
+        answer.summary = _summary(answer, is_measured=is_measured)
         return answer
 
     async def _ranked(self, outlook: Outlook | None, expected: Expectation | None) -> list[Hotspot]:
@@ -93,10 +108,33 @@ class HotspotQueries:
         made = [] if is_alone else await self._orders.history(requester, _MOVES)
         described = []
         for hotspot in hotspots:
-            proposal = texts.proposal(hotspot.name, hotspot.leader, hotspot.leader_peak, balancer, made, now_ms)
+            proposal = texts.proposal(hotspot, balancer, made, now_ms)
             text = f"{texts.hotspot_line(hotspot, now_ms)}; {proposal}"
             described.append(with_fields(hotspot, proposal=proposal, text=text))
         return described
+
+
+def _busy_brokers(loads: Mapping[int, NodeLoad]) -> list[BusyBroker]:
+    busy = (
+        BusyBroker(node, load.full, load_summary(node, load), load.attribution, load_diagnosis(node, load))
+        for node, load in loads.items()
+        if load.full is not None and load.full >= RELIEVED
+    )
+    return sorted(busy, key=lambda broker: -broker.load)
+
+
+def _summary(answer: ClusterHotspots, *, is_measured: bool) -> str:
+    """Keeps the forecast's all-clear in `answer.summary` only if no broker is busy or silent."""
+    parts = [hotspot.text for hotspot in answer.hotspots[:1]]
+    if answer.brokers and not (answer.hotspots and answer.hotspots[0].fills_leader):
+        parts.append(answer.brokers[0].diagnosis.cause)
+    if answer.silent_brokers:
+        parts.append(f"hotspots may be missing, because {brokers_named(answer.silent_brokers)} did not respond")
+    if not parts and answer.at is None and is_measured:
+        parts.append("all brokers have spare capacity")
+    if not parts or answer.at is None:
+        parts.append(answer.summary)
+    return "; ".join(parts)
 
 
 def _add_findings(answer: ClusterHotspots, findings: HotspotFindings, image: MetadataImage) -> None:
@@ -111,7 +149,7 @@ def _add_findings(answer: ClusterHotspots, findings: HotspotFindings, image: Met
     ]
     places = {hotspot.name: place for place, hotspot in enumerate(answer.hotspots)}
     answer.busiest = courses[0] if courses else None
-    answer.summary = texts.calm((answer.busiest or findings.courses[0]).course.source)
+    answer.summary = texts.none_predicted((answer.busiest or findings.courses[0]).course.source)
     answer.record = findings.record
     answer.heat = sorted(courses, key=lambda row: places.get(row.name, MAX_HOTSPOTS))[:_HEAT_ROWS]
     answer.ended = [

@@ -18,10 +18,7 @@ import numpy as np
 from sprawl.base.contract.hotspots import (
     MIN_HOT_TRAFFIC,
     Hotspot,
-    HotspotSource,
-    LoadCourse,
     LoadMeasure,
-    LoadRise,
     NodePeak,
 )
 from sprawl.cluster.controller.brokers import setting_of
@@ -32,12 +29,14 @@ from sprawl.intelligence.balancer.service import CAPACITY
 from sprawl.intelligence.balancer.survey import ClusterSurvey, NodeFacts, survey
 from sprawl.intelligence.forecast.grid import Array, Grid
 from sprawl.intelligence.forecast.messages import Expectation, TrackedPartition
-from sprawl.intelligence.hotspots.hotspot_texts import has_room
+from sprawl.intelligence.hotspots.hotspot_loads import has_spare_capacity, steady_traffic
 from sprawl.intelligence.load.present import unchanged, with_forecast, work_of
 from sprawl.intelligence.load.report import MINUTE_MS
 
 _FAR_ABOVE: Final = 3.0
 """Traffic from which a partition is hot, as a multiple of the median of its topic's other partitions."""
+_MIN_SKEWED: Final = {**MIN_HOT_TRAFFIC, LoadMeasure.BATCHES: 100.0}
+"""A few records per second already make dozens of batches and reads."""
 _FURTHER_RISE: Final = 1.1
 _FARTHEST_MS: Final = 12 * 60 * MINUTE_MS
 _Rates = dict[TopicIdPartition, float]
@@ -56,16 +55,17 @@ def ranked(
     if outlook is not None:
         for measure, traffic in zip(LoadMeasure, _traffic(outlook), strict=True):
             rates[measure] = dict(zip(outlook.partitions, traffic.round(1).tolist(), strict=True))
-            for key, share in far_above(rates[measure], MIN_HOT_TRAFFIC[measure]):
+            for key, share in far_above(rates[measure], _MIN_SKEWED[measure]):
                 shares[key, measure] = round(share, 2)
-                course = courses.get((key, measure))
-                recorded.setdefault(key, _without_rise(key, measure, rates[measure][key], outlook.at_ms, course))
+                course, rise = steady_traffic(measure, rates[measure][key], outlook.at_ms, courses.get((key, measure)))
+                recorded.setdefault(key, TrackedPartition(key, course, rise))
         peaks = expected_peaks(outlook, image, network_bytes, expected) if recorded else {}
     by_harm = []
     for key, row in recorded.items():
-        partition, rise, step = image.partition(*key), row.rise, row.course.peak
-        if partition is None or rise is None or image.topics_by_id[key[0]].internal:
+        partition, step = image.partition(*key), row.course.peak
+        if partition is None or row.rise is None or image.topics_by_id[key[0]].internal:
             continue
+        rise = row.rise
         rises_on = step is not None and (rise.chance is not None or step.median >= _FURTHER_RISE * rise.peak)
         hotspot = Hotspot(
             topic=image.topics_by_id[key[0]].name,
@@ -84,7 +84,7 @@ def ranked(
         likely = max(rise.peak, 0.0 if step is None else step.median) * (rise.chance or 1.0)
         maximum[row.course.measure] = max(maximum[row.course.measure], likely)
         work = float(work_of(np.array(maximum[LoadMeasure.BYTES]), np.array(maximum[LoadMeasure.BATCHES])))
-        by_harm.append(((has_room(hotspot.leader_peak), -work), hotspot))
+        by_harm.append(((has_spare_capacity(hotspot.leader_peak), -work), hotspot))
     return [hotspot for _, hotspot in sorted(by_harm, key=lambda pair: pair[0])]
 
 
@@ -99,17 +99,6 @@ def far_above(rates: _Rates, minimum: float) -> Iterator[tuple[TopicIdPartition,
             yield from ((key, rate / total) for key, rate in topic.items() if rate >= needed)
 
 
-def _without_rise(
-    key: TopicIdPartition, measure: LoadMeasure, rate: float, now_ms: int, course: LoadCourse | None
-) -> TrackedPartition:
-    """A partition without a forecast gets a course of its last minute."""
-    minute_ms = (now_ms // MINUTE_MS - 1) * MINUTE_MS
-    course = course or LoadCourse(measure, HotspotSource.BASELINE, [minute_ms], [rate], [None], [None], [None])
-    hour = [step for step in course.actual if step is not None][-Grid().hour :] or [rate]
-    rise = LoadRise(at=minute_ms, chance=None, reason=None, usual=round(sum(hour) / len(hour), 1), peak=rate)
-    return TrackedPartition(key, course, rise)
-
-
 def _traffic(outlook: Outlook) -> tuple[Array, Array]:
     """Returns the bytes and the batches of each partition."""
     assert outlook.traffic is not None, "the outlook comes from reports"
@@ -119,10 +108,10 @@ def _traffic(outlook: Outlook) -> tuple[Array, Array]:
 def expected_peaks(
     outlook: Outlook, image: MetadataImage, network_bytes: int, expected: Expectation | None = None
 ) -> dict[int, NodePeak]:
-    """Returns the highest load of each live node, at present or by the forecast's medians, as the balancer sees it.
+    """Returns the highest load of each live broker, at present or by the forecast's medians, as the balancer sees it.
 
-    `network_bytes` is the capacity of nodes without a setting in the image. The load of a node is unknown if one
-    of its partitions will have far more traffic than any node had.
+    `network_bytes` is the capacity of brokers without a setting in the image. The load of a broker is unknown if one
+    of its partitions will have far more traffic than any broker had.
     """
 
     def facts(broker: BrokerImage) -> NodeFacts:
@@ -167,7 +156,7 @@ def _full_at(grown: ClusterSurvey, now_ms: int) -> dict[int, int]:
 
 
 def _used(present: ClusterSurvey, goal: Goal) -> dict[int, list[float]]:
-    """Returns the used part of each node: now, and at each horizon."""
+    """Returns the used part of each broker: now, and at each horizon."""
     resource = present.resources.get(goal)
     if resource is None:
         return {}

@@ -35,7 +35,7 @@ class HotspotSampler:
         self._kept: dict[Partition, PartitionSample] = {}
 
     async def samples(self, requester: Requester, query: SamplesQuery) -> list[PartitionSample | None]:
-        """Returns None for a partition that this node does not lead, or cannot read. Raises `ApiError`."""
+        """Returns None for a partition that this broker does not lead, or cannot read. Raises `ApiError`."""
         check_access(self._authorizer, requester, Operation.CLUSTER_ACTION, CLUSTER)
         async with self._sampling:
             return await asyncio.gather(*(self._sample(self._find(*name)) for name in query.partitions[:MAX_HOTSPOTS]))
@@ -55,7 +55,7 @@ class HotspotSampler:
         try:
             keys = await frequent_keys(partition, self._runtime.in_thread, partition.records_in - records)
         except (ApiError, ProtocolError) as problem:
-            log.debug("%s: keys not sampled, the next question tries again: %s", partition, problem)
+            log.debug("%s: keys not sampled, retrying with the next request: %s", partition, problem)
             return None
         sample = self._kept[partition] = PartitionSample(seconds, tally.largest(), tally.written, tally.read, keys)
         asyncio.get_running_loop().call_later(_KEPT_SECONDS, self._kept.pop, partition, None)

@@ -7,17 +7,17 @@ from typing import Final
 
 from sprawl.base.contract.balancer import BalancerState, MoveRow
 from sprawl.base.contract.diagnosis import Diagnosis, Level, Subject
-from sprawl.base.contract.hotspot_labels import REASONS, SOURCES, clock_text, has_subsided, rate_text
-from sprawl.base.contract.hotspots import Hotspot, HotspotCause, HotspotSource, LoadMeasure, NodePeak
+from sprawl.base.contract.hotspot_labels import REASONS, SOURCES, clock_text, has_subsided, is_hot_now, rate_text
+from sprawl.base.contract.hotspots import Hotspot, HotspotSource
+from sprawl.base.reporting.load_causes import evidence_of
+from sprawl.base.reporting.node_load import RELIEVED
+from sprawl.intelligence.hotspots.hotspot_loads import harm, has_spare_capacity
 
 DISABLED: Final = "no forecast: sprawl.forecast.enable is false"
 BUSY_MINUTES: Final = 5
 """Minutes with traffic after which the forecaster starts."""
 FIRST_MINUTES: Final = 12
 """Longest time from the first traffic to the first forecast: two steps, and the delays of reports."""
-_ROOMY: Final = 0.85
-"""A leader below this load needs no move."""
-_HOT_KEY_SHARE: Final = 0.5
 _RECENT_MS: Final = 30 * 60_000
 
 
@@ -26,15 +26,12 @@ def no_forecast(busy_minutes: int, problem: str) -> str:
     if problem:
         return f"no forecast: {problem}"
     if not busy_minutes:
-        return f"no forecast yet: no traffic is reported; the first one takes up to {FIRST_MINUTES} minutes of traffic"
-    if busy_minutes < BUSY_MINUTES:
-        return f"no forecast yet: the first one needs up to {FIRST_MINUTES - busy_minutes} more minutes of traffic"
-    left = FIRST_MINUTES - BUSY_MINUTES
-    return f"no forecast yet: the forecaster waits for two steps with traffic, for up to {left} minutes"
+        return f"no forecast yet: the first one takes up to {FIRST_MINUTES} minutes of traffic"
+    return f"first forecast within {FIRST_MINUTES - min(busy_minutes, BUSY_MINUTES)} minutes, if traffic continues"
 
 
-def calm(source: HotspotSource) -> str:
-    return f"no hotspot is expected within 30 minutes, by {SOURCES[source]}"
+def none_predicted(source: HotspotSource) -> str:
+    return f"no hotspot predicted within 30 minutes, according to {SOURCES[source]}"
 
 
 def hotspot_line(hotspot: Hotspot, now_ms: int) -> str:
@@ -44,75 +41,52 @@ def hotspot_line(hotspot: Hotspot, now_ms: int) -> str:
         minutes = round((rise.at - now_ms) / 60_000)
         when = "at any moment" if minutes < 1 else f"in about {minutes} min"
         peak = "" if hotspot.peak_at is None else f" at {clock_text(hotspot.peak_at)}"
-        why = f"{REASONS[rise.reason]}, by {SOURCES[course.source]}"
-        return f"{hotspot.name} gets hot {when} ({rise.chance:.0%} sure): {change}{peak}, {why}"
+        why = f"{REASONS[rise.reason]}, according to {SOURCES[course.source]}"
+        state = "is hot now, and predicted to rise" if is_hot_now(hotspot) else "is predicted to be hot"
+        return f"{hotspot.name} {state} {when} ({rise.chance:.0%} probability): {change}{peak}, {why}"
     rate = change if rise.peak > 1.1 * rise.usual else rate_text(rise.peak, course.measure)
     line = f"{hotspot.name} {'was hot' if has_subsided(hotspot) else 'is hot now'}: {rate} in+out"
-    if hotspot.traffic == rise.peak:
-        line += " in the last reported minute"
-    else:
+    if hotspot.traffic != rise.peak:
         line += f" in the five minutes from {clock_text(rise.at)}"
         if hotspot.traffic is not None:
             line += f", and {rate_text(hotspot.traffic, course.measure)} in the last reported minute"
     if hotspot.topic_share is not None:
         line += f", {hotspot.topic_share:.0%} of its topic"
-    if step is None:
+    if hotspot.fills_leader and hotspot.load_share is not None:
+        line += f", {hotspot.load_share:.0%} of its leader's load"
+    if step is None or hotspot.fills_leader:
         return line
     if hotspot.peak_at is None:
-        return f"{line}; no further rise is expected, by {SOURCES[course.source]}"
-    peak = f"{rate_text(step.median, course.measure)} are expected at {clock_text(step.at)}"
-    return f"{line}; {peak}, by {SOURCES[step.source]}"
+        return f"{line}; no further rise predicted by {SOURCES[course.source]}"
+    peak = f"{rate_text(step.median, course.measure)} predicted at {clock_text(step.at)}"
+    return f"{line}; {peak} by {SOURCES[step.source]}"
 
 
 def diagnosis_of(hotspot: Hotspot, now_ms: int) -> Diagnosis:
-    """Leaves out keys, which are users' data. A hotspot is only a warning if its leader is short of capacity."""
-    is_hot_now = hotspot.rise.chance is None or hotspot.topic_share is not None
-    state = "is hot" if is_hot_now else f"is predicted to be hot at {clock_text(hotspot.rise.at)}"
+    """Omits keys, which are user data. A harmless hotspot has no fix."""
+    level, causes = harm(hotspot), [] if hotspot.cause is None else hotspot.cause.causes
+    advice = None if hotspot.cause is None else hotspot.cause.advice
+    state = "is hot" if is_hot_now(hotspot) else f"is predicted to be hot at {clock_text(hotspot.rise.at)}"
     if has_subsided(hotspot):
         state = "was hot recently"
     return Diagnosis(
-        kind="hotspot" if is_hot_now else "predicted-hotspot",
-        level=Level.ADVICE if has_room(hotspot.leader_peak) else Level.WARNING,
+        kind="hotspot" if is_hot_now(hotspot) else "predicted-hotspot",
+        level=level,
         subjects=(Subject.partition(hotspot.topic, hotspot.partition),),
-        headline=f"Partition {hotspot.name} {state}",
-        cause=f"{hotspot_line(hotspot, now_ms)}; {hotspot.proposal}",
-        step=None if hotspot.cause is None else hotspot.cause.advice,
+        headline=f"Partition {hotspot.name} {state}{', but harmless' if level is Level.OK else ''}",
+        cause=". ".join([f"{hotspot_line(hotspot, now_ms)}; {hotspot.proposal}", *evidence_of(causes)]),
+        step=None if level is Level.OK else causes[0].step if causes else advice,
+        command=causes[0].command if causes else None,
     )
 
 
-def advice(hotspot: Hotspot, cause: HotspotCause) -> str:
-    has_hot_key = bool(cause.keys) and cause.keys[0].share >= _HOT_KEY_SHARE
-    if cause.made_by is None:
-        return f"no client wrote or read in the {cause.seconds:.0f} s of the sample: ask again in half a minute"
-    if cause.made_by == "reads":
-        reads = "consumers read more than is written: let them catch up, or give the largest a quota"
-        return reads + ("; one key has most of the writes: split it" if has_hot_key and cause.written else "")
-    if has_hot_key:
-        return (
-            "split the top key in the producers. Reassigning or adding partitions does not help with a single hot key"
-        )
-    if hotspot.course.measure is LoadMeasure.BATCHES:
-        return "the batches are small: raise linger.ms in the producers"
-    if hotspot.topic_share is not None:
-        return "no key has half of the writes: check how the producers choose partitions"
-    return "no key has half of the writes: more partitions spread them, and a quota limits a producer"
-
-
-def has_room(peak: NodePeak) -> bool:
-    return max(peak.full or 0.0, peak.network or 0.0) < _ROOMY
-
-
-def proposal(
-    name: str, leader: int, peak: NodePeak, balancer: BalancerState | None, made: Sequence[MoveRow], now_ms: int
-) -> str:
-    """`balancer` is None on a single node. `made` are earlier moves, oldest first."""
+def proposal(hotspot: Hotspot, balancer: BalancerState | None, made: Sequence[MoveRow], now_ms: int) -> str:
+    """Describes the leader's load and the balancer's response. `balancer` is None on a single broker, and `made` are
+    earlier moves, oldest first."""
+    name, leader, peak = hotspot.name, hotspot.leader, hotspot.leader_peak
     if leader < 0:
-        return "it has no leader"
-    load = f"node {leader}'s load " + ("is unknown" if peak.full is None else f"will be {peak.full:.0%}")
-    if peak.network is not None:
-        load += f", its use of the network {peak.network:.0%}"
-    if peak.full_at is not None:
-        load += f"; if this goes on, node {leader} is full at about {clock_text(peak.full_at)}"
+        return "the partition is offline"
+    load = _leader_load(hotspot)
     planned = [] if balancer is None or balancer.plan is None else balancer.plan.moves
     for move in sorted(planned, key=lambda move: move.place != name):
         if move.place == name or move.source == leader:
@@ -120,15 +94,32 @@ def proposal(
     for move in reversed(made):
         if now_ms - move.time < _RECENT_MS and (move.place == name or move.source == leader):
             return f"{load}; the balancer has moved {_move(move)}"
-    if has_room(peak):
-        return f"{load}; no move is {'proposed' if peak.full is None or peak.full_at else 'needed'}"
+    if harm(hotspot) is Level.OK:
+        return f"{load}{', because of other traffic' if (hotspot.leader_load or 0.0) >= RELIEVED else ''}"
     if balancer is None:
-        return f"{load}; add a node, because a single node can move nothing"
+        return f"{load}; there is no other broker to move partitions to"
     if balancer.mode == "off":
         return f"{load}; the balancer is off"
-    return f"{load}; no move is proposed: {balancer.held}" if balancer.held else f"{load}; no move is proposed yet"
+    if balancer.held and not has_spare_capacity(peak):
+        return f"{load}; no move is proposed: {balancer.held}"
+    return f"{load}; no move is proposed yet"
+
+
+def _leader_load(hotspot: Hotspot) -> str:
+    broker, peak, now = f"broker {hotspot.leader}", hotspot.leader_peak, hotspot.leader_load
+    if now is None:
+        text = f"the peak load of {broker} is " + ("unknown" if peak.full is None else f"predicted at {peak.full:.0%}")
+    else:
+        text = f"{broker} is at {now:.0%} load"
+        if peak.full is not None and peak.full >= now + 0.05:
+            text += f", with a predicted peak of {peak.full:.0%}"
+    if peak.network is not None:
+        text += f", and its network peaks at {peak.network:.0%}"
+    if peak.full_at is not None:
+        text += f"; at this growth rate, it reaches capacity at about {clock_text(peak.full_at)}"
+    return text
 
 
 def _move(move: MoveRow) -> str:
     what = "the leader" if move.what == "leader" else "a replica"
-    return f"{what} of {move.place} from node {move.source} to {move.target}"
+    return f"{what} of {move.place} from broker {move.source} to {move.target}"

@@ -30,7 +30,7 @@ class RecentLoad:
         return None if self._load_monitor is None else self._load_monitor.recent_report()
 
     async def outlook(self) -> Outlook | None:
-        """Counts nodes that do not answer, such as older ones, with their last minute. Raises `ApiError`."""
+        """Uses the last minute for brokers that do not respond, such as older ones. Raises `ApiError`."""
         if self._load_monitor is None:
             return None
         reports = []
@@ -38,5 +38,5 @@ class RecentLoad:
             try:
                 reports += [] if report is None else [parse(report)]
             except ValueError as problem:
-                log.warning("recent load of node %d skipped: %s", node, problem)
+                log.warning("recent load of broker %d skipped: %s", node, problem)
         return self._load_monitor.outlook_with(reports)

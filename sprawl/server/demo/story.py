@@ -233,7 +233,7 @@ class DemoStory:
         self._say("No earlier day shows this growth, so a seasonal baseline cannot predict it. First forecast:")
         (hotspot,) = await self._until("the first forecast", sampled)
         self._say(hotspot.text)
-        causes = [f"{title}: {text}" for title, text in cause_notes(hotspot) if title in ("keys", "producers", "helps")]
+        causes = [f"{title}: {text}" for title, text in cause_notes(hotspot) if title in ("keys", "producers", "fix")]
         self._narrator.show([*course_chart(hotspot), *map(visible, causes)])
 
     async def _forecast(self, on_sale: Sequence[Partition]) -> None:

@@ -14,8 +14,11 @@ from textual.events import Key
 from sprawl.admin.operations.groups.seeking import seek
 from sprawl.admin.operations.records.record_lines import RecordLine
 from sprawl.admin.operations.records.record_writing import Writer
+from sprawl.admin.tui.cells import Styled
+from sprawl.admin.tui.health import ClusterHealth, fetch_health
 from sprawl.admin.tui.names import NAMES, TABS, view_of
 from sprawl.admin.tui.palette import theme_name
+from sprawl.admin.tui.view import ClusterAccess
 from sprawl.node.alerts.catalog import CORE_RULES
 from sprawl.testing import Cluster
 from sprawl_protocol.compression import Codec
@@ -58,6 +61,24 @@ async def test_overview_answers_the_four_questions_at_every_size(cluster: Cluste
             await hands.shows("1/1 brokers", "Throughput", "Hotspots", "billing", "72", "backup current")
             assert_intact(hands)
             assert hands.text.count("╭") == (3 if size == (80, 24) else 6)
+
+
+@pytest.mark.long
+async def test_header_and_alerts_pane_change_together(cluster: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
+    polls = []
+
+    async def sees_an_alert_first(access: ClusterAccess) -> ClusterHealth:
+        polls.append(replace(await fetch_health(access), alerts=Styled("1 warning")))
+        return polls[-1]
+
+    async with screens(cluster.bootstrap_servers, (120, 36)) as hands:
+        await hands.until(lambda: hands.text.count("no alerts") == 2, "the header and the pane are loaded")
+        monkeypatch.setattr("sprawl.admin.tui.screen.fetch_health", sees_an_alert_first)
+        await hands.until(lambda: len(polls) > 1 or "1 warning" in hands.text, "the header has polled")
+        assert "1 warning" not in hands.text
+        monkeypatch.setattr("sprawl.admin.tui.views.overview.fetch_health", sees_an_alert_first)
+        await hands.until(lambda: "1 warning" in hands.text, "the pane has polled")
+        assert hands.text.count("1 warning") == 2
 
 
 @pytest.mark.long

@@ -10,6 +10,7 @@ from unittest.mock import patch
 
 import pytest
 
+from sprawl.base.reporting.node_load import LoopUse
 from sprawl.base.security.access import ANONYMOUS
 from sprawl.base.wire.dispatch import RequestContext
 from sprawl.broker.partitions.client_tally import PartitionTally
@@ -106,6 +107,48 @@ async def test_query_is_no_traffic_of_a_partition(tmp_path: Path) -> None:
         _, answer = await api.ask("POST", "/v1/sql", {"query": "SELECT count(*) FROM orders"})
         assert answer["topics"][0]["records"] == 100
         assert api.world.built[0].records.partitions.find("orders", 0).bytes_out == 0
+
+
+@pytest.mark.parametrize("pressure", [0.0, 0.9])
+async def test_hotspots_doctor_and_alert_give_one_explanation(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, pressure: float
+) -> None:
+    """An import fills the broker evenly, before there is any minute report or forecast."""
+    monkeypatch.setattr("sprawl.node.alerts.load.BUSY_SECONDS", 0.0)
+    monkeypatch.setattr("sprawl.intelligence.hotspots.hotspot_samples._SAMPLE_SECONDS", 0.01)
+    async with with_orders(tmp_path) as api:
+        world = api.world
+        monkeypatch.setattr("sprawl.base.reporting.load_attribution._MAX_SECONDS_PER_BYTE", 1.0)
+        monkeypatch.setattr(world.watch.load, "_disk_pressure", lambda: pressure)
+        world.loop_use = LoopUse(busy=0.97, cores=0.6, longest_lag=0.2, usual_lag=0.1)
+        await world.watch.measure()
+        records = bytes(build_batch([Record(0, world.runtime.clock.wall_ms(), None, bytes(900_000), [])]))
+        batches = [PartitionProduceData(index=index, records=records) for index in range(3)]
+        request = ProduceRequest(acks=-1, topic_data=[TopicProduceData(name="orders", partition_data=batches)])
+        await world.client.request(request, version=9, expect=ProduceResponse)
+        await world.watch.measure()
+        answer, [alert] = await api.get("/v1/hotspots"), await api.get("/v1/alerts?of=cluster")
+        [finding] = [finding for finding in await api.get("/v1/doctor") if finding["check"] == "load"]
+    (broker,) = answer["brokers"]
+    assert broker["attribution"]["limit"] == ("disk" if pressure else "cpu")
+    assert broker["attribution"]["causes"][0]["kind"] == ("disk" if pressure else "heavy-producer")
+    assert broker["diagnosis"]["cause"] == alert["cause"] == finding["message"]
+    assert broker["diagnosis"]["step"] == alert["step"] == finding["step"]
+    rows = sorted((row["partition"], row["fills_leader"], row["diagnosis"]["level"]) for row in answer["hotspots"])
+    assert rows == [(index, True, "warning") for index in range(3)]
+
+
+async def test_only_reads_beyond_the_writes_are_attributed_to_a_consumer(tmp_path: Path) -> None:
+    async with with_orders(tmp_path) as api:
+        api.world.loop_use = LoopUse(busy=0.5, cores=0.0, longest_lag=0.0, usual_lag=0.0)
+        await api.world.produce("orders", 1)
+        consumers = []
+        for reads in (1, 3):
+            for _ in range(reads):
+                await api.get("/v1/topics/orders/partitions/0/records?offset=0")
+            await api.world.watch.measure()
+            consumers.append(sum(not client.writes for client in api.world.watch.load.latest.attribution.clients))
+    assert consumers == [0, 1]
 
 
 def test_tally_keeps_the_large_client_among_thousands() -> None:

@@ -50,10 +50,10 @@ async def test_an_overloaded_node_names_its_costliest_client(tmp_path, monkeypat
         assert (client["client_id"], client["batch_bytes"], client["batch_records"]) == ("shop", 200, 2)
 
         [alert] = await api.get("/v1/alerts?of=cluster")
-        assert all(name in alert["step"] for name in ("linger.ms", "'shop'"))
+        assert all(name in alert["text"] for name in ("linger.ms", "'shop'"))
         [finding] = [finding for finding in await api.get("/v1/doctor") if finding["level"] == "warning"]
         assert (finding["check"], finding["message"], finding["step"]) == ("load", alert["cause"], alert["step"])
-        assert all(cause["step"] in alert["step"] for cause in load["attribution"]["causes"])
+        assert all(cause["step"] in alert["text"] for cause in load["attribution"]["causes"])
         assert load["attribution"]["partitions"][0]["topic"] == "orders"
 
         metrics = world.values()

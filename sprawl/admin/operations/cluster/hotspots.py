@@ -6,12 +6,13 @@ from collections.abc import Sequence
 from typing import Final
 
 from sprawl.admin.operations.cluster.events import time_text
-from sprawl.base.contract.hotspot_labels import REASONS, SOURCES, clock_text, has_subsided, rate_text
+from sprawl.base.contract.diagnosis import Level, brokers_named
+from sprawl.base.contract.hotspot_labels import REASONS, SOURCES, clock_text, has_subsided, is_hot_now, rate_text
 from sprawl.base.contract.hotspots import ClusterHotspots, CourseOfPartition, HotClient, HotKey, Hotspot, HotspotRecord
 
 HOTSPOTS_ROUTE: Final = "/v1/hotspots"
 _BLOCKS: Final = "▁▂▃▄▅▆▇█"
-_ENDINGS: Final = {"passed": "its time has passed", "withdrawn": "a newer forecast no longer expects it"}
+_ENDINGS: Final = {"passed": "its time has passed", "withdrawn": "a newer forecast no longer predicts it"}
 
 
 def record_text(record: HotspotRecord) -> str:
@@ -24,7 +25,18 @@ def when_text(hotspot: Hotspot) -> str:
     rise = hotspot.rise
     if has_subsided(hotspot):
         return "recently"
-    return "now" if rise.chance is None or hotspot.topic_share else f"at {clock_text(rise.at)} ({rise.chance:.0%})"
+    return "now" if is_hot_now(hotspot) else f"at {clock_text(rise.at)} ({rise.chance:.0%})"
+
+
+def level_of(hotspot: Hotspot) -> Level:
+    """Brokers before 0.7.0 do not distinguish harmless hotspots."""
+    return Level.WARNING if hotspot.diagnosis is None else hotspot.diagnosis.level
+
+
+def impact_text(hotspot: Hotspot) -> str | None:
+    if hotspot.fills_leader and hotspot.load_share is not None:
+        return f"{hotspot.load_share:.{int(hotspot.load_share < 0.01)}%} of broker {hotspot.leader}"
+    return "harmless" if level_of(hotspot) is Level.OK else None
 
 
 def hotspot_cells(hotspot: Hotspot) -> dict[str, str | None]:
@@ -40,6 +52,7 @@ def hotspot_cells(hotspot: Hotspot) -> dict[str, str | None]:
         "key": _key_text(cause.keys[0]) if cause and cause.keys else None,
         "client": f"{makers[0].client_id} {makers[0].share:.0%}" if makers else None,
         "made by": cause.made_by if cause else None,
+        "impact": impact_text(hotspot),
     }
 
 
@@ -47,7 +60,7 @@ def cause_notes(hotspot: Hotspot) -> list[tuple[str, str]]:
     """Returns titles and texts for all that is not in `hotspot_cells`."""
     cause, reason = hotspot.cause, hotspot.rise.reason
     clients = cause.clients if cause else []
-    source = f"by {SOURCES[hotspot.course.source]}" if any(hotspot.course.median) else "none yet"
+    source = f"according to {SOURCES[hotspot.course.source]}" if any(hotspot.course.median) else "none yet"
     notes = {
         "share": ""
         if hotspot.topic_share is None
@@ -58,7 +71,7 @@ def cause_notes(hotspot: Hotspot) -> list[tuple[str, str]]:
         else hotspot.no_cause and f"not sampled: {hotspot.no_cause}",
         "producers": ", ".join(_client_text(client) for client in clients if client.writes),
         "consumers": ", ".join(_client_text(client) for client in clients if not client.writes),
-        "helps": cause.advice if cause else "",
+        "fix": cause.advice if cause else "",
         "leader": hotspot.proposal,
     }
     return [(title, text) for title, text in notes.items() if text]
@@ -67,6 +80,7 @@ def cause_notes(hotspot: Hotspot) -> list[tuple[str, str]]:
 def closing_notes(answer: ClusterHotspots) -> list[tuple[str, str]]:
     ended = (f"{row.topic}-{row.partition} at {clock_text(row.due)}: {_ENDINGS[row.why]}" for row in answer.ended)
     notes = {
+        "incomplete": f"no response from {brokers_named(answer.silent_brokers)}" if answer.silent_brokers else "",
         "not listed": f"at least {answer.unlisted} less severe hotspots" if answer.unlisted else "",
         "ended warnings": "; ".join(ended),
         "record": "" if answer.record is None else record_text(answer.record),
@@ -92,8 +106,8 @@ def course_chart(partition: CourseOfPartition) -> list[str]:
     lines = {
         "actual": course.actual[:past],
         "was forecast": course.said[:past],
-        "expected": [*[None] * past, *([step.median for step in course.ahead] or course.median[past:])],
-        "at most": [*[None] * past, *([step.upper for step in course.ahead] or course.upper[past:])],
+        "predicted": [*[None] * past, *([step.median for step in course.ahead] or course.median[past:])],
+        "p90": [*[None] * past, *([step.upper for step in course.ahead] or course.upper[past:])],
     }
     maximum = max((value for values in lines.values() for value in values if value is not None), default=0.0)
     return [

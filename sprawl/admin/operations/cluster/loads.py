@@ -16,7 +16,7 @@ async def list_loads(cluster: ClusterQueries) -> list[LoadRow]:
     """Returns a row for each registered node. Raises `ClusterRefusedError`."""
     loads = await cluster.loads()
     if loads is None:
-        raise ClusterRefusedError("no broker serves HTTP, so none tells its load: start one with --http", USAGE)
+        raise ClusterRefusedError("load figures need the HTTP API: start a broker with --http", USAGE)
     return loads
 
 

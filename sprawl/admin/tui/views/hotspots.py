@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Final
 
-from sprawl.admin.operations.cluster.hotspots import cause_notes, closing_notes, hotspot_cells
+from sprawl.admin.operations.cluster.hotspots import cause_notes, closing_notes, hotspot_cells, level_of
 from sprawl.admin.operations.layout import leaders
 from sprawl.admin.times import moment
 from sprawl.admin.tui.cells import BLANK, GaugeBar, Styled, Tone, TrendLine, byte_rate_text, compact, marked
@@ -13,8 +13,8 @@ from sprawl.admin.tui.listing import Row, header
 from sprawl.admin.tui.view import ClusterAccess, Note, Plot, TextView, View, ViewContent
 from sprawl.admin.tui.views.alerts import diagnosis_notes
 from sprawl.admin.tui.views.partitions import PartitionsView, ReplicasView
-from sprawl.base.contract.diagnosis import Level, counted
-from sprawl.base.contract.hotspot_labels import has_subsided
+from sprawl.base.contract.diagnosis import Level, brokers_named, counted
+from sprawl.base.contract.hotspot_labels import has_subsided, is_hot_now
 from sprawl.base.contract.hotspots import ClusterHotspots, CourseOfPartition, Hotspot, LoadCourse, LoadMeasure
 
 _STEP_SECONDS: Final = 300
@@ -39,14 +39,16 @@ class HotspotsView(View):
         for partition in _hot_then_busy(answer):
             when, key, client, made_by = None, None, None, None
             if isinstance(partition, Hotspot):
-                when = marked(Level.WARNING, _when(partition))
+                when = marked(level_of(partition), _when(partition))
                 key, client, made_by = map(hotspot_cells(partition).get, ("key", "client", "made by"))
             peak = partition.course.peak
             expected = f"{_rate_text(partition.course.measure, peak.median)} at {_clock(peak.at)}" if peak else None
             cells = partition.name, _trend(partition, answer), when, _traffic(partition), key, client, expected, made_by
             rows.append(Row(partition.name, cells, source=partition))
         self.empty = _sentence(answer.summary)
-        notes = [Note(title.capitalize(), text, Tone.FAINT) for title, text in closing_notes(answer)]
+        notes = [note for broker in answer.brokers[:1] for note in diagnosis_notes(broker.diagnosis)]
+        notes += [Note("", broker.summary, Tone.WARNING) for broker in answer.brokers[1:]]
+        notes += [Note(title.capitalize(), text, Tone.FAINT) for title, text in closing_notes(answer)]
         return ViewContent(tuple(rows), tuple(notes), summary=_summary(answer))
 
     def detail(self, row: Row) -> View:
@@ -97,7 +99,8 @@ class HotspotsPanel(HotspotsView):
     name = "hotspots panel"
     title = "Hotspots"
     urgency = 4
-    columns = header("", "~", "(>)", "")
+    columns = header("", "~", ">", "")
+    """No column is optional, so that a narrow pane shortens the longest text instead of dropping the rate."""
 
     async def fetch(self, access: ClusterAccess) -> ViewContent:
         answer = await access.survey.hotspots.peek(access.session)
@@ -147,16 +150,21 @@ def _hot_then_busy(answer: ClusterHotspots) -> Sequence[CourseOfPartition]:
 
 
 def _summary(answer: ClusterHotspots) -> Styled:
-    if not answer.hotspots:
-        return (
-            Styled("no forecast yet", Tone.FAINT) if answer.at is None else marked(Level.OK, "none expected in 30 min")
-        )
-    first, others = answer.hotspots[0], len(answer.hotspots) - 1 + answer.unlisted
-    return marked(Level.WARNING, f"{first.name}: {_reason(first)}{f', +{others} more' if others else ''}")
+    first, others = next(iter(answer.hotspots), None), len(answer.hotspots) - 1 + answer.unlisted
+    if answer.brokers:
+        diagnosis = answer.brokers[0].diagnosis
+        return marked(diagnosis.level, diagnosis.headline)
+    if first is not None and level_of(first) is not Level.OK:
+        return marked(level_of(first), f"{first.name}: {_reason(first)}{f', +{others} more' if others else ''}")
+    if answer.silent_brokers:
+        return marked(Level.UNKNOWN, f"no response from {brokers_named(answer.silent_brokers)}")
+    if first is not None:
+        return marked(Level.OK, f"{counted(others + 1, 'hot partition')}, harmless")
+    return Styled("no forecast yet", Tone.FAINT) if answer.at is None else marked(Level.OK, "none predicted in 30 min")
 
 
 def _why(partition: CourseOfPartition) -> Styled:
-    return marked(Level.WARNING, _reason(partition)) if isinstance(partition, Hotspot) else BLANK
+    return marked(level_of(partition), _reason(partition)) if isinstance(partition, Hotspot) else BLANK
 
 
 def _reason(hotspot: Hotspot) -> str:
@@ -170,7 +178,7 @@ def _when(hotspot: Hotspot) -> str:
     rise = hotspot.rise
     if has_subsided(hotspot):
         return "recently"
-    return "now" if rise.chance is None or hotspot.topic_share else f"at {_clock(rise.at)} ({rise.chance:.0%})"
+    return "now" if is_hot_now(hotspot) else f"at {_clock(rise.at)} ({rise.chance:.0%})"
 
 
 def _past(course: LoadCourse) -> Sequence[float | None]:
@@ -189,12 +197,9 @@ def _trend(partition: CourseOfPartition, answer: ClusterHotspots) -> TrendLine:
 
 
 def _traffic(partition: CourseOfPartition) -> Styled | None:
-    """Returns the latest mean of in+out, with the period that it covers."""
-    if isinstance(partition, Hotspot):
-        rate, period = partition.traffic, "1 min"
-    else:
-        rate, period = next(reversed(_past(partition.course)), None), "5 min"
-    return None if rate is None else Styled(f"{_rate_text(partition.course.measure, rate)} ({period})", order=rate)
+    """Returns the latest mean of in+out."""
+    rate = partition.traffic if isinstance(partition, Hotspot) else next(reversed(_past(partition.course)), None)
+    return None if rate is None else Styled(_rate_text(partition.course.measure, rate), order=rate)
 
 
 def _plots(partition: CourseOfPartition) -> tuple[Plot, ...]:

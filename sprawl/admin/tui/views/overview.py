@@ -159,13 +159,13 @@ class AlertsPanel(View):
 
     async def fetch(self, access: ClusterAccess) -> ViewContent:
         survey, session = access.survey, access.session
-        health, alerts, events, gossip = await asyncio.gather(
-            fetch_health(access), survey.alerts.peek(session), survey.events.peek(session), survey.gossip.peek(session)
+        health, events, gossip = await asyncio.gather(
+            fetch_health(access), survey.events.peek(session), survey.gossip.peek(session)
         )
         failure = survey.alerts.failure
         if failure is not None and not health.problems and not events:
             raise failure
-        firing = merge_identical(alerts or ())
+        firing = merge_identical(health.firing)
         headlines = {alert.headline for alert in firing if not alert.silenced_until}
         problems = [
             (level, Row(text, (marked(level, ""), text, "")))
@@ -186,7 +186,7 @@ class AlertsPanel(View):
             summary = marked(*health.problems[0])
         is_incomplete = failure is not None and failure.exit_code != USAGE
         notes = (Note("", f"Alerts are unavailable: {failure}", Tone.FAINT),) if is_incomplete else ()
-        return ViewContent(tuple(rows), notes, summary=summary)
+        return ViewContent(tuple(rows), notes, summary=summary, health=health)
 
     def open(self, row: Row) -> View:
         if isinstance(row.source, Alert):

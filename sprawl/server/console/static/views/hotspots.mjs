@@ -6,7 +6,7 @@ import { useLive } from "../live.mjs";
 import { Badge, Loaded, Name, Panel, Sentence } from "../parts.mjs";
 import { Table } from "../table.mjs";
 import { clock, count, percent, rate, time, visible } from "../text.mjs";
-import { Diagnosis } from "./findings.mjs";
+import { Diagnosis, TONES } from "./findings.mjs";
 
 const nameOf = (partition) => `${partition.topic}-${partition.partition}`;
 const batches = (number) => (number === null ? "–" : `${count(Math.round(number))} batches/s`);
@@ -14,7 +14,7 @@ const formatOf = (course) => (course.measure === "bytes" ? rate : batches);
 const minute = (ms) => clock(ms, { seconds: false });
 const MAIN_HORIZONS = 3; // the last entries of a course's lists; `ahead` has all steps
 const past = (values) => values.slice(0, -MAIN_HORIZONS);
-const ENDINGS = { passed: "its time has passed", withdrawn: "a newer forecast no longer expects it" };
+const ENDINGS = { passed: "its time has passed", withdrawn: "a newer forecast no longer predicts it" };
 
 function Course({ partition }) {
   const { course } = partition;
@@ -22,8 +22,8 @@ function Course({ partition }) {
   const series = [
     { label: "Actual", colour: "--accent", values: whole(course.actual), fill: true },
     { label: "Forecast 15 minutes before", colour: "--muted", values: whole(course.said), dash: [2, 3] },
-    { label: "Expected", colour: "--warn", values: whole(course.median, "median") },
-    { label: "Upper bound (p90)", colour: "--warn", values: whole(course.upper, "upper"), dash: [6, 4], above: "Expected" },
+    { label: "Predicted", colour: "--warn", values: whole(course.median, "median") },
+    { label: "Upper bound (p90)", colour: "--warn", values: whole(course.upper, "upper"), dash: [6, 4], above: "Predicted" },
   ];
   return html`<${Chart} label=${`Traffic of ${nameOf(partition)}`} times=${whole(course.times, "at")} series=${series} format=${formatOf(course)} last="latest" />`;
 }
@@ -56,11 +56,12 @@ function peakOf({ course, peak_at: at }) {
 
 const columnsOf = (choose) => [
   { title: "Partition", of: (row) => html`<button class="small" onClick=${() => choose(nameOf(row))}><${Name}>${nameOf(row)}<//></button>` },
-  { title: "Hot", of: ({ rise, topic_share: share }) => (rise.chance === null || share ? html`<${Badge} tone="warn">now<//>` : `at ${minute(rise.at)} (${percent(rise.chance)})`) },
+  { title: "Hot", of: ({ rise, topic_share: share, fills_leader: fills, diagnosis }) => (rise.chance === null || share || fills ? html`<${Badge} tone=${TONES[diagnosis?.level ?? "warning"]}>now<//>` : `at ${minute(rise.at)} (${percent(rise.chance)})`) },
   { title: "Traffic", of: ({ traffic, course }) => formatOf(course)(traffic) },
   { title: "Peak", of: peakOf },
   { title: "Keys", of: ({ cause, no_cause: reason }) => (cause?.keys.length ? cause.keys.map(keyOf) : reason || "–") },
   { title: "Clients", of: ({ cause }) => (cause?.clients.length ? cause.clients.map(clientOf) : "–") },
+  { title: "Impact", of: (row) => (row.fills_leader ? `${percent(row.load_share)} of broker ${row.leader}` : row.diagnosis?.level === "ok" ? "harmless" : "–") },
   { title: "Caused by", of: ({ cause }) => cause?.made_by ?? "–" },
 ];
 
@@ -72,8 +73,10 @@ export function Hotspots() {
   const shown = known.find((row) => nameOf(row) === chosen) ?? known[0] ?? live.data?.busiest;
   return html`<${Panel} title="Hotspots" note=${shown && `chart: ${visible(nameOf(shown))}, in and out`}>
     <${Loaded} live=${live} what="hotspots">
-      ${({ summary, hotspots, heat, ended, unlisted, record, note }) => html`
-        ${hotspots.length === 0 ? html`<p><${Sentence} text=${summary} /></p>` : html`<${Table} columns=${columnsOf(choose)} rows=${hotspots} label="Hotspots" cards />`}
+      ${({ summary, hotspots, heat, ended, unlisted, record, note, brokers = [], silent_brokers: silent = [] }) => html`
+        ${brokers.map(({ diagnosis }) => html`<div class="inside"><${Diagnosis} ...${diagnosis} /></div>`)}
+        ${hotspots.length > 0 && silent.length > 0 && html`<p class="stale">Hotspots may be missing: no response from broker ${silent.join(", ")}.</p>`}
+        ${hotspots.length === 0 ? (brokers.length === 0 || silent.length > 0) && html`<p><${Sentence} text=${summary} /></p>` : html`<${Table} columns=${columnsOf(choose)} rows=${hotspots} label="Hotspots" cards />`}
         ${unlisted > 0 && html`<p>At least ${count(unlisted)} less severe hotspots are not listed.</p>`}
         ${heat.length > 0 && html`<${HeatMap} heat=${heat} choose=${choose} />`}
         ${shown?.text && html`<div class="inside"><${Diagnosis} ...${shown.diagnosis ?? { cause: shown.text, step: shown.cause?.advice }} /></div>`}

@@ -1,0 +1,119 @@
+"""Explains one hotspot, by narrowing its leader's causes to the sampled clients and adding those of its keys."""
+
+from __future__ import annotations
+
+import shlex
+from collections import Counter
+from collections.abc import Iterator, Sequence
+from typing import Final
+
+from sprawl.base.contract.diagnosis import Level
+from sprawl.base.contract.hotspots import HotClient, HotKey, Hotspot, HotspotCause, LoadMeasure, PartitionSample
+from sprawl.base.contract.loads import LoadCause, LoadCauseKind
+from sprawl.base.reporting.consumer_traffic import catch_up_bytes
+from sprawl.base.reporting.load_causes import fix_text, partitions_needed
+from sprawl.intelligence.hotspots.hotspot_loads import harm
+
+NAMED: Final = 3
+"""Keys, producers and consumers that are listed."""
+_HOT_KEY_SHARE: Final = 0.5
+_SUBKEYS_PER_PARTITION: Final = 4
+"""Subkeys are hashed, so there must be more of them than partitions to spread over."""
+_OF_PRODUCERS: Final = frozenset({LoadCauseKind.HEAVY_PRODUCER, LoadCauseKind.SMALL_BATCHES})
+
+
+def explain(
+    hotspot: Hotspot, sample: PartitionSample, keys: list[HotKey], of_leader: Sequence[LoadCause], partitions: int
+) -> HotspotCause:
+    """`keys` are the sample's top keys as the caller may see them, and `partitions` is the size of the topic."""
+    writers = {client.client_id for client in sample.clients if client.writes}
+    backlogs: Counter[str] = Counter()
+    for reader in (client for client in sample.clients if not client.writes):
+        backlogs[reader.client_id] += round(catch_up_bytes(reader.bytes, sample.written.bytes))
+    backlog_share = backlogs.total() / max(sample.written.bytes + sample.read.bytes, 1)
+
+    def concerns_partition(cause: LoadCause) -> bool:
+        if cause.kind is LoadCauseKind.CATCH_UP_READER:
+            return any(backlogs[client] for client in cause.client_ids)
+        if cause.kind in _OF_PRODUCERS:
+            return not writers.isdisjoint(cause.client_ids)
+        return cause.kind is not LoadCauseKind.OVERSIZED_PARTITION  # `_skew` replaces it
+
+    causes = list(filter(concerns_partition, of_leader)) if hotspot.fills_leader else []
+    blamed = next((cause.kind for cause in causes if cause.client_ids), None)
+    is_made_by_reads = backlog_share >= 0.5 if blamed is None else blamed is LoadCauseKind.CATCH_UP_READER
+    if harm(hotspot) is not Level.OK and sample.written.bytes and not is_made_by_reads:
+        causes += _skew(hotspot, keys, of_leader, partitions)
+    causes.sort(key=lambda cause: (cause.kind is LoadCauseKind.CAPACITY, -(cause.share or 0.0)))
+    by_bytes = hotspot.course.measure is LoadMeasure.BYTES
+    written, read = (total.bytes if by_bytes else total.batches for total in (sample.written, sample.read))
+    return HotspotCause(
+        seconds=round(sample.seconds, 1),
+        written=round(written / sample.seconds, 1),
+        read=round(read / sample.seconds, 1),
+        made_by="reads" if is_made_by_reads else "writes" if written else None,
+        keys=keys,
+        clients=list(_top_clients(sample, by_bytes=by_bytes)),
+        advice="; ".join(map(fix_text, causes)) or _without_causes(hotspot, sample),
+        causes=causes,
+    )
+
+
+def _top_clients(sample: PartitionSample, *, by_bytes: bool) -> Iterator[HotClient]:
+    for total in (sample.written, sample.read):
+        amounts: Counter[tuple[str, str, str]] = Counter()
+        for client in (client for client in sample.clients if client.writes == total.writes):
+            amounts[client.client_id, client.principal, client.host] += client.bytes if by_bytes else client.batches
+        for name, amount in (+amounts).most_common(NAMED):
+            yield HotClient(*name, total.writes, round(amount / (total.bytes if by_bytes else total.batches), 2))
+
+
+def _skew(
+    hotspot: Hotspot, keys: Sequence[HotKey], of_leader: Sequence[LoadCause], partitions: int
+) -> Iterator[LoadCause]:
+    """Yields the reason why the partition's records are not spread. Texts omit the key, which is user data."""
+    share = hotspot.load_share
+    needed = partitions_needed((share or 0.0) * min(hotspot.leader_load or 0.0, 1.2))
+    if keys and keys[0].share >= _HOT_KEY_SHARE:
+        subkeys = _SUBKEYS_PER_PARTITION * needed
+        has_few = partitions < needed
+        yield LoadCause(
+            kind=LoadCauseKind.HOT_KEY,
+            share=None if share is None else round(share * keys[0].share, 2),
+            cause=f"One key has {keys[0].share:.0%} of the writes to {hotspot.name}. "
+            "Reassigning or adding partitions does not help with a single hot key",
+            step=f"split the key into {subkeys} subkeys in the producers"
+            + (f", and increase {hotspot.topic} to {needed} partitions" if has_few else "")
+            + ", so that several brokers can share it",
+            command=_add_partitions(hotspot.topic, needed) if has_few else None,
+            value=subkeys,
+        )
+    elif hotspot.topic_share is not None:
+        yield LoadCause(
+            kind=LoadCauseKind.UNEVEN_PARTITIONER,
+            share=None if share is None else round(max(share - share / hotspot.topic_share / partitions, 0.0), 2),
+            cause=f"Partition {hotspot.name} has {hotspot.topic_share:.0%} of its topic's traffic, but no dominant key",
+            step=f"make the producers' partitioner use all {partitions} partitions evenly",
+            value=partitions,
+        )
+    elif (share or 0.0) > 0.5 and any(cause.kind is LoadCauseKind.OVERSIZED_PARTITION for cause in of_leader):
+        yield LoadCause(
+            kind=LoadCauseKind.OVERSIZED_PARTITION,
+            share=round(share or 0.0, 2),
+            cause=f"Partition {hotspot.name} alone would fill any broker, and has no dominant key",
+            step=f"increase {hotspot.topic} to {needed * partitions} partitions",
+            command=_add_partitions(hotspot.topic, needed * partitions),
+            value=needed * partitions,
+        )
+
+
+def _add_partitions(topic: str, count: int) -> str:
+    return shlex.join(["sprawl-admin", "topic", "alter", topic, "--partitions", str(count)])
+
+
+def _without_causes(hotspot: Hotspot, sample: PartitionSample) -> str:
+    if harm(hotspot) is Level.OK:
+        return "no action is needed"
+    if not sample.clients:
+        return f"retry in 30 s, because no client was active during the {sample.seconds:.0f} s sample"
+    return f"check whether a move would relieve broker {hotspot.leader} (`sprawl-admin balancer plan`)"
