@@ -140,6 +140,8 @@ def attributing(
             rates = {"bytes_per_second": producer.size / seconds, "batches_per_second": producer.batches / seconds}
             clients.append(_client(producer.client_id, producer.principal, producer.host, share, writes=True, **rates))
     clients.sort(key=lambda client: -client.share)
+    if len(clients) + len(led) > ITEMS_PER_ITERATION:
+        yield
 
     partitions = []
     for name in nlargest(_LISTED, filter(led.__getitem__, led), key=led.__getitem__):
