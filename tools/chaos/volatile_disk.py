@@ -12,14 +12,24 @@ import multiprocessing
 import os
 import random
 import select
-import struct
 import subprocess
 import time
 from collections.abc import Sequence
-from enum import IntEnum
 from multiprocessing.connection import Connection
 from pathlib import Path
 from typing import Final
+
+from tools.harness.fuse_file import (
+    REQUEST_BUFFER_BYTES,
+    REQUEST_HEADER,
+    TRANSFER,
+    WITHOUT_RESPONSE,
+    FuseOpcode,
+    fixed_responses,
+    mount_file,
+    respond,
+    write_response,
+)
 
 _FORMAT: Final = {
     "ext4": ("-q", "-F", "-m0", "-E", "nodiscard,lazy_journal_init=1"),
@@ -30,7 +40,6 @@ _SECTOR_BYTES: Final = {"ext4": (512, 4096), "xfs": (4096,)}
 FILE_SYSTEMS: Final = tuple(_FORMAT)
 _SIZE: Final = 2 << 30
 """Bytes of a disk. Only those that are written take memory."""
-_LARGEST_WRITE: Final = 128 * 1024
 _DETACH_SECONDS: Final = 120.0
 
 
@@ -78,57 +87,25 @@ class VolatileImage:
         return lost
 
 
-class _Opcode(IntEnum):
-    FORGET = 2
-    GETATTR = 3
-    SETATTR = 4
-    OPEN = 14
-    READ = 15
-    WRITE = 16
-    STATFS = 17
-    RELEASE = 18
-    FSYNC = 20
-    FLUSH = 25
-    INIT = 26
-    INTERRUPT = 36
-    DESTROY = 38
-    BATCH_FORGET = 42
-
-
-_REQUEST: Final = struct.Struct("<IIQ24x")
-_RESPONSE: Final = struct.Struct("<IiQ")
-_TRANSFER: Final = struct.Struct("<8xQI20x")
-_BIG_WRITES: Final = 1 << 5
-_DIRECT_IO: Final = 1
-_FIXED_ANSWERS: Final = {
-    _Opcode.INIT: struct.pack("<IIIIHHI40x", 7, 31, 0, _BIG_WRITES, 0, 0, _LARGEST_WRITE),
-    _Opcode.OPEN: struct.pack("<QI4x", 0, _DIRECT_IO),
-    _Opcode.STATFS: struct.pack("<40xIII28x", 4096, 255, 4096),
-    **dict.fromkeys(
-        (_Opcode.GETATTR, _Opcode.SETATTR),
-        struct.pack("<Q8xQQQ36xII12xI4x", 3600, 1, _SIZE, _SIZE // 512, 0o100600, 1, 4096),
-    ),
-    **dict.fromkeys((_Opcode.RELEASE, _Opcode.FLUSH, _Opcode.DESTROY), b""),
-}
-_UNANSWERED: Final = (_Opcode.FORGET, _Opcode.BATCH_FORGET, _Opcode.INTERRUPT)
+_FIXED_ANSWERS: Final = fixed_responses(_SIZE)
 
 
 def _answer(image: VolatileImage, opcode: int, body: bytes) -> bytes:
     """Raises `OSError` with the error for the kernel."""
     if opcode in _FIXED_ANSWERS:
         return _FIXED_ANSWERS[opcode]
-    if opcode == _Opcode.READ:
-        position, size = _TRANSFER.unpack_from(body)
+    if opcode == FuseOpcode.READ:
+        position, size = TRANSFER.unpack_from(body)
         return image.data[position : position + size]
-    if opcode == _Opcode.WRITE and image.has_power:
-        position, size = _TRANSFER.unpack_from(body)
-        image.write(position, body[_TRANSFER.size :])
-        return struct.pack("<I4x", size)
-    if opcode == _Opcode.FSYNC:
+    if opcode == FuseOpcode.WRITE and image.has_power:
+        position, size = TRANSFER.unpack_from(body)
+        image.write(position, body[TRANSFER.size :])
+        return write_response(size)
+    if opcode == FuseOpcode.FSYNC:
         image.flush()
         if image.has_power:
             return b""
-    raise OSError(errno.EIO if opcode in (_Opcode.WRITE, _Opcode.FSYNC) else errno.ENOSYS, "")
+    raise OSError(errno.EIO if opcode in (FuseOpcode.WRITE, FuseOpcode.FSYNC) else errno.ENOSYS, "")
 
 
 def _serve(device: int, orders: Connection, seed: int) -> None:
@@ -140,15 +117,15 @@ def _serve(device: int, orders: Connection, seed: int) -> None:
             order, arguments = orders.recv()
             orders.send(order(image, *arguments))
         if device in readable:
-            request = os.read(device, _LARGEST_WRITE + 4096)
-            _, opcode, number = _REQUEST.unpack_from(request)
-            if opcode in _UNANSWERED:
+            request = os.read(device, REQUEST_BUFFER_BYTES)
+            _, opcode, number = REQUEST_HEADER.unpack_from(request)
+            if opcode in WITHOUT_RESPONSE:
                 continue
             try:
-                error, body = 0, _answer(image, opcode, request[_REQUEST.size :])
+                error, body = 0, _answer(image, opcode, request[REQUEST_HEADER.size :])
             except OSError as refusal:
-                error, body = -refusal.errno, b""
-            os.write(device, _RESPONSE.pack(_RESPONSE.size + len(body), error, number) + body)
+                error, body = refusal.errno, b""
+            respond(device, number, body, error)
 
 
 class VolatileDisk:
@@ -157,12 +134,8 @@ class VolatileDisk:
         self._mount_point = mount_point
         self._file_system = file_system
         self._image = mount_point.with_suffix(".image")
-        self._image.touch()
-        device = os.open("/dev/fuse", os.O_RDWR)
-        options = f"fd={device},rootmode=100600,user_id=0,group_id=0,allow_other"
+        device = mount_file(self._image)
         self._orders, theirs = multiprocessing.Pipe()
-        mount = ["mount", "--internal-only", "--no-canonicalize", "-t", "fuse", "-o", options, "disk", self._image]
-        subprocess.run(mount, pass_fds=[device], check=True)
         self._server = multiprocessing.get_context("fork").Process(
             target=_serve, args=(device, theirs, seed), daemon=True
         )

@@ -13,7 +13,7 @@ import sys
 import tempfile
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from contextlib import ExitStack, closing, contextmanager, suppress
+from contextlib import ExitStack, closing, contextmanager
 from dataclasses import dataclass, replace
 from functools import partial
 from pathlib import Path
@@ -26,7 +26,7 @@ from tools.bench.versus_kafka.kafka_cluster import KafkaCluster
 from tools.bench.versus_kafka.keyed_report import BESIDE, CONSUMED_WITHIN_MS, SPRAWL, KeyedReport, load_title
 from tools.certificates import Authority
 from tools.harness.ports import leased_port
-from tools.harness.server import family
+from tools.harness.server import pin
 from tools.harness.sprawl_server import NO_UNDELETE, SprawlServer
 from tools.keyed.load import JAVA, LIBRDKAFKA, KeyedClients, KeyedLoad, KeyedResult
 
@@ -258,8 +258,8 @@ class KeyedComparison:
         words = load.words(topic, self._client_settings(broker, load))
         clients = self._clients[load.client]
         cores = sorted(os.sched_getaffinity(0))
-        _pin(broker.server.pids, cores[-load.replicas :] if load.pinned else cores)
-        _pin([clients.pid], cores[: -load.replicas] if load.pinned else cores)
+        pin(broker.server.pids, cores[-load.replicas :] if load.pinned else cores)
+        pin([clients.pid], cores[: -load.replicas] if load.pinned else cores)
         compilers = CompilerWatch(broker.server.pids)
         compilers.compiling_part()
         result = clients.measure(load, words, broker.cpu, seconds=seconds, grace_seconds=grace_seconds)
@@ -289,14 +289,6 @@ def _wait_for_backlog(broker: Contender, nodes: int) -> None:
         if (broker.cpu() - before) / 0.25 < _IDLE_CORES * nodes:
             return
     _progress(f"{broker.name} is still busy {_GRACE_SECONDS:.0f} s after its turn")
-
-
-def _pin(pids: Sequence[int], cores: Sequence[int]) -> None:
-    """Confines all threads to the cores. New threads inherit them."""
-    for process in family(*pids):
-        for thread in process.threads():
-            with suppress(ProcessLookupError):  # the thread has ended
-                os.sched_setaffinity(thread.id, cores)
 
 
 def _progress(text: str) -> None:
