@@ -17,7 +17,7 @@ import logging
 import posixpath
 from asyncio.tasks import sleep
 from collections.abc import AsyncIterator, Callable, Collection, Mapping
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, nullcontext
 from dataclasses import dataclass
 from functools import partial
 from typing import Final
@@ -49,6 +49,7 @@ from sprawl.storage.files.kept_logs import KEPT, bring_back, find_kept_logs, is_
 from sprawl.storage.files.log_start_file import begin_reset, saved_start, saved_tier_start
 from sprawl.storage.files.reserve import DiskReserve
 from sprawl.storage.files.segments import Segments
+from sprawl.storage.files.volume import Volume
 from sprawl.storage.log.log import Log
 from sprawl.storage.log.log_state import LogState
 from sprawl.storage.log.recovery import Recovered, recover
@@ -65,6 +66,8 @@ _CLEAN_SHUTDOWN: Final = "clean-shutdown"
 """File with the ends of logs that were closed in order, by the names of their directories. It is written once all is on
 stable storage, and removed durably before a log is opened. A start need neither read nor sync these logs."""
 _TICK_SECONDS: Final = 1.0
+_DIRECTORY_REQUESTS: Final = 4
+"""Disk requests for creating or removing a partition's files."""
 _TOO_MANY_FILES: Final = (
     "too many open files: this node keeps the rest for connections. Raise its limit (ulimit -n, LimitNOFILE), or "
     "spread the partitions over more nodes"
@@ -72,6 +75,9 @@ _TOO_MANY_FILES: Final = (
 _SLOW_TICK_SECONDS: Final = 30.0
 """Time between looks at all logs. With 10,000 logs, a look takes tens of milliseconds."""
 _CHECKPOINT_SECONDS: Final = 30.0
+_CHECKPOINTS_AT_ONCE: Final = 16
+_FEW_PRODUCERS: Final = 100
+"""A checkpoint takes 1 µs of the event loop per producer, so logs with more producers get theirs one at a time."""
 _HIGH_WATERMARK_SECONDS: Final = 5.0
 """As `replica.high.watermark.checkpoint.interval.ms` of Kafka."""
 _HURRIED_SECONDS: Final = 2.0
@@ -120,7 +126,8 @@ class LogManager:
         self._power_failed = power_failed
         self.budget = MemoryBudget(settings.memory_bytes, frames)
         self._reserve = DiskReserve(runtime.files, directory)
-        self._write_ahead = WriteAheadLog(runtime, directory, settings.wal_segment_bytes, self.budget)
+        self.volume = Volume(runtime.clock.monotonic)
+        self._write_ahead = WriteAheadLog(runtime, directory, settings.wal_segment_bytes, self.budget, self.volume)
         self._keep_in_store = keep_in_store
         self._short_of_room = asyncio.Event()
         self._scarce = asyncio.Event()
@@ -224,15 +231,17 @@ class LogManager:
         if partition in self._kept.get(topic_id, ()):
             await self._bring_back(topic_id, partition, path)
         await self._replay(path)
-        await self._disk.run(lambda: claim(self._files, path, topic_id))
+        async with nullcontext() if self._files.exists(path) else self.volume.background(requests=_DIRECTORY_REQUESTS):
+            await self._disk.run(lambda: claim(self._files, path, topic_id))
         index = LogIndex(self._store, log_id(topic_id, partition))
         place = f"{self._boot_id} {self._files.identity(f'{path}/{METADATA_FILE}')}" if self._boot_id else None
         high_watermark = index.high_watermark()  # first, because recovery may drop the log's index
         found, start = await self._recover(path, index, config, place)
         segments = Segments(self._files, path, found.segments)
         if not len(segments):
-            await self._disk.run(segments.add, start, self._runtime.clock.wall_ms())
-            await self._disk.run(self._files.sync_dir, path)
+            async with self.volume.background():
+                await self._disk.run(segments.add, start, self._runtime.clock.wall_ms())
+                await self._disk.run(self._files.sync_dir, path)
         found.epochs.truncate_start(start)
         state = LogState(
             self._files,
@@ -402,7 +411,8 @@ class LogManager:
             LogIndex(self._store, log_id(topic_id, partition)).forget()
         for path in paths:
             try:
-                await self._disk.run(partial(remove_kept, self._files, path))
+                async with self.volume.background(requests=_DIRECTORY_REQUESTS, is_urgent=self._scarce.is_set()):
+                    await self._disk.run(partial(remove_kept, self._files, path))
             except OSError as error:
                 log_.error("%s: not removed, retrying at the next start: %s", path, error)
         if paths:
@@ -455,7 +465,8 @@ class LogManager:
         async def remove() -> None:
             await set_within(self._scarce, delay_ms / 1000)
             try:
-                await self._runtime.in_disk_thread(work)
+                async with self.volume.background(requests=_DIRECTORY_REQUESTS, is_urgent=self._scarce.is_set()):
+                    await self._runtime.in_disk_thread(work)
             except OSError as error:
                 log_.error("deleted files not removed, retrying at the next start: %s", error)
 
@@ -613,7 +624,7 @@ class LogManager:
     async def checkpoint(self, *, in_background: bool = False) -> None:
         """Fsyncs all logs and writes their checkpoints, so that a restart has little to read.
 
-        With `in_background`, it syncs one log at a time, so that producers' fsyncs find the disk nearly idle.
+        With `in_background`, it yields to acknowledgments (`files/volume.py`).
         """
         assert self._store is not None
 
@@ -624,10 +635,18 @@ class LogManager:
                 if not log.closed:  # or else it was deleted meanwhile
                     log_.error("%s: no checkpoint written, the next start takes longer: %s", log, error)
 
+        async def store_in_background(log: Log) -> None:
+            async with self.volume.background(log.flusher.unsynced_bytes):
+                if not log.closed:
+                    await store(log)
+
         due = [log async for log in self._each() if log.failed is None and not log.checkpoints.is_current]
         if in_background:
-            async for log in self._each(due):
-                await store(log)
+            cheap = [log for log in due if len(log.producers) <= _FEW_PRODUCERS]
+            costly = [log for log in due if len(log.producers) > _FEW_PRODUCERS]
+            await side_by_side(cheap, store_in_background, min(len(cheap), _CHECKPOINTS_AT_ONCE))
+            async for log in self._each(costly):
+                await store_in_background(log)
         else:
             await side_by_side(due, store, SYNCS_AT_STOP)
         await self._store_high_watermarks()

@@ -428,9 +428,9 @@ MUTANTS: Final = (
     ),
     Mutant("W1: the write-ahead log is not synced", f"{_AHEAD}._sync", "wal_segment.file.sync()", "asyncio.sleep(0)"),
     Mutant(
-        "W2: a wal_segment is freed before its logs are synced",
+        "W2: a WAL segment is freed before its logs are synced",
         f"{_AHEAD}._next_wal_segment",
-        "await _sync_segments(ended, 1)",
+        "await _sync_logged(flusher)",
         "pass",
     ),
     Mutant(

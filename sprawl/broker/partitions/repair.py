@@ -253,7 +253,7 @@ class SegmentRepair:
             async for data, found in self._whole(partition, segment):
                 for _, header in found:
                     new.pass_by(header, log.index, log.config.index_interval_bytes)
-                new.segment.file.append([data[at : at + header.size] for at, header in found])
+                await log.replacement.write(new, [data[at : at + header.size] for at, header in found])
                 await sleep(0)  # others have their turn
             await new.segment.file.sync()
             _check_markers(log, segment, new.markers)

@@ -70,6 +70,7 @@ from sprawl.cluster.metadata.image import ConfigKind, TopicIdPartition
 from sprawl.cluster.metadata.recoveries import last_recovery_id
 from sprawl.storage.cleanup.cleaner import CleanerSettings
 from sprawl.storage.files.directory_stamps import DirectoryStamps
+from sprawl.storage.files.volume import Volume
 from sprawl.storage.log.log import Log
 from sprawl.storage.manager import LogManager
 from sprawl_protocol.errors import ApiError, ErrorCode
@@ -109,6 +110,7 @@ class TierService:
         runtime: Runtime,
         store: ObjectStore,
         stamps: DirectoryStamps,
+        volume: Volume,
         dependencies: TopicDependencies,
         partitions: Callable[[], PartitionManager],
         present: Callable[[], BrokerConfig],
@@ -128,6 +130,7 @@ class TierService:
         self._config = config
         self._identity = identity
         self._runtime = runtime
+        self._volume = volume
         self._quorum = quorum = dependencies.quorum
         self._partitions = partitions
         self._present = present
@@ -185,7 +188,7 @@ class TierService:
 
         `opened` opens the store in place of `open_store`."""
         config, runtime = self._config, self._runtime
-        self._cache = ChunkCache(runtime, f"{config.data_dir}/tier-cache", config.sprawl_tier_cache_bytes)
+        self._cache = ChunkCache(runtime, self._volume, f"{config.data_dir}/tier-cache", config.sprawl_tier_cache_bytes)
         await self._cache.start()
         self._fetching = TierFetching(self._store, self._cache, runtime, self.counters, self._found_damaged)
         hot_segments = HotSegments(int(config.sprawl_tier_cache_bytes * _PLACED_SHARE))

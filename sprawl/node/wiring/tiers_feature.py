@@ -72,6 +72,7 @@ class TiersFeature(NodeFeature):
             node.runtime,
             node.tier_store,
             node.stamps,
+            node.logs.volume,
             metadata.topic_dependencies,
             lambda: later.records.partitions,
             node.present,

@@ -42,7 +42,7 @@ from sprawl_protocol.records import BatchHeader, read_header
 
 log_ = logging.getLogger("sprawl.storage.cleaner")
 
-_WRITE_AT_ONCE: Final = 1024 * 1024
+_WRITE_AT_ONCE: Final = 512 * 1024
 _MIN_PAUSE: Final = 0.05
 """Least time between two looks at all logs, because each uses the event loop."""
 _LONGEST_PAUSE: Final = 5.0
@@ -346,9 +346,9 @@ class Cleaner:
             waiting.append(batch)
             size += len(batch)
             if size >= _WRITE_AT_ONCE:
-                await self._written(new, waiting, size)
+                await self._written(log, new, waiting, size)
                 waiting, size = [], 0
-        await self._written(new, waiting, size)
+        await self._written(log, new, waiting, size)
         if new.segment.next_offset != run[-1].next_offset:
             raise ProtocolError(f"{log}: offsets from {new.segment.next_offset} on would be lost")
 
@@ -360,9 +360,9 @@ class Cleaner:
         for left in compactor.finish():
             yield left
 
-    async def _written(self, new: Replacement, waiting: list[Buffer], size: int) -> None:
+    async def _written(self, log: Log, new: Replacement, waiting: list[Buffer], size: int) -> None:
         if waiting:
-            new.segment.file.append(waiting)
+            await log.replacement.write(new, waiting)
             await self._pace.keep(size)
 
 

@@ -71,7 +71,7 @@ class LogRetention:
         if log.failed is not None:
             return
         # Batches in memory belong to the newest segment, whose age and size depend on them.
-        _try(log, log.write_pending)
+        _try(log, log.flusher.write_buffered)
         if log.config.remote_storage_enable:
             await self._retain_locally(log, now_ms)
             if not log.config.remote_log_copy_disable:
@@ -123,6 +123,8 @@ class LogRetention:
             lacking=None if local else self._limits.unwritten(log),
             wait=None if local else wait_of(log),
         )
+        if log.tail.unwritten_bytes:  # the newest segment's age does not include these records yet
+            count = min(count, len(log.segments) - 1)
         return 0 if count == 1 and log.segments.active.is_empty and len(log.segments) == 1 else count
 
     async def _drop(self, log: Log, count: int, *, tiered: bool = False) -> None:

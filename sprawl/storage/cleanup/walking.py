@@ -16,6 +16,7 @@ from sprawl.base.runtime.cooperative import InThread
 from sprawl.storage.files.large_batches import cost_of
 from sprawl.storage.files.segment import Segment, size_at
 from sprawl.storage.log.log import Log
+from sprawl.storage.log.reading import SCAN_CHUNK
 from sprawl_protocol.batches import end_of_whole
 from sprawl_protocol.errors import ProtocolError
 from sprawl_protocol.records import HEADER_SIZE, BatchHeader, read_header
@@ -51,6 +52,7 @@ async def batches(log: Log, segment: Segment, pace: Pace) -> AsyncIterator[tuple
     """
     position, due, step = 0, segment.base_offset, 0
     while position < segment.size:
+        await log.volume.prefetch(segment.file, position, SCAN_CHUNK)
         data, found = await log.reader.batches_at(segment, position, due)
         for pos, header in found:
             yield data[pos : pos + header.size], header

@@ -23,6 +23,7 @@ from typing import TYPE_CHECKING, Final
 
 from sprawl.base.config.topics import FOREVER, Durability, TopicConfig
 from sprawl.base.runtime.interface import is_full
+from sprawl.storage.files.volume import SLICE_BYTES, Volume
 from sprawl.storage.log.syncing import LogSync
 from sprawl.storage.log.tail import MemoryBudget
 from sprawl.storage.log.writing import LARGE_RUN, LogWriter
@@ -69,7 +70,13 @@ class LogFlusher:
         failure."""
         self.writes_directly = False
         """True if the next batches must go straight to their segment, because earlier ones need its sync."""
+        self.is_catching_up = False
+        """True if no producer waits for the latest batches, because the replica is outside the ISR. The fetcher sets
+        it, and the next write resets it."""
         self._tail = log.tail
+        self._volume: Volume = write_ahead.volume
+        self._awaits_slice = False
+        """True while an fsync of the segments is queued as background work."""
         self._writer = writer
         self._sync = sync
         self._write_ahead = write_ahead
@@ -83,13 +90,24 @@ class LogFlusher:
         self._refused_by_disk = False
         """True if the last write found no room."""
 
+    @property
+    def unlogged_bytes(self) -> int:
+        """Size of the batches that are in no file yet."""
+        return self._tail.unwritten_bytes - self._tail.logged_bytes
+
+    @property
+    def unsynced_bytes(self) -> int:
+        """Approximate size of what `sync_logged` must write to the disk."""
+        active = self.log.segments.active
+        return active.size - active.synced + self._tail.logged_bytes
+
     def schedule(self, batch_size: int) -> None:
         """Schedules a new batch for the write-ahead log or `end_turn`, together with the others of this iteration."""
         if self._is_scheduled:
             return
         self._is_scheduled = True
         if self._may_log and batch_size < LARGE_RUN and self.log.generation.key is not None:
-            self._write_ahead.add(self)
+            self._write_ahead.add(self, batch_size)
         else:
             asyncio.get_running_loop().call_soon(self.end_turn)
 
@@ -118,7 +136,7 @@ class LogFlusher:
     def entry_written(self) -> None:
         """Marks the batches of `new_entry` as logged."""
         log, tail = self.log, self._tail
-        self._is_scheduled = False
+        self._is_scheduled = self.is_catching_up = False
         log.generation.has_entries = True
         tail.logged_bytes = tail.unwritten_bytes
         tail.logged_offset = log.log_end_offset
@@ -131,6 +149,17 @@ class LogFlusher:
             self.log.owner.log_written()
         if self._tail.logged_bytes >= LARGE_RUN:
             self.write_logged()
+        if self.unsynced_bytes >= SLICE_BYTES and not self._sync.is_running:
+            self._sync_in_background()  # so that the end of the WAL segment needs no long fsync
+
+    def _sync_in_background(self) -> None:
+        if not self._awaits_slice:
+            self._awaits_slice = True
+            self._volume.sync_in_background(self.unsynced_bytes, self._begin_background_sync)
+
+    def _begin_background_sync(self) -> asyncio.Future[None]:
+        self._awaits_slice = False
+        return self._sync.soon()
 
     def entry_synced(self, key: bytes, offset: int) -> None:
         """Records the end of an entry that is on stable storage.
@@ -173,17 +202,30 @@ class LogFlusher:
             log.owner.log_advanced()
             return
         is_small = 0 < self._tail.unwritten_bytes < LARGE_RUN
-        self.write_pending()
-        if is_small and log.generation.key is None and self._may_log and self._write_ahead.is_open:
+        is_first = is_small and log.generation.key is None and self._may_log and self._write_ahead.is_open
+        self.write_pending(is_first=is_first)
+        if is_first:
             log.generation.begin_soon()
 
-    def write_pending(self) -> None:
-        """Writes all records that are not in the segments yet."""
-        if self._tail.unwritten_bytes == self._tail.logged_bytes:
+    def write_pending(self, *, is_first: bool = False) -> None:
+        """Writes all records that are not in the segments yet.
+
+        `is_first` marks small batches of a log that cannot use the write-ahead log yet. Their fsync is background work,
+        because thousands of logs reach this state together after a start or the creation of a topic.
+        """
+        size = self.unlogged_bytes
+        if not size:
             self.write_logged()
         elif self._write(all_pending=True):
-            self._settle()
+            self._settle(size, is_first=is_first)
             self._budget.shrink()
+
+    def write_buffered(self) -> None:
+        """Like `write_pending`, but leaves batches that are queued for the write-ahead log, and so starts no fsync."""
+        if self._is_scheduled and self._may_log:
+            self.write_logged()
+        else:
+            self.write_pending()
 
     def write_logged(self) -> None:
         """Writes the records that are in the write-ahead log but not in the segments yet."""
@@ -212,12 +254,13 @@ class LogFlusher:
         log.checkpoints.mark_written_if_due()
         return True
 
-    def _settle(self) -> None:
-        """Updates the durable offset after a write, and schedules an fsync if necessary."""
+    def _settle(self, size: int, *, is_first: bool) -> None:
+        """Updates the durable offset after a write of `size` bytes, and schedules an fsync if necessary."""
         log = self.log
         if log.failed is not None:
             return
         self.writes_directly = self._refused_by_disk
+        is_catching_up, self.is_catching_up = self.is_catching_up, False
         if self.durability is Durability.MEMORY:
             log.mark_durable(log.log_end_offset)
         elif self.durability is Durability.DISK and not log.segments.active.ends_after_gap:
@@ -228,7 +271,12 @@ class LogFlusher:
             return
         else:  # recovery does not believe a last batch after a gap without the checkpoint that a sync stores
             self._direct_offset = self._tail.written_offset
-            self._sync.soon()
+            if is_first or is_catching_up:
+                self._sync_in_background()
+            elif log.topic == _METADATA_TOPIC:
+                self._sync.soon()
+            else:
+                self._volume.record_sync(self._sync.soon(), size)
             log.owner.log_written()
             return
         log.owner.log_advanced()

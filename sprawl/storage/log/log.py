@@ -148,6 +148,7 @@ class Log:
         "topic",
         "topic_id",
         "truncation",
+        "volume",
         "waits_from",
     )
 
@@ -210,6 +211,7 @@ class Log:
         self.owner = LogOwner()
         """The log's one owner sets this."""
         self.round = write_ahead.round
+        self.volume = write_ahead.volume
         self.may_use_reserve = may_use_reserve
         self.make_room = make_room
         self._in_trouble = in_trouble
@@ -225,7 +227,7 @@ class Log:
         )
         self._writer = writer = LogWriter(state, self.tail, sync, roll_jitter_ms, reading.recent)
         self.flusher: LogFlusher = LogFlusher(self, writer, sync, write_ahead, budget)
-        self.generation = write_ahead.generation_of(at, self.flusher.sync_logged)
+        self.generation = write_ahead.generation_of(at, state.disk, self.flusher.sync_logged)
         self.reader = LogReader(self, state, self.tail, reading)
         self.start = LogStart(self, state, reading, sync)
         self.truncation = Truncation(self, state, reading, sync, writer)

@@ -18,6 +18,7 @@ from sprawl.storage.files.batches_in_file import BatchesInFile
 from sprawl.storage.files.large_batches import Located
 from sprawl.storage.files.segment import DamagedError, Segment
 from sprawl.storage.files.transactions import TransactionIndexEntry
+from sprawl.storage.files.volume import Volume
 from sprawl.storage.log.log_state import LogState
 from sprawl.storage.log.reading import CutError, LogFiles, LogPart, LogRead
 from sprawl.storage.log.tail import Tail
@@ -48,13 +49,16 @@ class ClosedPart:
     aborted: tuple[TransactionIndexEntry, ...]
     """All aborted transactions that have records in it, wherever their markers are. This is complete if the part is
     below the last stable offset."""
+    volume: Volume
 
     async def read(self, at: int, size: int) -> Buffer:
         """Reads from `at`, relative to the part's start.
 
         Raises `OSError` or `ValueError` once the segment is removed.
         """
-        return await self.segment.file.read(self.position + at, min(size, self.size - at))
+        position, size = self.position + at, min(size, self.size - at)
+        await self.volume.prefetch(self.segment.file, position, size)
+        return await self.segment.file.read(position, size)
 
 
 @dataclass(frozen=True, slots=True)
@@ -249,6 +253,7 @@ class LogReader:
             state.epochs.within(base, end.offset),
             end.producers,
             tuple(state.aborted.overlapping(base, end.offset)),
+            self._log.volume,
         )
 
     async def batches_at(

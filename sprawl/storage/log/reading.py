@@ -32,7 +32,7 @@ _REMEMBERED_PLACES: Final = 64
 _MIN_READ: Final = 16 * 1024
 _MIN_PART: Final = 64 * 1024
 """Size from which on to send a part of a file takes less time than to send its bytes from memory."""
-_SCAN_CHUNK: Final = 256 * 1024
+SCAN_CHUNK: Final = 256 * 1024
 _AT_ONCE: Final = 500
 """Number of batches that are verified before other tasks run: 2 ms for the smallest batches."""
 
@@ -303,7 +303,7 @@ class LogFiles:
         not. Raises like `first_at_or_after`.
         """
         left = segment.size - position
-        data = memoryview(await self._bytes(segment, position, min(_SCAN_CHUNK, left)))
+        data = memoryview(await self._bytes(segment, position, min(SCAN_CHUNK, left)))
         found = self._whole(segment, data, position, due)
         if not found and len(data) < left:
             # The first batch is large, or the one behind it must be seen to begin.

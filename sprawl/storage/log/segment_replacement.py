@@ -23,9 +23,10 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
-from sprawl.base.runtime import File
+from sprawl.base.runtime import Buffer, File
 from sprawl.storage.files.index import Change, Checkpoint, LogIndex, SegmentFacts
 from sprawl.storage.files.segment import CLEANED, Segment
+from sprawl.storage.files.volume import SLICE_BYTES
 from sprawl.storage.log.log_state import LogState
 from sprawl.storage.log.reading import LogFiles
 from sprawl.storage.log.syncing import LogSync
@@ -88,6 +89,15 @@ class SegmentReplacement:
             first.base_offset, file, 0, first.base_offset, created_ms=first.created_ms, modified_ms=modified_ms
         )
         return Replacement(new)
+
+    async def write(self, new: Replacement, batches: Sequence[Buffer]) -> None:
+        """Appends to the new file, and fsyncs it in slices that delay no producer for long. Raises `OSError`."""
+        segment = new.segment
+        segment.file.append(batches)
+        if (unsynced := segment.file.size - segment.synced) >= SLICE_BYTES // 2:
+            async with self._log.volume.background(unsynced):
+                await segment.file.sync()
+            segment.synced += unsynced
 
     def drop(self, new: Replacement) -> None:
         """Raises `OSError`."""

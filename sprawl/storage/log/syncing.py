@@ -60,6 +60,10 @@ class LogSync:
         is_stable = self.stable_offset >= self._segments.active.next_offset
         return is_stable and not self._rolled and not self._name_changes
 
+    @property
+    def is_running(self) -> bool:
+        return self._work is not None
+
     def is_due(self, now_ms: int, flush_ms: int) -> bool:
         return now_ms - self._last_ms >= flush_ms and self.stable_offset < self._segments.active.next_offset
 

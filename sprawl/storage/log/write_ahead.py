@@ -8,6 +8,8 @@ the other fsync their segments. That file is then renamed to become a new WAL se
 an fsync changes no file metadata. Bytes that the new WAL segment does not overwrite are zeroed when it ends, so that no
 deleted record remains. Each WAL segment has a second file with its frames' receipts, whose fsync no producer waits for.
 
+If producers outpace that rotation, frames wait for its progress, so that overload slows producers gradually.
+
 `docs/inside/storage-design.md` has the invariants, and `wal/write_ahead_replay.py` reads the files after a crash.
 """
 
@@ -30,7 +32,9 @@ from sprawl.base.runtime.tasks import cancel_all, restarting, side_by_side
 from sprawl.storage.files.directories import DELETED, PartitionDirectory
 from sprawl.storage.files.disk_work import DiskWork
 from sprawl.storage.files.index import log_id
+from sprawl.storage.files.volume import REQUEST_BYTES, SLICE_BYTES, Volume
 from sprawl.storage.log.flusher import LogFlusher
+from sprawl.storage.log.gathering import MEDIUM_BATCH, Gathering
 from sprawl.storage.log.round import Round
 from sprawl.storage.log.tail import MemoryBudget
 from sprawl.storage.wal.generation import LogGeneration
@@ -69,8 +73,32 @@ _WAL_SEGMENTS_TO_OVERWRITE: Final = 4
 
 An end may be under way already.
 """
-_WIPE_BYTES: Final = 1024 * 1024
-"""Zeros for one sync, so that the syncs of producers wait behind little."""
+_SYNCS_IN_BACKGROUND: Final = SLICE_BYTES // REQUEST_BYTES
+"""Logs that a rotation offers to the volume at a time, so that one commit of the file system's journal serves many."""
+
+
+class RotationProgress:
+    """Limits the size of the current WAL segment by how much of the previous one is in fsynced log segments."""
+
+    def __init__(self, wal_segment_bytes: int) -> None:
+        self._wal_segment_bytes = wal_segment_bytes
+        self._total = 0
+        self._done = 0
+
+    def begin(self, cost: int) -> None:
+        self._total, self._done = cost, 0
+
+    def advance(self, cost: int) -> None:
+        self._done = min(self._done + cost, self._total)
+
+    @property
+    def scheduled_bytes(self) -> int:
+        """Size of the current WAL segment at which the rotation would end just as the next one is due."""
+        return self._wal_segment_bytes * self._done // self._total if self._total else self._wal_segment_bytes
+
+    @property
+    def allowed_bytes(self) -> int:
+        return self.scheduled_bytes + self._wal_segment_bytes // 2
 
 
 @dataclass(slots=True)
@@ -107,7 +135,9 @@ class _FrameEntry:
 
 
 class WriteAheadLog:
-    def __init__(self, runtime: Runtime, directory: str, wal_segment_bytes: int, budget: MemoryBudget) -> None:
+    def __init__(
+        self, runtime: Runtime, directory: str, wal_segment_bytes: int, budget: MemoryBudget, volume: Volume
+    ) -> None:
         """If `wal_segment_bytes` is 0, the WAL only replays a previous process's files, and removes them when
         it is closed.
         """
@@ -118,7 +148,13 @@ class WriteAheadLog:
         self._receipts_directory = f"{directory}/{RECEIPTS_DIRECTORY}"
         self._wal_segment_bytes = wal_segment_bytes
         self._budget = budget
+        self.volume = volume
         self.round = Round()
+        self._gathering = Gathering(volume, runtime.clock.monotonic, self._enqueue)
+        self._rotation = RotationProgress(wal_segment_bytes)
+        self._rotation_problem = ""
+        self._held_since: float | None = None
+        """Time since which `_due_for_sync` has waited for the rotation; None if it does not."""
         self.replay = Replay(runtime, directory)
         self._has_replayed = False
         self._wal_segment: _WalSegment | None = None
@@ -148,27 +184,26 @@ class WriteAheadLog:
             self._task = restarting(self._run, "write-ahead log")
 
     def generation_of(
-        self, directory: PartitionDirectory, sync_entries: Callable[[], Awaitable[None]]
+        self, directory: PartitionDirectory, disk: DiskWork, sync_entries: Callable[[], Awaitable[None]]
     ) -> LogGeneration:
         return LogGeneration(
-            self._runtime, directory.path, log_id(directory.topic_id, directory.partition), sync_entries
+            self._runtime,
+            self.volume,
+            disk,
+            directory.path,
+            log_id(directory.topic_id, directory.partition),
+            sync_entries,
         )
 
     # -- frames ---------------------------------------------------------------------------------------------
 
     @property
     def is_open(self) -> bool:
-        """Returns True if the WAL accepts frames, which requires disk space for all the writes that they may cause.
-
-        A WAL segment may grow to 1.5 times its size while the other one is not free yet.
-        """
+        """Returns True if the WAL accepts frames, which requires disk space for all the writes that they may cause."""
         wal_segment = self._wal_segment
-        if (
-            wal_segment is None
-            or wal_segment.has_ended
-            or self._failed
-            or 2 * wal_segment.size >= 3 * self._wal_segment_bytes
-        ):
+        if wal_segment is None or wal_segment.has_ended or self._failed:
+            return False
+        if self._rotation_problem and self._is_ahead_of_rotation:
             return False
         now = self._runtime.clock.monotonic()
         if now >= self._has_room_until:
@@ -180,8 +215,16 @@ class WriteAheadLog:
             self._has_room_until = now + _ROOM_SECONDS
         return True
 
-    def add(self, flusher: LogFlusher) -> None:
+    @property
+    def _is_ahead_of_rotation(self) -> bool:
+        return self._wal_segment is not None and self._wal_segment.size >= self._rotation.allowed_bytes
+
+    def add(self, flusher: LogFlusher, batch_size: int) -> None:
         """Collects a log's new batches at the end of this iteration, or once the running fsync has finished."""
+        if batch_size < MEDIUM_BATCH or flusher.durability is not Durability.FSYNC or not self._gathering.take(flusher):
+            self._enqueue(flusher)
+
+    def _enqueue(self, flusher: LogFlusher) -> None:
         due = self._due_for_sync if flusher.durability is Durability.FSYNC else self._due_for_write
         if not due and (self._syncing is None or due is self._due_for_write):
             asyncio.get_running_loop().call_soon(self._write, due, flusher.durability)
@@ -189,10 +232,14 @@ class WriteAheadLog:
 
     def _write(self, waiting: list[LogFlusher], durability: Durability) -> None:
         """Writes one frame for all waiting logs. A log that gets no entry writes to its segment instead."""
+        is_ahead = self._is_ahead_of_rotation
+        if is_ahead and durability is Durability.FSYNC and self.is_open:
+            self._held_since = self._runtime.clock.monotonic()
+            return
         entries: list[_FrameEntry] = []
         direct: list[LogFlusher] = []
         for flusher in waiting:
-            if (batches := flusher.new_entry(durability)) is None:
+            if is_ahead or (batches := flusher.new_entry(durability)) is None:
                 direct.append(flusher)
             else:
                 entries.append(_FrameEntry(flusher, batches))
@@ -207,6 +254,13 @@ class WriteAheadLog:
                 flusher.end_turn()
             self._budget.shrink()
 
+    def _resume_frames(self) -> None:
+        """Retries the frame that waits for the rotation, if there is one."""
+        if self._held_since is not None:
+            self.volume.record_wait(self._held_since)
+            self._held_since = None
+            asyncio.get_running_loop().call_soon(self._write, self._due_for_sync, Durability.FSYNC)
+
     def _log_entries(self, entries: list[_FrameEntry], *, needs_sync: bool) -> bool:
         """Writes a frame and starts its fsync. Returns False if it was not written."""
         frame, wal_segment = self._write_frame(entries), self._wal_segment
@@ -217,7 +271,7 @@ class WriteAheadLog:
             wal_segment.logs[entry.flusher] = None
         receipt = pack_receipt(frame, wal_segment.size - len(frame), is_synced=needs_sync)
         if needs_sync:
-            self._sync(wal_segment, receipt, entries)
+            self.volume.record_sync(self._sync(wal_segment, receipt, entries), len(frame))
         else:
             self._write_receipt(wal_segment, receipt)
         return True
@@ -257,7 +311,7 @@ class WriteAheadLog:
         if not is_full(error):
             self._fail(logs, f"cannot write to the write-ahead log: {error}")
 
-    def _sync(self, wal_segment: _WalSegment, receipt: list[bytes], entries: list[_FrameEntry]) -> None:
+    def _sync(self, wal_segment: _WalSegment, receipt: list[bytes], entries: list[_FrameEntry]) -> asyncio.Future[None]:
         synced = Synced(wal_segment.name.number, wal_segment.size)
 
         def ended(sync: asyncio.Future[None]) -> None:
@@ -278,18 +332,18 @@ class WriteAheadLog:
         started = wal_segment.file.sync()
         self._syncing = started if isinstance(started, asyncio.Future) else asyncio.ensure_future(started)
         self._syncing.add_done_callback(ended)
+        return self._syncing
 
     def _fail(self, logs: list[LogFlusher], reason: str) -> None:
         self._failed = True
         for flusher in logs:
             flusher.log.fail(reason)
 
-    # -- WAL segments -----------------------------------------------------------------------------------------------
+    # -- WAL segments ---------------------------------------------------------------------------------------
 
     async def _run(self) -> None:
         clock = self._runtime.clock
         wal_segment_began = clock.monotonic()
-        problem = ""
         while True:
             try:
                 if self._wal_segment is None:
@@ -305,13 +359,14 @@ class WriteAheadLog:
                         self._wal_segment_has_ended.set()
                         wal_segment_began = clock.monotonic()
                     await self._sync_receipts(self._wal_segment)
-                problem = ""
+                self._rotation_problem = ""
                 await set_within(self._wal_segment_is_due, _WRITE_SECONDS)
             except (ApiError, OSError) as error:
-                if not problem:
-                    log_.error("the write-ahead log cannot begin a lap, so writes take longer; retrying: %s", error)
-                problem = str(error) or repr(error)
-            if problem:
+                if not self._rotation_problem:
+                    log_.error("cannot rotate the write-ahead log, so produce latency may rise; retrying: %s", error)
+                self._rotation_problem = str(error) or repr(error)
+                self._resume_frames()
+            if self._rotation_problem:
                 await sleep(_WRITE_SECONDS)
 
     async def overwrite(self) -> None:
@@ -362,12 +417,30 @@ class WriteAheadLog:
             self._wal_segment.has_ended = True
             self._wal_segment, self._other = self._other, self._wal_segment
         ended = self._other
-        await _sync_segments(ended, 1)  # so that the syncs of producers find the disk nearly idle
+        costs = {flusher: flusher.unsynced_bytes + REQUEST_BYTES for flusher in ended.logs}
+        self._rotation.begin(sum(costs.values()) + max(ended.stale_end - ended.size, 0) + SLICE_BYTES)
+
+        async def sync(flusher: LogFlusher) -> None:
+            async with self.volume.background(flusher.unsynced_bytes, is_urgent=self._rotation_is_late):
+                await _sync_logged(flusher)
+            self._advance_rotation(costs[flusher])
+
+        await side_by_side(costs, sync, min(len(costs), _SYNCS_IN_BACKGROUND))
         ended.close_receipts()
         await self._disk.run(self._free, ended, self._new_name())
         await self._wipe(ended)
         self._other = self._open(ended.name, stale_end=ended.size)
         ended.file.close()
+        self._rotation.begin(0)
+        self._resume_frames()
+
+    @property
+    def _rotation_is_late(self) -> bool:
+        return self._wal_segment is not None and self._wal_segment.size > self._rotation.scheduled_bytes
+
+    def _advance_rotation(self, cost: int) -> None:
+        self._rotation.advance(cost)
+        self._resume_frames()
 
     async def _wipe(self, wal_segment: _WalSegment) -> None:
         """Zeroes the records that a freed WAL segment did not overwrite. Raises `OSError`.
@@ -376,9 +449,12 @@ class WriteAheadLog:
         metadata.
         """
         end = min(wal_segment.stale_end, wal_segment.file.size)
-        for position in range(wal_segment.size, end, _WIPE_BYTES):
-            await self._disk.run(wal_segment.file.write_at, position, bytes(min(_WIPE_BYTES, end - position)))
-            await wal_segment.file.sync()
+        for position in range(wal_segment.size, end, SLICE_BYTES):
+            size = min(SLICE_BYTES, end - position)
+            async with self.volume.background(size, is_urgent=self._rotation_is_late):
+                await self._disk.run(wal_segment.file.write_at, position, bytes(size))
+                await wal_segment.file.sync()
+            self._advance_rotation(size)
 
     def _free(self, wal_segment: _WalSegment, name: WalSegmentName) -> None:
         """Renames the file of a finished WAL segment.
@@ -422,9 +498,10 @@ class WriteAheadLog:
             await asyncio.wait({self._syncing})
         wal_segments = [wal_segment for wal_segment in (self._wal_segment, self._other) if wal_segment is not None]
         self._wal_segment = self._other = None
+        self._resume_frames()
         try:
             for wal_segment in wal_segments:
-                await _sync_segments(wal_segment, SYNCS_AT_STOP)
+                await side_by_side(list(wal_segment.logs), _sync_logged, SYNCS_AT_STOP)
                 wal_segment.close_receipts()
             if self._has_replayed and self.replay.is_complete:
                 await self._disk.run(self._remove_files)
@@ -463,14 +540,10 @@ async def _write_segments(wal_segment: _WalSegment) -> None:
         flusher.write_logged()
 
 
-async def _sync_segments(wal_segment: _WalSegment, at_once: int) -> None:
+async def _sync_logged(flusher: LogFlusher) -> None:
     """Raises `ApiError`."""
-
-    async def sync(flusher: LogFlusher) -> None:
-        try:
-            await flusher.sync_logged()
-        except ApiError:
-            if not flusher.log.closed:  # or else it was deleted
-                raise
-
-    await side_by_side(list(wal_segment.logs), sync, at_once)
+    try:
+        await flusher.sync_logged()
+    except ApiError:
+        if not flusher.log.closed:  # or else it was deleted
+            raise

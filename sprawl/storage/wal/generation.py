@@ -17,6 +17,8 @@ from collections.abc import Awaitable, Callable
 from typing import Final
 
 from sprawl.base.runtime import FileSystem, Runtime
+from sprawl.storage.files.disk_work import DiskWork
+from sprawl.storage.files.volume import Volume
 from sprawl_protocol.errors import ApiError
 
 log_ = logging.getLogger("sprawl.storage.generation")
@@ -29,10 +31,18 @@ _RETRY_SECONDS: Final = 5.0
 
 class LogGeneration:
     def __init__(
-        self, runtime: Runtime, directory: str, log_id: bytes, sync_entries: Callable[[], Awaitable[None]]
+        self,
+        runtime: Runtime,
+        volume: Volume,
+        disk: DiskWork,
+        directory: str,
+        log_id: bytes,
+        sync_entries: Callable[[], Awaitable[None]],
     ) -> None:
         """`sync_entries` returns once all the log's entries are in fsynced segments, and raises `ApiError`."""
         self._runtime = runtime
+        self._volume = volume
+        self._disk = disk
         self._directory = directory
         self._log_id = log_id
         self._sync_entries = sync_entries
@@ -49,12 +59,10 @@ class LogGeneration:
 
     async def _begin(self) -> None:
         try:
-            async with self._lock:
+            async with self._volume.background(is_urgent=True), self._lock:
                 await self._void()
                 generation = self._runtime.token_bytes(GENERATION_BYTES)
-                remove_generations(self._runtime.files, self._directory)
-                self._runtime.files.open(_path(self._directory, generation), create=True).close()
-                await self._sync_directory()
+                await self._disk.run(_replace_generation, self._runtime.files, self._directory, generation)
                 self.key = self._log_id + generation
         except (ApiError, OSError) as error:
             log_.warning("%s: cannot use the write-ahead log yet, so writes take longer: %s", self._directory, error)
@@ -94,6 +102,13 @@ def remove_generations(files: FileSystem, directory: str) -> None:
     """Removes the generation files. The caller fsyncs the directory. Raises `OSError`."""
     for generation in stored_generations(files, directory):
         files.remove(_path(directory, generation))
+
+
+def _replace_generation(files: FileSystem, directory: str, generation: bytes) -> None:
+    """Raises `OSError`."""
+    remove_generations(files, directory)
+    files.open(_path(directory, generation), create=True).close()
+    files.sync_dir(directory)
 
 
 def _path(directory: str, generation: bytes) -> str:

@@ -28,6 +28,7 @@ from sprawl.broker.tiers.read.reading import Readers, ReadTimeouts, TieredRecord
 from sprawl.broker.tiers.upload.uploads import Uploads
 from sprawl.cluster.metadata.image import PartitionImage
 from sprawl.storage.cleanup.cleaner import CleanerSettings, due
+from sprawl.storage.files.volume import Volume
 from sprawl.storage.manager import LogManager, StorageSettings
 from sprawl_protocol.records import headers
 from tests import unguarded
@@ -77,7 +78,7 @@ class TieredPartition:
             FormerObjects(self.store, self.store, str),
         )
         self.uploads = Uploads(self.in_tier, lambda _: (1, {}), 700)
-        self.cache = ChunkCache(runtime, "/cache", 1 << 20)
+        self.cache = ChunkCache(runtime, Volume(runtime.clock.monotonic), "/cache", 1 << 20)
         self.fetching = TierFetching(self.store, self.cache, runtime, counters)
         self.compaction = unguarded.tier_compaction(lambda: CLEANING, self.store, self.uploads, runtime)
         self.written: list[bytes] = []

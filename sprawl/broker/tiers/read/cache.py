@@ -17,6 +17,7 @@ from uuid import UUID
 
 from sprawl.base.objects.contract import Content
 from sprawl.base.runtime import Buffer, FilePart, Runtime
+from sprawl.storage.files.volume import Volume
 from sprawl_protocol.primitives import NO_ID
 
 log = logging.getLogger("sprawl.tiers.cache")
@@ -29,10 +30,13 @@ _UNREAD_SECONDS: Final = 1800.0
 
 
 class ChunkCache:
-    def __init__(self, runtime: Runtime, directory: str, budget: int, in_memory: int = _IN_MEMORY) -> None:
+    def __init__(
+        self, runtime: Runtime, volume: Volume, directory: str, budget: int, in_memory: int = _IN_MEMORY
+    ) -> None:
         """`budget`: bytes on the disk. The cache removes all other files from its directory."""
         self._runtime = runtime
         self._files = runtime.files
+        self._volume = volume
         self._directory = directory
         self._budget = budget
         self._memory_budget = min(in_memory, budget)
@@ -134,9 +138,17 @@ class ChunkCache:
         try:
             async with self._writing:
                 await self._runtime.in_thread(write)
+                if self._volume.has_producers and name in self._disk:
+                    await self._sync(name, len(data))
         except OSError as problem:
             log.warning("chunk %d of segment %s not cached: %s", name[1], name[0], problem)
             self._forget(name)
+
+    async def _sync(self, name: Name, size: int) -> None:
+        """Writes a chunk back now, because the kernel would write hundreds at once and stall acknowledgments."""
+        with contextlib.closing(self._files.open(self._path(name))) as file:
+            async with self._volume.background(size, is_urgent=True):
+                await file.sync()
 
     async def put_aside(self, buffers: Sequence[Buffer]) -> FilePart | None:
         """Writes records that a client may read slowly to a file without a name, which goes with the returned part.

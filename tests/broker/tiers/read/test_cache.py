@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import time
 from pathlib import Path
 from uuid import UUID
 
@@ -10,6 +11,7 @@ import pytest
 
 from sprawl.base.runtime.real import RealRuntime
 from sprawl.broker.tiers.read.cache import ChunkCache
+from sprawl.storage.files.volume import Volume
 
 
 def chunk(n: int, size: int = 1000) -> bytes:
@@ -17,7 +19,7 @@ def chunk(n: int, size: int = 1000) -> bytes:
 
 
 async def cache(path: Path, budget: int = 5_000, in_memory: int = 2_000) -> ChunkCache:
-    made = ChunkCache(RealRuntime(), str(path), budget, in_memory)
+    made = ChunkCache(RealRuntime(), Volume(time.monotonic), str(path), budget, in_memory)
     await made.start()
     return made
 
@@ -92,7 +94,7 @@ async def test_records_for_a_slow_client_lie_in_a_file_that_goes_with_them(tmp_p
         pytest.skip("this file system does not tell what is in memory")
     assert part.read() == b"records of a client"
     assert not list((tmp_path / "cache").iterdir())
-    full = ChunkCache(RealRuntime(), str(tmp_path / "cache"), 1 << 62)
+    full = ChunkCache(RealRuntime(), Volume(time.monotonic), str(tmp_path / "cache"), 1 << 62)
     assert await full.put_aside([b"records"]) is None, "the disk has no room beside the cache"
 
 

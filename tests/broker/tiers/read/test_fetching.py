@@ -22,6 +22,7 @@ from sprawl.broker.tiers.catalog.segments import LOG, MANIFEST, TierSegment, obj
 from sprawl.broker.tiers.read.cache import ChunkCache
 from sprawl.broker.tiers.read.fetching import TierFetching
 from sprawl.broker.tiers.read.reading import Readers, ReadTimeouts, TieredRecords
+from sprawl.storage.files.volume import Volume
 from sprawl_protocol.errors import ApiError, ErrorCode
 from sprawl_protocol.records import headers
 from tests.broker.tiers.catalog.test_catalog import TOPIC, record
@@ -39,7 +40,9 @@ class Tier:
         self.bucket, self.faults = Bucket(), StoreFaults(latency=(0.0, 0.0))
         backend = Faulty(InMemory(self.bucket, self.runtime), self.faults, self.runtime)
         self.store = ObjectStore(backend, self.runtime, Policy(deadline=10.0, attempt=5.0, min_pause=0.001))
-        self.cache = ChunkCache(self.runtime, str(path / "cache"), 1 << 20, in_memory=0)
+        self.cache = ChunkCache(
+            self.runtime, Volume(self.runtime.clock.monotonic), str(path / "cache"), 1 << 20, in_memory=0
+        )
         self.counters = TierCounters()
         self.fetching = TierFetching(self.store, self.cache, self.runtime, self.counters)
         self.catalogs = Catalogs()

@@ -1,0 +1,269 @@
+"""Shares the data volume between acknowledgments and background I/O, and measures whether it is saturated.
+
+A network volume serves requests in order, within limits for IOPS and throughput, so an acknowledgment's fsync waits for
+everything that was submitted before it. All background I/O of a broker therefore runs in *slices* of about 1 MiB or 32
+requests, one slice at a time. While producers are active, a pause follows each slice. The pause grows with the
+slice's duration, which also reflects other brokers on the same volume.
+
+docs/decisions/0079-volume-budget.md explains the constants.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections import deque
+from collections.abc import AsyncIterator, Callable
+from contextlib import asynccontextmanager
+from dataclasses import dataclass
+from math import exp, inf
+from typing import Final
+
+from sprawl.base.runtime import File
+
+SLICE_BYTES: Final = 1024 * 1024
+REQUEST_BYTES: Final = 32 * 1024
+"""Cost of one disk request, in the bytes that a network volume transfers in the same time."""
+_TARGET_SECONDS: Final = 0.004
+"""A slice that takes longer has met a queue, and gets a pause that is longer than itself."""
+_MAX_PAUSE_FACTOR: Final = 3.0
+_MAX_PAUSE_SECONDS: Final = 0.05
+_MIN_PAUSE_SECONDS: Final = 0.001
+"""Resolution of the event loop's timers. Shorter pauses accumulate."""
+_MAX_SLICE_SECONDS: Final = 1.0
+"""Time after which the next slice starts anyway, so that one hung file does not stop all background work."""
+_BACKGROUND_SHARE: Final = 0.25
+"""Share of the producers' bytes that background work may always match, so that an import cannot starve it."""
+_MAX_SLICE_BYTES: Final = 16 * SLICE_BYTES
+_STARTS_PER_ITERATION: Final = 8
+"""Writing and fsyncing one log takes about 0.2 ms of the event loop."""
+_ACTIVE_SECONDS: Final = 5.0
+_SLOW_SYNC_SECONDS: Final = 0.010
+_SLOW_SYNC_FACTOR: Final = 4.0
+"""An fsync has queued if it takes this many times as long as the fastest one, and at least `_SLOW_SYNC_SECONDS`."""
+_PRESSURE_SECONDS: Final = 5.0
+_SATURATED: Final = 0.15
+"""Pressure after about one second of continuous queuing."""
+
+
+class SlicePolicy:
+    """Decides the size of each slice, and the pause after it."""
+
+    def __init__(self) -> None:
+        self._produced_at = -inf
+        self._produced_bytes = 0
+        self._pause_owed = 0.0
+
+    def record_produced(self, size: int, now: float) -> None:
+        self._produced_at = now
+        self._produced_bytes += size
+
+    def has_producers(self, now: float) -> bool:
+        return now - self._produced_at < _ACTIVE_SECONDS
+
+    def end_slice(self, seconds: float, now: float) -> tuple[float, int]:
+        """Returns the pause after a slice that took `seconds`, and the size of the next slice."""
+        size = min(max(SLICE_BYTES, int(self._produced_bytes * _BACKGROUND_SHARE)), _MAX_SLICE_BYTES)
+        if not self.has_producers(now):
+            return 0.0, size
+        self._pause_owed += seconds * min(max(seconds / _TARGET_SECONDS, 1.0), _MAX_PAUSE_FACTOR)
+        if self._pause_owed < _MIN_PAUSE_SECONDS:
+            return 0.0, size
+        pause, self._pause_owed = min(self._pause_owed, _MAX_PAUSE_SECONDS), 0.0
+        return pause, size
+
+    def begin_slice(self) -> None:
+        self._produced_bytes = 0
+
+
+class PressureGauge:
+    """The share of recent time in which acknowledgments waited for a saturated volume, as a moving average."""
+
+    def __init__(self) -> None:
+        self._value = 0.0
+        self._updated_at = 0.0
+
+    def value(self, now: float) -> float:
+        return self._value and self._value * exp(min(self._updated_at - now, 0.0) / _PRESSURE_SECONDS)
+
+    def record_wait(self, began: float, now: float) -> None:
+        """Records a wait. Time that an earlier wait has covered counts once."""
+        began = max(began, self._updated_at)
+        self._value = 1 - (1 - self.value(began)) * exp(min(began - now, 0.0) / _PRESSURE_SECONDS)
+        self._updated_at = now
+
+
+@dataclass(slots=True, eq=False)
+class _Slice:
+    began: float
+    room: int
+    deadline: asyncio.TimerHandle
+    running: int = 0
+
+
+@dataclass(frozen=True, slots=True)
+class _Waiter:
+    cost: int
+    is_urgent: bool
+    start: Callable[[_Slice], None]
+
+
+class Volume:
+    """One broker's use of the volume that holds its data directory."""
+
+    def __init__(self, monotonic: Callable[[], float]) -> None:
+        self._now = monotonic
+        self._policy = SlicePolicy()
+        self._waiting: deque[_Waiter] = deque()
+        self._urgent_waiters = 0
+        self._slice: _Slice | None = None
+        self._next_size = SLICE_BYTES
+        self._started = 0
+        """Waiters that have started in this event loop iteration."""
+        self._pause: asyncio.TimerHandle | None = None
+        self._gauge = PressureGauge()
+        self._watched: asyncio.Future[None] | None = None
+        """The fsync that serves as a sample."""
+        self._watched_since = 0.0
+        self._has_queued = False
+        """True once the sample is known to be slow because of the volume, rather than a busy event loop."""
+        self._previous_seconds = 0.0
+        self._fastest_seconds = inf
+
+    # -- acknowledgments ------------------------------------------------------------------------------------
+
+    @property
+    def has_producers(self) -> bool:
+        """True if producers have recently waited for an fsync, here or through a leader."""
+        return self._policy.has_producers(self._now())
+
+    @property
+    def pressure(self) -> float:
+        """Share of the last seconds, from 0 to 1, in which acknowledgments waited for a saturated volume."""
+        if self._has_queued:
+            self.record_wait(self._watched_since)
+        return self._gauge.value(self._now())
+
+    @property
+    def is_saturated(self) -> bool:
+        return self.pressure > _SATURATED
+
+    def record_wait(self, began: float) -> None:
+        """Records that acknowledgments have waited for the volume from `began` until now."""
+        self._gauge.record_wait(began, self._now())
+
+    def record_sync(self, sync: asyncio.Future[None], size: int) -> None:
+        """Records the start of an fsync of `size` bytes that producers wait for."""
+        now = self._now()
+        self._policy.record_produced(size, now)
+        if self._watched is not None:
+            return
+        self._watched, self._watched_since = sync, now
+        sync.add_done_callback(self._end_sample)
+        limit = max(_SLOW_SYNC_SECONDS, _SLOW_SYNC_FACTOR * self._fastest_seconds)
+        if self._previous_seconds > limit:
+            # A busy event loop detects completions late. It polls for them between the two timers.
+            loop = asyncio.get_running_loop()
+            loop.call_later(limit, loop.call_later, _MIN_PAUSE_SECONDS, self._confirm_queue, sync)
+
+    def _confirm_queue(self, sync: asyncio.Future[None]) -> None:
+        if not sync.done():
+            self._has_queued = True
+
+    def _end_sample(self, _: asyncio.Future[None]) -> None:
+        if self._has_queued:
+            self.record_wait(self._watched_since)
+        self._watched, self._has_queued = None, False
+        self._previous_seconds = self._now() - self._watched_since
+        self._fastest_seconds = min(self._fastest_seconds, self._previous_seconds)
+
+    # -- background work ------------------------------------------------------------------------------------
+
+    @asynccontextmanager
+    async def background(self, size: int = 0, requests: int = 1, *, is_urgent: bool = False) -> AsyncIterator[None]:
+        """Runs the block's disk I/O as part of a slice. The block must not wait for anything else.
+
+        Urgent work skips the pauses, because acknowledgments or replication would stall without it.
+        """
+        admitted: asyncio.Future[_Slice] = asyncio.get_running_loop().create_future()
+
+        def start(current: _Slice) -> None:
+            if not admitted.cancelled():
+                current.running += 1
+                admitted.set_result(current)
+
+        self._enqueue(_Waiter(size + requests * REQUEST_BYTES, is_urgent, start))
+        try:
+            await admitted
+            yield
+        finally:
+            if not admitted.cancelled():
+                self._leave(admitted.result())
+
+    def sync_in_background(self, size: int, sync: Callable[[], asyncio.Future[None]]) -> None:
+        """Calls `sync` as urgent work in a slice, which lasts until its future is done."""
+
+        def start(current: _Slice) -> None:
+            current.running += 1
+            sync().add_done_callback(lambda _: self._leave(current))
+
+        self._enqueue(_Waiter(size + REQUEST_BYTES, True, start))
+
+    async def prefetch(self, file: File, position: int, size: int) -> None:
+        """Reads the parts of a range that the page cache lacks, as background work. Raises `OSError`, `ValueError`."""
+        end = min(position + size, file.size)
+        for start in range(position, end, SLICE_BYTES):
+            length = min(SLICE_BYTES, end - start)
+            if file.read_now(start + length - 1, 1) is None:
+                async with self.background(length):
+                    await file.read(start, length)
+
+    def _enqueue(self, waiter: _Waiter) -> None:
+        self._waiting.append(waiter)
+        self._urgent_waiters += waiter.is_urgent
+        self._admit()
+
+    def _admit(self) -> None:
+        if self._pause is not None:
+            if not self._urgent_waiters:
+                return
+            self._pause.cancel()
+            self._pause = None
+        while self._waiting and self._started < _STARTS_PER_ITERATION:
+            current = self._slice
+            if current is None:
+                deadline = asyncio.get_running_loop().call_later(_MAX_SLICE_SECONDS, self._end_slice)
+                current = self._slice = _Slice(self._now(), self._next_size, deadline)
+                self._policy.begin_slice()
+            elif current.running and self._waiting[0].cost > current.room:
+                return
+            waiter = self._waiting.popleft()
+            self._urgent_waiters -= waiter.is_urgent
+            current.room -= waiter.cost
+            if not self._started:
+                asyncio.get_running_loop().call_soon(self._next_iteration)
+            self._started += 1
+            waiter.start(current)
+
+    def _next_iteration(self) -> None:
+        self._started = 0
+        self._admit()
+
+    def _leave(self, left: _Slice) -> None:
+        left.running -= 1
+        if left is self._slice and not left.running:
+            self._end_slice()
+
+    def _end_slice(self) -> None:
+        ended, self._slice = self._slice, None
+        assert ended is not None, "the deadline of an ended slice is cancelled"
+        ended.deadline.cancel()
+        now = self._now()
+        pause, size = self._policy.end_slice(now - ended.began, now)
+        self._next_size = size if self._waiting else SLICE_BYTES
+        if pause:
+            self._pause = asyncio.get_running_loop().call_later(pause, self._end_pause)
+        self._admit()
+
+    def _end_pause(self) -> None:
+        self._pause = None
+        self._admit()

@@ -1,0 +1,97 @@
+"""Avoids writing medium-sized batches twice while the volume is saturated.
+
+A batch in the write-ahead log reaches the disk again in its segment, which halves a volume's throughput. Once that
+limit is reached, batches of 8 KiB or more wait in memory until their log has enough bytes for an fsync of its own. They
+wait at most 50 ms, which is less than the queue of a saturated volume, and not at all once producers have paused.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+from math import inf
+from typing import Final
+
+from sprawl.storage.files.volume import Volume
+from sprawl.storage.log.flusher import LogFlusher
+
+MEDIUM_BATCH: Final = 8 * 1024
+_DIRECT_BYTES: Final = 24 * 1024
+"""A direct write costs a request and rewrites a partial page. Below this size, a second copy costs less."""
+_MAX_WAIT_SECONDS: Final = 0.05
+_POLL_SECONDS: Final = 0.003
+_REVIEW_SECONDS: Final = 1.0
+_RETRY_SECONDS: Final = 5.0
+_MAX_PERIOD_SECONDS: Final = 60.0
+"""Gathering relieves the volume, so only a trial without it shows whether it is still needed."""
+
+
+class GatheringPolicy:
+    """Starts gathering on a saturated volume, and stops if most bytes still need the write-ahead log."""
+
+    def __init__(self) -> None:
+        self._until = -inf
+        self._retry_at = -inf
+        self._review_at = inf
+        self._direct_bytes = 0
+        self._logged_bytes = 0
+
+    def is_active(self, now: float) -> bool:
+        return now < self._until
+
+    def record_saturation(self, now: float) -> None:
+        if now >= self._retry_at:
+            self._until = self._retry_at = now + _MAX_PERIOD_SECONDS
+            self._review_at = now + _REVIEW_SECONDS
+            self._direct_bytes = self._logged_bytes = 0
+
+    def record_round(self, direct_bytes: int, logged_bytes: int, now: float) -> None:
+        self._direct_bytes += direct_bytes
+        self._logged_bytes += logged_bytes
+        if now >= self._review_at:
+            if self._direct_bytes < self._logged_bytes:
+                self._until, self._retry_at = now, now + _RETRY_SECONDS
+            self._review_at = now + _REVIEW_SECONDS
+            self._direct_bytes = self._logged_bytes = 0
+
+
+class Gathering:
+    def __init__(
+        self, volume: Volume, monotonic: Callable[[], float], write_ahead: Callable[[LogFlusher], None]
+    ) -> None:
+        """`write_ahead` receives the logs that have gathered too little."""
+        self._volume = volume
+        self._now = monotonic
+        self._write_ahead = write_ahead
+        self._policy = GatheringPolicy()
+        self._checked_at = -inf
+        self._logs: list[LogFlusher] = []
+
+    def take(self, flusher: LogFlusher) -> bool:
+        """Offers a log with a new medium-sized batch. Returns False if the batch should be written now."""
+        now = self._now()
+        if not self._policy.is_active(now):
+            if now - self._checked_at > _MAX_WAIT_SECONDS:
+                self._checked_at = now
+                if self._volume.is_saturated:
+                    self._policy.record_saturation(now)
+            return False
+        if not self._logs:
+            asyncio.get_running_loop().call_later(_POLL_SECONDS, self._poll, 0, now + _MAX_WAIT_SECONDS)
+        self._logs.append(flusher)
+        return True
+
+    def _poll(self, previous_size: int, deadline: float) -> None:
+        size, now = sum([flusher.unlogged_bytes for flusher in self._logs]), self._now()
+        if size != previous_size and now < deadline:
+            asyncio.get_running_loop().call_later(_POLL_SECONDS, self._poll, size, deadline)
+            return
+        logs, self._logs = self._logs, []
+        direct_bytes = 0
+        for flusher in logs:
+            if flusher.unlogged_bytes >= _DIRECT_BYTES:
+                direct_bytes += flusher.unlogged_bytes
+                asyncio.get_running_loop().call_soon(flusher.end_turn)
+            else:
+                self._write_ahead(flusher)
+        self._policy.record_round(direct_bytes, size - direct_bytes, now)

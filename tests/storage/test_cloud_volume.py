@@ -1,0 +1,159 @@
+"""Logs on a simulated volume with the latency, IOPS and throughput of AWS gp3. All times are virtual."""
+
+import asyncio
+import random
+from dataclasses import replace
+
+import pytest
+
+from sprawl.storage.log.gathering import GatheringPolicy
+from sprawl.storage.manager import LogManager
+from sprawl_protocol.records import Record, build_batch, headers
+from tests import unguarded
+from tests.storage.conftest import SETTINGS, TOPIC_ID, append, config, offsets, written
+from tests.storage.log.test_write_ahead import LAPS, machine, synced
+from tools.bench.replay.volume import VolumeLimits
+from tools.simulate.planting import Mutant, planted
+
+__all__ = ["machine", "synced"]
+
+WAL_SEGMENT = 1 << 20
+
+
+def limit_volume(machine, **limits):
+    """Makes the machine's fsyncs share one queue."""
+    volume, clock = VolumeLimits(burst_seconds=0, **limits), machine.node.runtime.clock
+    machine.node.disk.sync_time = lambda size: volume.completion(max(size, 0), clock.monotonic()) - clock.monotonic()
+
+
+def wal_sizes(machine):
+    files = machine.node.runtime.files
+    return [len(files.read_bytes(f"{LAPS}/{name}")) for name in files.list(LAPS)]
+
+
+async def produce(machine, logs, *, size, width, seconds, connections=4):
+    """Appends to `width` random logs at a time, and waits for them. Returns each request's latency."""
+    clock, rng, latencies = machine.node.runtime.clock, random.Random(1), []
+    end, batch = clock.monotonic() + seconds, bytes(build_batch([Record(0, 1000, None, bytes(size))]))
+
+    async def connection():
+        while (began := clock.monotonic()) < end:
+            ends = []
+            for log in rng.sample(logs, width):
+                view = memoryview(bytearray(batch))
+                ends.append((log, log.append(view, headers(view), 0, now_ms=5000).last_offset))
+            while any(log.durable_offset <= last for log, last in ends):
+                await asyncio.sleep(0.001)
+            latencies.append(clock.monotonic() - began)
+
+    await asyncio.gather(*(connection() for _ in range(connections)))
+    return latencies
+
+
+def overload_with_many_partitions(machine):
+    """500 IOPS cannot fsync 200 logs as often as the producers fill a WAL segment."""
+
+    async def story():
+        logs = await machine.start_warm(200)
+        limit_volume(machine, iops=500)
+        latencies = await produce(machine, logs, size=1000, width=20, seconds=2)
+        assert max(latencies) < 0.25, "a producer has waited for many slices"
+        assert max(wal_sizes(machine)) < 1.7 * WAL_SEGMENT, "the write-ahead log has outgrown its limit"
+        assert machine.manager.volume.is_saturated
+        return [log.log_end_offset for log in logs]
+
+    return machine.run(story())
+
+
+@pytest.mark.long
+def test_overload_slows_producers_evenly_and_survives_a_power_failure(machine):
+    ends = overload_with_many_partitions(machine)
+
+    async def read():
+        return [len(await offsets(log)) for log in await machine.start(200, power_failed=True)]
+
+    machine.node.disk.__dict__.pop("sync_time")
+    machine.restart(power_failed=True)
+    assert machine.run(read()) == ends
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(
+    "mutant",
+    [
+        Mutant(
+            "each log fsyncs its own segment under overload",
+            "sprawl.storage.log.write_ahead:WriteAheadLog._write",
+            "if is_ahead and durability",
+            "if False and durability",
+        ),
+        Mutant(
+            "the write-ahead log grows without limit",
+            "sprawl.storage.log.write_ahead:WriteAheadLog._write",
+            "is_ahead = self._is_ahead_of_rotation",
+            "is_ahead = False",
+        ),
+        Mutant(
+            "held frames wait for the whole rotation",
+            "sprawl.storage.log.write_ahead:WriteAheadLog._advance_rotation",
+            "self._resume_frames()",
+            "pass",
+        ),
+    ],
+    ids=lambda mutant: mutant.name,
+)
+def test_planted_overload_bug_is_caught(machine, mutant):
+    with planted(mutant), pytest.raises(AssertionError, match=r"has waited|has outgrown"):
+        overload_with_many_partitions(machine)
+
+
+def test_one_busy_log_is_synced_in_slices(machine):
+    async def story():
+        machine.manager = LogManager(machine.node.runtime, "/data", replace(SETTINGS, wal_segment_bytes=8 << 20))
+        await machine.manager.start()
+        log = await machine.manager.open(TOPIC_ID, "orders", 0, config(sprawl_durability="fsync"))
+        limit_volume(machine)
+        return await produce(machine, [log], size=7000, width=1, seconds=1.5)
+
+    latencies = machine.run(story())
+    assert len(latencies) * 7000 > 10 << 20, "a WAL segment has ended"
+    assert max(latencies) < 0.025, "one fsync of 8 MiB takes 64 ms"
+
+
+@pytest.mark.long
+def test_saturated_volume_gets_medium_batches_once(machine):
+    async def story():
+        logs = await machine.start_warm(12)
+        limit_volume(machine, bytes_per_second=10e6)
+        await produce(machine, logs, size=16_000, width=4, seconds=2, connections=12)
+        return len(await produce(machine, logs, size=16_000, width=4, seconds=2, connections=12)) * 4 * 16_000 / 2
+
+    assert machine.run(story()) > 7e6, "two copies would allow 5 MB/s"
+
+
+def test_gathering_stops_if_the_batches_still_need_the_write_ahead_log():
+    policy = GatheringPolicy()
+    policy.record_saturation(0)
+    policy.record_round(direct_bytes=900, logged_bytes=100, now=1)
+    assert policy.is_active(1)
+    policy.record_round(direct_bytes=100, logged_bytes=900, now=2)
+    policy.record_saturation(3)
+    assert not policy.is_active(3)
+    policy.record_saturation(7)
+    assert policy.is_active(7)
+    assert not policy.is_active(67), "the volume may have capacity again"
+
+
+def test_retention_starts_no_fsync_and_keeps_a_batch_that_is_queued_behind_expired_ones(machine, synced):
+    async def story():
+        (log,) = await machine.start_warm(retention_ms="1000", segment_ms=str(2**62))
+        machine.manager.retention.limit(unguarded.retention_limits(lambda: SETTINGS.producer_expiration_ms))
+        now_ms = machine.node.runtime.clock.wall_ms()
+        synced.clear()
+        append(log, timestamp=now_ms)
+        await machine.manager.retention.apply(log, now_ms)
+        await written(log)
+        return await offsets(log)
+
+    assert machine.run(story()) == [0, 1]
+    assert [path.startswith(LAPS) for path in synced] == [True]
