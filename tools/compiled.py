@@ -90,6 +90,7 @@ MODULES: Final = """
     sprawl.base.wire.pacing
     sprawl.base.wire.pipeline
     sprawl.base.wire.produce_turns
+    sprawl.base.wire.produce_window
     sprawl_protocol.asking
     sprawl_protocol.batches
     sprawl_protocol.buffers

@@ -16,6 +16,7 @@ from sprawl.base.config.listeners import address
 from sprawl.base.security.access import ANONYMOUS, Principal
 from sprawl.base.security.logins import ConnectionLogin
 from sprawl.base.security.peers import PeerIdentity
+from sprawl.base.wire.produce_window import WindowShare
 from sprawl_protocol.api import CONTROLLER_APIS, ApiKey
 from sprawl_protocol.errors import ApiError, ErrorCode, ProtocolError
 from sprawl_protocol.framing import parse_request_header
@@ -67,6 +68,8 @@ class RequestContext:
     """Connections only: callbacks for the end of the connection."""
     producer: Any = None
     """Connections only: state of the records that the client produces."""
+    waits_for_store: bool = False
+    """Connections only: True if the latest produce request is committed by an object store or another cluster."""
     consumer: Any = None
     """Connections only: state of the fetches that the client sends without a session."""
     start_tls: Callable[[ServerContext], None] | None = None
@@ -418,7 +421,7 @@ def close_unstarted(work: object) -> None:
 class Pending:
     """One request, from the call to its handler until its response is sent."""
 
-    __slots__ = ("answer", "arrival", "correlation_id", "outcome", "request", "served", "size", "work")
+    __slots__ = ("admission", "answer", "arrival", "correlation_id", "outcome", "request", "served", "size", "work")
 
     def __init__(self, request: Request, served: ServedVersion, correlation_id: int, outcome: Outcome) -> None:
         self.request = request
@@ -428,6 +431,8 @@ class Pending:
         self.size = 0
         """Bytes of the request."""
         self.arrival = 0.0
+        self.admission: WindowShare | None = None
+        """Set while the produce window tracks the request."""
         self.work: asyncio.Future[None] | Later | None = None
         """The work that ends if the client goes."""
         self.answer: list[Buffer] | None = None

@@ -1,7 +1,8 @@
 """Processes one connection's requests, and sends the responses in request order.
 
 - Produce requests overlap. The broker appends their records in arrival order, and waits for the disk and the replicas
-  of several requests concurrently. All connections share a time budget for them (`produce_turns.py`).
+  of several requests concurrently. All connections share a time budget for them (`produce_turns.py`),
+  and heavy writers share a window (`produce_window.py`).
 - Every other request runs alone, as in Kafka, so requests take effect in the order in which the client sent them, for
   example a fetch followed by a commit.
 - A relay carries the requests of many clients (`broker/any_node/relay.py`). They all overlap, and responses are sent in
@@ -27,6 +28,7 @@ from sprawl.base.wire.dispatch import (
 from sprawl.base.wire.memory import RequestMemory
 from sprawl.base.wire.pacing import ProducerPace, pauses_silently
 from sprawl.base.wire.produce_turns import ProduceTurns
+from sprawl.base.wire.produce_window import WindowWriter
 from sprawl_protocol.api import ApiKey
 from sprawl_protocol.errors import ApiError
 from sprawl_protocol.framing import api_key_of
@@ -57,6 +59,7 @@ class Pipeline:
         "_sends_soon",
         "_turns",
         "_waiting_since",
+        "_writer",
         "awaits_turn",
         "received",
         "under_way",
@@ -77,6 +80,7 @@ class Pipeline:
         self._turns = turns
         self._now = now
         self._pace: ProducerPace | None = None
+        self._writer: WindowWriter | None = None
         self._sends_soon = False
         self._has_backlog = False
         """True if the last read has left requests in the socket."""
@@ -108,6 +112,7 @@ class Pipeline:
         self.drop_received()
         for pending in self.under_way:
             self._memory.give_back(pending.size)
+            self._leave_window(pending, is_sample=False)
             if pending.work is not None:
                 # In the next turn: a task that is cancelled before it has begun never awaits what it was given.
                 asyncio.get_running_loop().call_soon(pending.work.cancel)
@@ -146,17 +151,29 @@ class Pipeline:
         self.awaits_turn = False
         self.start_what_may_start()
 
+    def _take_window(self) -> None:
+        self.restart_wait(self._now())
+        self._take_turn()
+
     def _start_produce(self, connection: Connection) -> None:
-        began = self._now()
+        """Starts the next request, or queues the connection for the produce window."""
+        began, window, context = self._now(), self._turns.window, connection.context
+        writer = self._writer = self._writer or WindowWriter()
+        is_exempt = context.peer is not None or context.waits_for_store
+        if not is_exempt and not window.admits(writer, len(self.received[0]), began):
+            self.awaits_turn = True
+            window.wait(len(self.received[0]), self._take_window, self._now)
+            return
         overlaps = len(self.received) + len(self.under_way) > 1
         pending = self._start_next(connection)
         cost = self._now() - began
         self._turns.spend(cost)
         if pending is None or not isinstance(request := pending.request, ProduceRequest):
             return
+        if pending.answer is None and self._connection is not None and not (is_exempt or context.waits_for_store):
+            pending.admission = window.begin(writer, pending.size, began)
         pace = self._pace
         if pace is None:
-            context = connection.context
             is_silent = pauses_silently(context.software_name, context.software_version)
             pace = ProducerPace(is_silent, context.relayed is not None, request.transactional_id is not None)
             self._pace = pace
@@ -252,6 +269,7 @@ class Pipeline:
 
     def _answer(self, connection: Connection, pending: Pending, response: Response | None) -> None:
         """Sends a response in order, batched with any others that complete in this event loop iteration."""
+        self._leave_window(pending, is_sample=response is not None)
         if type(response) is ProduceResponse and not response.throttle_time_ms:
             response.throttle_time_ms = self._pause_ms(connection.context, pending)
         try:
@@ -270,6 +288,11 @@ class Pipeline:
         elif not self._sends_soon:
             self._sends_soon = True
             asyncio.get_running_loop().call_soon(self._send_gathered)
+
+    def _leave_window(self, pending: Pending, *, is_sample: bool) -> None:
+        if (admission := pending.admission) is not None:
+            pending.admission = None
+            self._turns.window.end(admission, self._now(), is_sample=is_sample)
 
     def _pause_ms(self, context: RequestContext, pending: Pending) -> int:
         """Returns the producer's pause. A relay gets the negated round time instead, which older brokers ignore."""

@@ -13,6 +13,7 @@ from collections.abc import Callable
 from typing import Final
 
 from sprawl.base.wire.pacing import Pacer
+from sprawl.base.wire.produce_window import ProduceWindow
 
 BUDGET_SECONDS: Final = 0.010
 """A turn ends with a sync and with an answer to each consumer, whatever it has taken. With 2 ms, these took so much of
@@ -32,6 +33,7 @@ class ProduceTurns:
         self._spent = 0.0
         self._waiting: deque[Callable[[], None]] = deque()
         self.pacer = Pacer()
+        self.window = ProduceWindow()
 
     def spend(self, seconds: float) -> None:
         self._spent += seconds

@@ -20,6 +20,7 @@ from sprawl.base.runtime import Clock
 from sprawl.base.security.access import NODE, Authorizer, Operation, topic
 from sprawl.base.wire.dispatch import Later, RequestContext
 from sprawl.base.wire.memory import INITIAL_WINDOW, AnswerMemory
+from sprawl.base.wire.produce_window import ProduceWindow
 from sprawl.broker.handlers.api import Access, ApiHandlers, api
 from sprawl.broker.partitions.fetch_sessions import (
     FINAL_EPOCH,
@@ -71,10 +72,11 @@ class FetchHandlers(ApiHandlers):
         read_scheduler: ReadScheduler | None = None,
         memory: AnswerMemory | None = None,
         traffic: TrafficByTopic | None = None,
+        window: ProduceWindow | None = None,
     ) -> None:
         """`quorum` serves metadata fetches, `nearest` selects replicas for consumers, and `hints` adds the new leader
         to errors. `throttle` limits reassignment traffic, `read_scheduler` prioritizes producers over cold reads, and
-        `memory` limits unsent responses."""
+        `memory` limits unsent responses. Followers receive the state of `window`."""
         self._sessions = sessions
         self._quorum = quorum
         self.services = FetchServices(
@@ -90,6 +92,7 @@ class FetchHandlers(ApiHandlers):
             hints,
             throttle,
             RequestTimeouts(),
+            window or ProduceWindow(),
         )
 
     @api(ApiKey.FETCH, access=Access.PER_ITEM)
@@ -257,6 +260,10 @@ class FollowerFetch(PendingFetch):
 
     def begin_scan(self) -> None:
         self._scans += 1
+
+    def throttle_time_ms(self) -> int:
+        """Returns the negated state of the leader's light producers, which older followers ignore."""
+        return -self.node.window.light_state(self.node.clock.monotonic())
 
     def examine(self, wanted: Wanted) -> Work | None:
         partition = wanted.partition

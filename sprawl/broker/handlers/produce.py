@@ -20,6 +20,7 @@ from dataclasses import dataclass, field
 from functools import partial
 from typing import Any, Final
 
+from sprawl.base.config.topics import Durability
 from sprawl.base.reporting.client_harm import ClientHarm
 from sprawl.base.reporting.producer_traffic import ProducerTraffic
 from sprawl.base.runtime.cooperative import ITEMS_PER_ITERATION, InThread, without_thread
@@ -250,6 +251,9 @@ class ProduceHandlers(ApiHandlers):
                         self._harm.producer_refused(context, request.transactional_id, error.code)
                 else:
                     answer.batches.append(appended)
+        if records:
+            is_remote = partition.log.flusher.durability is Durability.STORE or partition.replica.accepting is None
+            (context.connection or context).waits_for_store = is_remote
         if batches == 1 and records:
             _write_if_lone_producer(partition, context.connection_id)
         self._traffic.produced(context, batches, records, size)

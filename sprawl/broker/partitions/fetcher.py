@@ -15,18 +15,21 @@ import logging
 from asyncio.tasks import sleep
 from collections.abc import Callable, Sequence
 from functools import partial
+from math import inf
 from typing import Final
 
 from sprawl.base.runtime import Clock
 from sprawl.base.runtime.tasks import cancel_all, restarting
 from sprawl.base.wire.client import ClientError
 from sprawl.base.wire.peers import PeerConnections
+from sprawl.base.wire.produce_window import ProduceWindow
 from sprawl.broker.partitions.fetch_requests import FetchKey, FetchPace, FetchRequests, fetch_key
 from sprawl.broker.partitions.followed import SESSION_LOST, FollowedPartitions
 from sprawl.broker.partitions.insync import NO_ROOM
 from sprawl.broker.partitions.partition import Partition
 from sprawl.broker.partitions.replica import NO_LEADER, Replica
 from sprawl.broker.partitions.throttle import ReplicationThrottle
+from sprawl.storage.files.volume import SLICE_BYTES
 from sprawl.storage.log.log import Log
 from sprawl_protocol.batches import HEADER_SIZE, empty_batch
 from sprawl_protocol.buffers import cut
@@ -40,6 +43,8 @@ log = logging.getLogger("sprawl.partitions.fetcher")
 CHANNEL: Final = "replicas"
 _TIMEOUT_MARGIN: Final = 2.0
 """Seconds beyond what a fetch may wait until a leader counts as not answering."""
+_SHARED_SECONDS: Final = 5.0
+"""Time after records for in-sync partitions during which fetches stay small, because producers wait for each one."""
 _LONGEST_GAP: Final = 2**31 - 1
 """Offsets that one empty batch can take."""
 _AT_ONCE: Final = 500
@@ -70,7 +75,9 @@ class ReplicaFetcher:
         broker_epoch: Callable[[], int],
         throttle: ReplicationThrottle,
         pace: FetchPace,
+        window: ProduceWindow,
     ) -> None:
+        self._window = window
         self._leader = leader
         self._throttle = throttle
         self._peers = peers
@@ -85,6 +92,9 @@ class ReplicaFetcher:
         """The state at the last look. All of these are looked at again if it changes."""
         self._full: set[FetchKey] = set()
         """Partitions for whose records the disk had no space."""
+        self._in_sync_bytes = 0
+        self._in_sync_at = -inf
+        """Size and time of the last records for in-sync partitions, while others are being copied."""
 
     def __len__(self) -> int:
         return len(self._followed.all)
@@ -111,6 +121,8 @@ class ReplicaFetcher:
                 await self._followed.back_off()
                 continue
             request = requests.request(NO_ROOM if self._full else self._broker_epoch())
+            if self._copying and self._clock.monotonic() - self._in_sync_at < _SHARED_SECONDS:
+                request.max_bytes = min(request.max_bytes, 2 * (SLICE_BYTES + self._in_sync_bytes))
             answer: FetchResponse | None
             try:
                 if undurable:
@@ -142,6 +154,8 @@ class ReplicaFetcher:
                     )
                     await self._followed.back_off()
                 continue
+            if answer.throttle_time_ms < 0:
+                self._window.record_leader_state(-answer.throttle_time_ms, self._clock.monotonic())
             await self._take(answer)
             requests.answered(answer.session_id)
 
@@ -208,8 +222,13 @@ class ReplicaFetcher:
         """Appends the batches of all partitions in one pass. Only appends that may wait take their replica's lock."""
         failed: dict[object, list[tuple[Partition, Exception]]] = {}
         heard_ms = self._clock.expiry_ms()
-        steps = 0
+        steps = in_sync_bytes = 0
         for key, partition, place, data in self._followed.answered(answer):
+            if self._copying and data.records:
+                if key in self._copying:
+                    partition.log.flusher.is_catching_up = True
+                else:
+                    in_sync_bytes += len(data.records)
             if steps >= _AT_ONCE:
                 steps = 0
                 await sleep(0)
@@ -230,6 +249,8 @@ class ReplicaFetcher:
                 failed.setdefault(kind, []).append((partition, problem))
                 self._followed.changed(key)
                 self._followed.pause(key)
+        if in_sync_bytes:
+            self._in_sync_bytes, self._in_sync_at = in_sync_bytes, self._clock.monotonic()
         for what, alike in failed.items():  # thousands of lines would hold up the node
             first, reason = alike[0]
             others = f" and {len(alike) - 1} others" if len(alike) > 1 else ""

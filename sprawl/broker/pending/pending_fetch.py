@@ -21,6 +21,7 @@ from sprawl.base.runtime.pauses import set_within
 from sprawl.base.security.access import Authorizer
 from sprawl.base.wire.dispatch import Later, RequestContext
 from sprawl.base.wire.memory import INITIAL_WINDOW, AnswerMemory
+from sprawl.base.wire.produce_window import ProduceWindow
 from sprawl.broker.partitions.fetch_sessions import INITIAL_EPOCH, UNTOLD, FetchSession, Wanted
 from sprawl.broker.partitions.partition import Partition
 from sprawl.broker.partitions.throttle import LeaderThrottle
@@ -61,6 +62,7 @@ class FetchServices:
     hints: LeaderHints | None
     throttle: LeaderThrottle | None
     timeouts: RequestTimeouts
+    window: ProduceWindow
 
 
 class PendingFetch(Later):
@@ -94,6 +96,9 @@ class PendingFetch(Later):
     def begin_scan(self) -> None:
         """Prepares a scan of all due partitions."""
         raise NotImplementedError
+
+    def throttle_time_ms(self) -> int:
+        return 0
 
     def examine(self, wanted: Wanted) -> Work | None:
         """Adds one partition's changes to the response, or returns the work that does. Raises `ApiError`.
@@ -342,6 +347,7 @@ class PendingFetch(Later):
         is_full = self.request.session_epoch <= INITIAL_EPOCH
         self.session.answered_at = self.node.clock.monotonic()
         response = self.session.respond(self.rows, self.context.api_version, is_full=is_full)
+        response.throttle_time_ms = self.throttle_time_ms()
         if self.is_urgent and self.node.hints is not None:
             self.node.hints.add_to_fetch(self.context, response)
         return response

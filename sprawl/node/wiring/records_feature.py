@@ -115,8 +115,10 @@ class RecordsFeature(NodeFeature):
         )
 
         def new_fetcher(leader: int) -> ReplicaFetcher:
-            pace = _pace(config)
-            return ReplicaFetcher(node_id, leader, node.peers, clock, lambda: self.lifecycle.epoch, throttle, pace)
+            pace, window = _pace(config), node.listeners.turns.window
+            return ReplicaFetcher(
+                node_id, leader, node.peers, clock, lambda: self.lifecycle.epoch, throttle, pace, window
+            )
 
         return PartitionManager(
             node_id,
@@ -223,6 +225,7 @@ class RecordsFeature(NodeFeature):
             read_scheduler=self.read_scheduler,
             memory=node.listeners.answers,
             traffic=self.traffic,
+            window=node.listeners.turns.window,
         )
         node.listeners.turns.pacer.is_enabled = lambda: node.present().sprawl_produce_pacing_enable
         self._produce = ProduceHandlers(

@@ -11,6 +11,7 @@ from typing import Any
 import pytest
 
 from sprawl.base.runtime.real import RealRuntime
+from sprawl.base.wire.produce_window import ProduceWindow
 from sprawl.broker.partitions.fetch_requests import FetchPace
 from sprawl.broker.partitions.fetcher import ReplicaFetcher, ReplicaFetchers, append_fetched
 from sprawl.broker.partitions.partition import Partition
@@ -244,7 +245,9 @@ async def test_the_leader_is_told_of_a_log_start_that_retention_has_moved(tmp_pa
 
     leader = Quiet(9, move_start)
     throttle = ReplicationThrottle(1, lambda: 1 << 30, clock.monotonic)
-    fetchers = ReplicaFetchers(1, lambda node: ReplicaFetcher(1, node, leader, clock, lambda: 7, throttle, FetchPace()))  # type: ignore[arg-type]
+    fetchers = ReplicaFetchers(
+        1, lambda node: ReplicaFetcher(1, node, leader, clock, lambda: 7, throttle, FetchPace(), ProduceWindow())
+    )
     async with partition(tmp_path, (1, 2), (1, 2), events=ReplicaEvents(log_changed=fetchers.log_changed)) as found:
         send(found)
         await found.replica.until_durable()
@@ -284,7 +287,7 @@ async def following(
 ) -> AsyncIterator[Leader]:
     clock = RealRuntime().clock
     throttle = throttle or ReplicationThrottle(1, lambda: 1 << 30, clock.monotonic)
-    fetcher = ReplicaFetcher(1, 2, leader, clock, lambda: 7, throttle, FetchPace())  # type: ignore[arg-type]
+    fetcher = ReplicaFetcher(1, 2, leader, clock, lambda: 7, throttle, FetchPace(), ProduceWindow())  # type: ignore[arg-type]
     for follower in (found, *others):
         fetcher.add(follower)
     running = asyncio.create_task(fetcher.run())
